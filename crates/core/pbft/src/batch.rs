@@ -1,4 +1,4 @@
-//! What is ordered: a batch of requests, and the time that the primary proposes for them (§4.6).
+//! The unit of ordering: a batch of requests with a timestamp proposed by the primary (§4.6).
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use crate::hash::Hash;
 use crate::request::SignedRequest;
 use crate::vote::QuorumCertificate;
 
-/// Clones share their requests.
+/// A batch of requests. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestBatch {
     time: Time,
@@ -17,7 +17,8 @@ pub struct RequestBatch {
     digest: Hash,
 }
 
-/// A batch with the commit votes of a quorum. It convinces a member that saw none of the voting.
+/// A batch with its commit certificate, which proves the decision to a member that missed the
+/// voting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedBatch {
     pub certificate: QuorumCertificate,
@@ -32,13 +33,14 @@ impl RequestBatch {
         Self { time, requests: Arc::new(requests), digest: Hash::of("batch", &(time, parts)) }
     }
 
-    /// The null request, which fills a gap in a new view (§4.4). It is the same on every member.
+    /// Returns the null request, which fills a gap in a new view (§4.4). It is the same on every
+    /// member.
     #[must_use]
     pub fn null() -> Self {
         Self::new(Time::ZERO, Vec::new())
     }
 
-    /// The primary's wall clock.
+    /// Returns the primary's wall-clock time at the proposal.
     #[must_use]
     pub fn time(&self) -> Time {
         self.time
@@ -54,7 +56,7 @@ impl RequestBatch {
         self.digest
     }
 
-    /// The encoded bytes of its requests.
+    /// Returns the encoded size of the requests in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.requests.iter().map(SignedRequest::size).sum()

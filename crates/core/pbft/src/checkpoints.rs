@@ -1,8 +1,8 @@
 //! Checkpoints and watermarks (§4.3).
 //!
-//! Every K batches each member signs the digest of its ledger. With the same digest from a quorum, the
-//! checkpoint is *stable*: f + 1 honest members have executed that far, and can bring any other up to
-//! it. So the votes up to it can go, and no view change needs to speak of them.
+//! Every K batches each member signs the digest of its ledger. With the same digest from a quorum,
+//! the checkpoint is *stable*: f + 1 honest members have executed that far, and can help any other
+//! member catch up. Votes up to that point can then be discarded and omitted from view changes.
 //!
 //! The stable checkpoint is the low watermark h, and a member votes only up to h + k. That keeps a
 //! faulty primary from using up the sequence numbers or the members' memory.
@@ -28,7 +28,7 @@ use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 pub(crate) struct Checkpoints {
     low_watermark: Sequence,
     window: u64,
-    /// The proof of `low`; `None` at the start of the epoch.
+    /// The certificate of the low watermark; `None` at the start of the epoch.
     stable: Option<QuorumCertificate>,
     /// Votes between the watermarks.
     tallies: BTreeMap<Sequence, VoteTally>,
@@ -50,7 +50,6 @@ impl Checkpoints {
         }
     }
 
-    /// The low watermark.
     pub(crate) fn low_watermark(&self) -> Sequence {
         self.low_watermark
     }
@@ -59,13 +58,13 @@ impl Checkpoints {
         self.stable.as_ref()
     }
 
-    /// Whether h < n ≤ H.
+    /// Returns whether `sequence` lies between the watermarks: h < n ≤ H.
     pub(crate) fn is_in_window(&self, sequence: Sequence) -> bool {
         self.low_watermark < sequence && sequence <= self.low_watermark.plus(self.window)
     }
 
-    /// This member has executed up to a checkpoint. Its vote waits until the decisions are durable,
-    /// since others will rely on it to have them.
+    /// Votes for a checkpoint that this member has just executed. The vote is held until the
+    /// decisions are durable, since peers will rely on this member to serve them.
     pub(crate) fn on_reached(&mut self, context: &mut PbftContext, ledger: &Ledger) {
         let vote = ledger.checkpoint_vote();
         if vote.epoch != context.committee().epoch {
@@ -97,7 +96,7 @@ impl Checkpoints {
         }
     }
 
-    /// Another member shows its stable checkpoint.
+    /// Handles a peer's stable checkpoint certificate.
     pub(crate) fn on_stable(&mut self, context: &mut PbftContext, certificate: &QuorumCertificate) {
         if certificate.vote.sequence > self.low_watermark
             && context.is_certified(VotePhase::Checkpoint, certificate)
@@ -106,8 +105,8 @@ impl Checkpoints {
         }
     }
 
-    /// Moves the watermarks up to a checkpoint whose certificate holds. The member need not have
-    /// executed that far: it can vote while it catches up.
+    /// Advances the watermarks to a verified checkpoint. The member need not have executed that
+    /// far: it can vote while it catches up.
     pub(crate) fn adopt(&mut self, context: &mut PbftContext, certificate: &QuorumCertificate) {
         if self.restore(certificate) {
             context.append_record(JournalRecord::Stable(certificate.clone()));
@@ -115,7 +114,7 @@ impl Checkpoints {
         }
     }
 
-    /// Takes a stable checkpoint that the journal has. Answers whether it is newer.
+    /// Applies a stable checkpoint without journaling it. Returns whether the watermarks advanced.
     pub(crate) fn restore(&mut self, certificate: &QuorumCertificate) -> bool {
         let is_newer = certificate.vote.sequence > self.low_watermark;
         if is_newer {
@@ -126,7 +125,7 @@ impl Checkpoints {
         is_newer
     }
 
-    /// The handover, once the checkpoint that ends the epoch is both executed and stable.
+    /// Returns the handover once the checkpoint that ends the epoch is both executed and stable.
     pub(crate) fn handover(&self) -> Option<Handover> {
         let (ledger, roster) = self.epoch_end.as_ref()?;
         let certificate =
@@ -134,7 +133,7 @@ impl Checkpoints {
         Some(Handover { certificate: certificate.clone(), ledger: *ledger, roster: roster.clone() })
     }
 
-    /// Sends again what a member lacks whose low watermark is `theirs`.
+    /// Resends the stable certificate and this member's votes above the peer's low watermark.
     pub(crate) fn resend(&self, context: &mut PbftContext, to: MemberId, peer_low: Sequence) {
         if let Some(stable) = self.stable.as_ref().filter(|_| peer_low < self.low_watermark) {
             context.send(to, PbftMessage::Stable(stable.clone()));

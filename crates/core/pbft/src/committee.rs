@@ -1,7 +1,7 @@
-//! The members of one epoch, as the judge of signatures.
+//! Verifies votes and certificates against the roster of one epoch.
 //!
-//! Nothing that a peer sends counts before it has passed one of these checks. Each check is told which
-//! phase is wanted, so that a vote of one phase cannot be passed off as one of another.
+//! A peer's vote counts only after it has passed one of these checks. Each check takes the expected
+//! phase, so that a vote cannot be replayed in another phase.
 
 use alloc::vec::Vec;
 
@@ -18,13 +18,13 @@ pub struct Committee {
     /// The cluster's identity: the digest of its first roster.
     pub cluster: Hash,
     pub epoch: Epoch,
-    /// The last batch of the epoch before; zero for the first epoch.
+    /// The last batch of the previous epoch; zero for the first epoch.
     pub start: Sequence,
     pub roster: Roster,
 }
 
 impl Committee {
-    /// Whether a member has signed this vote of this epoch and phase.
+    /// Returns whether the vote belongs to this epoch and `phase` and is signed by a member.
     #[must_use]
     pub fn is_signed(
         &self,
@@ -39,7 +39,7 @@ impl Committee {
                 .is_some_and(|it| verifier.verify(&it))
     }
 
-    /// Whether a quorum of members has signed this vote of this epoch and phase.
+    /// Returns whether the vote belongs to this epoch and `phase` and is signed by a quorum.
     #[must_use]
     pub fn is_certified(
         &self,
@@ -50,7 +50,8 @@ impl Committee {
         self.claims(phase, certificate).is_some_and(|claims| verifier.verify_all(&claims))
     }
 
-    /// The signatures that must hold for a certificate to; `None` if it fails whatever they say.
+    /// Returns the signatures to verify for a certificate, or `None` if it is invalid regardless of
+    /// them.
     pub(crate) fn claims(
         &self,
         phase: VotePhase,
@@ -68,7 +69,8 @@ impl Committee {
         signatures.iter().map(|(by, signature)| self.claim(hash, *by, *signature)).collect()
     }
 
-    /// A signature counts for the member whose key the roster lists, whoever delivers it.
+    /// Pairs a signature with the voter's key from the roster. The sender of the message is
+    /// irrelevant.
     pub(crate) fn claim(
         &self,
         hash: Hash,

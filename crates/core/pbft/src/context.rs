@@ -1,4 +1,5 @@
-//! What every part of the protocol borrows: the member's identity, the time, and the ways out.
+//! State shared by all protocol components: the member's identity, the time, the journal and the
+//! output queue.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -24,12 +25,12 @@ pub(crate) struct PbftContext {
     pub(crate) id: MemberId,
     pub(crate) signer: Box<dyn Signer>,
     pub(crate) epochs: EpochChain,
-    /// One piece against each member of an epoch is enough.
+    /// At most one proof of equivocation per epoch and member.
     pub(crate) evidence: BTreeMap<(Epoch, MemberId), Evidence>,
     pub(crate) journal: JournalTracker,
     pub(crate) outputs: PbftOutputs,
     pub(crate) now: Time,
-    /// When the wall clock was last read, and what it said.
+    /// The last clock reading, as (monotonic time, wall-clock time).
     pub(crate) clock: (Time, Time),
 }
 
@@ -46,7 +47,8 @@ impl PbftContext {
         &*self.signer
     }
 
-    /// A member that was removed, or has got a new key, only listens and helps others catch up.
+    /// Returns whether the roster lists this member with its key. A member that was removed or
+    /// whose key was replaced only follows and helps peers catch up.
     pub(crate) fn is_voter(&self) -> bool {
         let listed = self.committee().roster.member(self.id);
         listed.is_some_and(|member| member.key == self.signer.public_key())
@@ -86,7 +88,7 @@ impl PbftContext {
         self.outputs.push(PbftOutput::Event(event));
     }
 
-    /// Keeps evidence and shows it to the others, if it is new and holds.
+    /// Records and broadcasts evidence if it is new and valid.
     pub(crate) fn record_evidence(&mut self, evidence: Evidence) {
         let key = (evidence.first.vote.epoch, evidence.first.voter);
         if !self.evidence.contains_key(&key)
@@ -103,7 +105,7 @@ impl PbftContext {
         self.evidence.contains_key(&(self.committee().epoch, member))
     }
 
-    /// The records of handovers and evidence, which hold for ever.
+    /// Returns the handover and evidence records, which must survive journal compaction.
     pub(crate) fn permanent_records(&self) -> Vec<JournalRecord> {
         let handovers = self.epochs.handovers_from(Epoch::ZERO).iter().cloned();
         let evidence = self.evidence.values().copied();

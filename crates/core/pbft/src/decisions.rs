@@ -1,10 +1,11 @@
-//! Committed batches: executed in order, and kept for members that have missed them.
+//! Executes committed batches in order and retains them for lagging members.
 //!
-//! Batches are decided in any order, and one is executed when all before it are (§4.2). A member may
-//! learn that a batch is decided before it has the batch; then it asks for it by its digest.
+//! Batches are decided in any order, and each is executed after all earlier ones (§4.2). A member
+//! that learns of a decision before it has the batch fetches the batch by digest.
 //!
-//! A faulty primary can leave f honest members out of the voting for good. They get the decisions from
-//! the others, each with its commit certificate, and need to trust nobody.
+//! A faulty primary can permanently exclude f honest members from the voting. They fetch decisions
+//! from their peers. Each decision carries its commit certificate, so the sender need not be
+//! trusted.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,20 +20,21 @@ use crate::options::PbftOptions;
 use crate::record::JournalRecord;
 use crate::vote::{QuorumCertificate, VotePhase};
 
-/// Windows of decisions that are kept above a gap. Later ones are fetched when the gap is closed.
+/// Maximum number of windows of decisions buffered above a gap. Later ones are fetched once the gap
+/// closes.
 const WINDOWS_AHEAD_MAX: u64 = 16;
 
-/// Missing batches that are asked for at a time.
+/// Maximum number of missing batches requested at a time.
 const BATCH_FETCHES_MAX: usize = 8;
 
-/// Decisions in one message. The receiver checks all their signatures in one step.
+/// Bounded because the receiver verifies all signatures of a message in one step.
 const DECISIONS_PER_MESSAGE_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct DecisionLog {
     ledger: Ledger,
     decided: BTreeMap<Sequence, DecidedSlot>,
-    /// The state machine has a batch and has not reported.
+    /// Whether the state machine is still executing the last batch.
     is_executing: bool,
 }
 
@@ -71,7 +73,7 @@ impl DecisionLog {
         self.decided.get(&sequence)?.batch.as_ref().filter(|batch| batch.digest() == digest)
     }
 
-    /// A quorum has voted to commit. `batch` is the batch if the journal has it already.
+    /// Records a commit certificate. `batch` is `Some` if the batch is already in the journal.
     pub(crate) fn decide(
         &mut self,
         context: &mut PbftContext,
@@ -92,7 +94,7 @@ impl DecisionLog {
         }
     }
 
-    /// Takes a decision that the journal has.
+    /// Inserts a decision without journaling it.
     pub(crate) fn restore(&mut self, certificate: QuorumCertificate, batch: Option<RequestBatch>) {
         let null =
             || Some(RequestBatch::null()).filter(|null| null.digest() == certificate.vote.digest);
@@ -100,7 +102,7 @@ impl DecisionLog {
         self.decided.insert(certificate.vote.sequence, DecidedSlot { certificate, batch });
     }
 
-    /// Takes a batch if it is one that is decided and missing.
+    /// Stores `batch` if it is decided and was missing.
     pub(crate) fn on_batch(
         &mut self,
         context: &mut PbftContext,
@@ -119,8 +121,7 @@ impl DecisionLog {
         }
     }
 
-    /// Takes decisions from another member, up to the first that does not hold. Answers whether one
-    /// of them was new.
+    /// Applies a peer's decisions, stopping at the first invalid one. Returns whether any was new.
     pub(crate) fn on_decisions(
         &mut self,
         context: &mut PbftContext,
@@ -153,7 +154,7 @@ impl DecisionLog {
         any_new
     }
 
-    /// The last batch up to which nothing is missing.
+    /// Returns the highest sequence number up to which all batches are decided and present.
     pub(crate) fn complete_until(&self) -> Sequence {
         let mut last = self.executed();
         while self.decided.get(&last.next()).is_some_and(|decided| decided.batch.is_some()) {
@@ -162,7 +163,8 @@ impl DecisionLog {
         last
     }
 
-    /// The executed decisions that follow `after`, about a chunk of them. Empty if the first is gone.
+    /// Returns about one chunk of the executed decisions after `after`, or none if the first was
+    /// compacted.
     pub(crate) fn after(&self, options: &PbftOptions, after: Sequence) -> Vec<CommittedBatch> {
         let mut decisions = Vec::new();
         let (mut sequence, mut bytes) = (after.next(), 0);
@@ -180,7 +182,7 @@ impl DecisionLog {
         decisions
     }
 
-    /// Asks again for the first batches that are decided and missing.
+    /// Requests the first few decided batches that are still missing.
     pub(crate) fn fetch_missing_batches(&self, context: &mut PbftContext) {
         let ahead = self.decided.range(self.executed().next()..).map(|(_, decided)| decided);
         for DecidedSlot { certificate, .. } in
@@ -191,8 +193,8 @@ impl DecisionLog {
         }
     }
 
-    /// The next batch and what the ledger makes of it, if the state machine can take one. What the old
-    /// members have ordered beyond the end of their epoch is never executed.
+    /// Applies the next batch to the ledger if the state machine is idle. Batches that a committee
+    /// ordered beyond the end of its epoch are never executed.
     pub(crate) fn execute_next(
         &mut self,
         options: &PbftOptions,
@@ -211,18 +213,18 @@ impl DecisionLog {
         self.is_executing = false;
     }
 
-    /// An epoch has ended with this batch.
+    /// Drops the decisions after `last`, the final batch of the old epoch.
     pub(crate) fn on_handover(&mut self, last: Sequence) {
         self.decided.split_off(&last.next());
     }
 
-    /// Goes on from a snapshot's ledger.
+    /// Continues from a snapshot's ledger.
     pub(crate) fn install(&mut self, ledger: Ledger) {
         self.compact(ledger.sequence());
         self.ledger = ledger;
     }
 
-    /// A snapshot stands for the batches up to this one.
+    /// Drops the decisions up to `sequence`, which a snapshot covers.
     pub(crate) fn compact(&mut self, sequence: Sequence) {
         self.decided = self.decided.split_off(&sequence.next());
     }

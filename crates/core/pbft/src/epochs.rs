@@ -1,11 +1,13 @@
-//! The chain of rosters, from the founders' to today's. The paper has one fixed set of members.
+//! The chain of rosters, from the founding one to the current one. The paper has a fixed
+//! membership.
 //!
-//! The batch in which a new roster gets its last endorsement ends the epoch and is a checkpoint. That
-//! checkpoint's digest covers the new roster, so its certificate is the old members' word on who
-//! follows them. Whoever knows the first roster can thus check every later one, also offline.
+//! The batch in which a new roster gets its last endorsement ends the epoch and is a checkpoint.
+//! That checkpoint's digest covers the new roster, so its certificate proves that the old members
+//! approved their successors. The first roster thus suffices to verify every later one, even
+//! offline.
 //!
-//! The old members may have ordered batches beyond that checkpoint. Nobody executes those, and their
-//! requests are ordered again.
+//! The old members may have ordered batches beyond that checkpoint. These batches are never
+//! executed, and their requests are ordered again.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -19,19 +21,19 @@ use crate::numbers::{Epoch, Sequence};
 use crate::roster::Roster;
 use crate::vote::{QuorumCertificate, VotePhase};
 
-/// Every epoch so far. Only checked handovers get in.
+/// All known epochs, linked by verified handovers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochChain {
     committees: Vec<Committee>,
     handovers: Vec<Handover>,
 }
 
-/// The proof that an epoch has ended, and who follows.
+/// Proof that an epoch has ended, with the roster of the next epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handover {
     /// The epoch's last checkpoint.
     pub certificate: QuorumCertificate,
-    /// The digest of the ledger there.
+    /// The ledger's digest at that checkpoint.
     pub ledger: Hash,
     pub roster: Roster,
 }
@@ -51,7 +53,7 @@ impl EpochChain {
 
     #[must_use]
     pub fn current(&self) -> &Committee {
-        self.committees.last().expect("the founders are there")
+        self.committees.last().expect("the first epoch always exists")
     }
 
     #[must_use]
@@ -59,21 +61,21 @@ impl EpochChain {
         self.committees.get(usize::try_from(epoch.get()).ok()?)
     }
 
-    /// The committee that orders this batch, as far as is known.
+    /// Returns the committee that orders `sequence`, judging by the known handovers.
     #[must_use]
     pub fn committee_for(&self, sequence: Sequence) -> &Committee {
         let found = self.committees.iter().rfind(|committee| committee.start < sequence);
         found.unwrap_or(self.first())
     }
 
-    /// The handovers that end `epoch` and those after it.
+    /// Returns the handovers that end `epoch` and all later epochs.
     #[must_use]
     pub fn handovers_from(&self, epoch: Epoch) -> &[Handover] {
         let first = usize::try_from(epoch.get()).ok();
         first.and_then(|first| self.handovers.get(first..)).unwrap_or_default()
     }
 
-    /// Begins the next epoch if the handover ends the current one. Answers whether it does.
+    /// Starts the next epoch if `handover` validly ends the current one. Returns whether it did.
     pub fn extend(&mut self, verifier: &dyn Verifier, handover: &Handover) -> bool {
         let (current, vote) = (self.current(), handover.certificate.vote);
         let is_valid = vote.digest == checkpoint_digest(handover.ledger, Some(&handover.roster))
@@ -91,7 +93,8 @@ impl EpochChain {
     }
 }
 
-/// What a checkpoint vote stands for. `next` is the new roster if the epoch ends there.
+/// Returns the digest that a checkpoint vote signs. `next` is the new roster if the checkpoint ends
+/// the epoch.
 pub(crate) fn checkpoint_digest(ledger: Hash, next: Option<&Roster>) -> Hash {
     Hash::of("checkpoint", &(ledger, next.map(Roster::digest)))
 }

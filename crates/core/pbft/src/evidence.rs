@@ -1,7 +1,7 @@
-//! Evidence of equivocation: two votes of one member that no honest member would both sign.
+//! Evidence of equivocation: two conflicting votes signed by the same member.
 //!
-//! The protocol needs none of it to be safe. It is for the people who run the cluster: with the
-//! roster, anyone can check offline that this key has lied.
+//! Safety does not depend on evidence. It lets operators prove offline, with only the roster, that
+//! a member is faulty.
 
 use synod_base::fields;
 
@@ -17,7 +17,7 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// The member that this convicts; `None` if it proves nothing.
+    /// Returns the member that equivocated, or `None` if the evidence is invalid.
     #[must_use]
     pub fn culprit<'a>(
         &self,
@@ -27,7 +27,7 @@ impl Evidence {
         let Self { first, second } = self;
         let committee = epochs.get(first.vote.epoch)?;
         let phase = first.vote.phase;
-        // Releases may write one state in different bytes.
+        // Different releases may encode the same state differently.
         let is_binding = phase != VotePhase::State && phase != VotePhase::Reply;
         let is_proof = is_binding
             && first.voter == second.voter

@@ -1,20 +1,21 @@
-//! When a member wants another primary (§4.5.2).
+//! Decides when to suspect the primary (§4.5.2).
 //!
-//! **Each request has its own deadline.** If any progress reset the timer, a primary could serve all
-//! clients but one for ever.
+//! **Each request has its own deadline.** If any progress reset the timer, a primary could serve
+//! all clients but one forever.
 //!
-//! **The timeout doubles with each view change**, so that it outgrows a slow network. It shrinks again
-//! when requests are quick. A member that awaits a new view starts its timer only when a quorum has left
-//! too, so that it does not run ahead of the others.
+//! **The timeout doubles with each view change**, so that it outgrows a slow network. It shrinks
+//! again when requests are quick. A member that awaits a new view starts its timer only when a
+//! quorum has also left the old view, so that it does not run ahead of the others.
 //!
 //! **The primary must keep pace** (after Clement et al., "Making Byzantine Fault Tolerant Systems
-//! Tolerate Byzantine Faults", NSDI 2009). One that answers just within the timeout would make the
-//! cluster useless. A backup suspects a primary for whose proposals it waits more than half of the time.
-//! A slow network does not do that, since the voting takes longer than the proposal.
+//! Tolerate Byzantine Faults", NSDI 2009). A primary that responds just within the timeout would
+//! make the cluster useless. A backup suspects a primary for whose proposals it waits more than
+//! half of the time. A slow network does not do that, since the voting takes longer than the
+//! proposal.
 //!
-//! Unlike in the paper, suspecting binds nobody: a member says so in its status and votes on. It leaves
-//! when f + 1 members want a later view. So a member that was cut off for a moment does not leave
-//! alone, and then stand aside until the others change their view too.
+//! Unlike in the paper, suspicion is not binding: a member reports it in its status and keeps
+//! voting. It leaves the view only when f + 1 members want a later one. A briefly partitioned
+//! member therefore does not leave alone and sit idle until the next view change.
 
 use core::time::Duration;
 
@@ -27,23 +28,24 @@ const LONG_WAIT: Duration = Duration::from_millis(25);
 
 #[derive(Debug)]
 pub(crate) struct FailureDetector {
-    /// View changes that quick requests have not made up for.
+    /// The timeout's exponent. View changes raise it, and fast requests lower it.
     doublings: u32,
-    /// When the active view began, or when a quorum had left for the awaited one.
+    /// The time at which the active view started, or at which a quorum joined the pending view
+    /// change.
     timer_start: Option<Time>,
     pace: PaceMonitor,
 }
 
-/// How a backup has spent a period of two timeouts.
+/// Measures how long a backup waits for proposals, over periods of two timeouts.
 #[derive(Debug)]
 struct PaceMonitor {
     period_start: Time,
-    /// Since when it has requests, and no proposal is undecided.
+    /// The start of the current wait, in which requests are pending but no proposal is in flight.
     waiting_since: Option<Time>,
-    /// The long waits that have ended in this period, and their sum.
+    /// The number of long waits that ended in this period. `waited` is their total duration.
     waits: u32,
     waited: Duration,
-    /// The verdict on the period before.
+    /// Whether the primary was too slow in the previous period.
     is_slow: bool,
 }
 
@@ -72,14 +74,15 @@ impl FailureDetector {
         self.pace = PaceMonitor::new(now);
     }
 
-    /// A batch was executed, and the oldest request had waited so long.
+    /// Shortens the timeout after a fast batch. `waited` is the age of the oldest request.
     pub(crate) fn on_executed(&mut self, options: &PbftOptions, waited: Duration) {
         if waited < self.timeout(options) / 4 {
             self.doublings = self.doublings.saturating_sub(1);
         }
     }
 
-    /// Notes whether the member waits for a proposal. Answers whether it has just begun to.
+    /// Records whether the member is waiting for a proposal. Returns whether the wait has just
+    /// started.
     pub(crate) fn on_waiting(
         &mut self,
         options: &PbftOptions,
@@ -89,7 +92,8 @@ impl FailureDetector {
         self.pace.observe(now, is_waiting, 2 * options.timeout)
     }
 
-    /// Whether the primary of the active view fails. `oldest` is when the oldest request arrived.
+    /// Returns whether the active view's primary is too slow. `oldest` is the arrival time of the
+    /// oldest request.
     pub(crate) fn suspects_primary(
         &self,
         options: &PbftOptions,
@@ -101,7 +105,7 @@ impl FailureDetector {
             || waits_since.is_some_and(|since| now.since(since) >= self.timeout(options))
     }
 
-    /// Whether the awaited view is overdue.
+    /// Returns whether the pending view change has timed out.
     pub(crate) fn suspects_next_primary(&self, options: &PbftOptions, now: Time) -> bool {
         self.timer_start.is_some_and(|since| now.since(since) >= self.timeout(options))
     }
@@ -125,7 +129,7 @@ impl PaceMonitor {
         }
         let spent = now.since(self.period_start);
         if spent >= period {
-            // One long wait is a matter for the timeout.
+            // A single long wait is left to the request timeout.
             let is_slow = self.waits > 1 && self.waited > spent / 2;
             *self = Self { is_slow, waiting_since: self.waiting_since, ..Self::new(now) };
         }

@@ -1,6 +1,6 @@
-//! SHA-256. The store's own digest is a sum of fast hashes, which a forger could match.
+//! SHA-256 hashing. The store's own digest is a sum of fast hashes, which an attacker could forge.
 //!
-//! Every hash begins with a domain, so that no bytes signed as one thing can pass for another.
+//! Every hash starts with a domain separator, so that a signature is valid for only one purpose.
 
 use alloc::vec::Vec;
 
@@ -17,7 +17,7 @@ fixed_bytes!(
 impl Hash {
     pub const ZERO: Self = Self([0; 32]);
 
-    /// The hash of a value's canonical bytes.
+    /// Hashes a value's canonical encoding.
     #[must_use]
     pub fn of(domain: &str, value: &impl Encode) -> Self {
         // Most values are votes, which fit without growing.
@@ -29,7 +29,7 @@ impl Hash {
     }
 }
 
-/// Hashes bytes that come in parts.
+/// An incremental, domain-separated hasher.
 #[derive(Clone, Debug)]
 pub struct Hasher(Sha256);
 

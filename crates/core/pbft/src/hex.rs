@@ -1,6 +1,6 @@
-//! Keys, signatures and hashes: fixed numbers of bytes that people see as hexadecimal text.
+//! Fixed-size byte strings that display as hexadecimal: keys, signatures and hashes.
 
-/// A newtype over a fixed number of bytes, written as hexadecimal text.
+/// Defines a newtype over a byte array that displays as hexadecimal.
 macro_rules! fixed_bytes {
     ($(#[$doc:meta])* $name:ident($len:literal)) => {
         $(#[$doc])*
@@ -8,7 +8,7 @@ macro_rules! fixed_bytes {
         pub struct $name(pub [u8; $len]);
 
         impl $name {
-            /// Reads what `Display` writes.
+            /// Parses the `Display` format.
             #[must_use]
             pub fn from_hex(text: &str) -> Option<Self> {
                 crate::hex::from_hex(text).map(Self)

@@ -1,4 +1,4 @@
-//! What can happen to a PBFT member.
+//! Inputs to the PBFT state machine.
 
 use synod_base::{Bytes, MemberId, Ticket, Time};
 
@@ -11,27 +11,30 @@ use crate::snapshot::PbftSnapshot;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PbftInput {
-    /// What the wall clock says now. Comes at the start and whenever the clock may have been set.
+    /// The current wall-clock time. Sent at startup and whenever the clock may have been adjusted.
     Clock { wall: Time },
-    /// The journal is durable up to this [`Note`](crate::PbftOutput::Append).
+    /// The journal is durable up to this [`Append`](crate::PbftOutput::Append).
     Durable { ticket: Ticket },
-    /// The state machine is ready for the batch after the last [`Execute`](crate::PbftOutput::Execute).
+    /// The state machine has finished the last [`Execute`](crate::PbftOutput::Execute) and is ready
+    /// for the next batch.
     Executed,
-    /// A message from a member that the transport has made sure of. It may lie.
+    /// A message from a peer. The transport has authenticated the sender, but the content is
+    /// untrusted.
     Receive { from: MemberId, message: PbftMessage },
     /// A request that a client sends to all members.
     Request(SignedRequest),
-    /// The answer to [`ReadSnapshot`](crate::PbftOutput::ReadSnapshot); without bytes if the file is gone.
+    /// The result of [`ReadSnapshot`](crate::PbftOutput::ReadSnapshot). `bytes` is `None` if the
+    /// file is gone.
     SnapshotChunk { to: MemberId, sequence: Sequence, offset: u64, bytes: Option<Bytes> },
-    /// A snapshot of the own state is durable.
+    /// A snapshot of the local state is durable.
     SnapshotCreated(PbftSnapshot),
-    /// The answer to the last [`WriteSnapshot`](crate::PbftOutput::WriteSnapshot) of a file, or to an earlier
-    /// one that shows the file to be useless. `found` is the digest of the state in the file and the
-    /// ledger in it; `None` if it holds no state.
+    /// The result of a file's last [`WriteSnapshot`](crate::PbftOutput::WriteSnapshot), or of an
+    /// earlier one that showed the file to be invalid. `contents` holds the file's state digest and
+    /// ledger, or `None` if the file is invalid.
     SnapshotRead { sequence: Sequence, contents: Option<(Hash, Ledger)> },
-    /// The answer to [`KeepSnapshot`](crate::PbftOutput::PersistSnapshot).
+    /// The result of [`PersistSnapshot`](crate::PbftOutput::PersistSnapshot).
     SnapshotPersisted { sequence: Sequence, is_durable: bool },
-    /// A request that only this member has got, and passes on at once.
+    /// A request that only this member has received. It is broadcast immediately.
     Submit(SignedRequest),
     /// Time has reached [`next_timeout`](crate::Pbft::next_timeout).
     Timeout,

@@ -1,8 +1,8 @@
-//! What a member has promised, and what may leave once that is durable.
+//! Holds back outgoing votes until their journal records are durable.
 //!
-//! The paper's members never lose their memory. Ours crash, and one that forgot a vote could cast
-//! another, like a liar. So each vote has a record in the journal, and waits here for that record's
-//! ticket. The member does not even count its own vote before: a certificate would carry it out.
+//! The paper's members never lose state. Ours can crash, and a member that forgot a vote could cast
+//! a conflicting one. So each vote has a journal record and waits here for that record's ticket.
+//! Until then the member does not count its own vote either, because a certificate could leak it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -16,11 +16,11 @@ use crate::record::JournalRecord;
 pub(crate) struct JournalTracker {
     last: Ticket,
     durable: Ticket,
-    /// Messages, each behind the newest ticket of its time.
+    /// Messages to send, each with the ticket that must be durable first.
     deferred: VecDeque<(Ticket, PbftMessage)>,
-    /// The first record about each batch.
+    /// The ticket of the first record for each batch.
     first_tickets: BTreeMap<Sequence, Ticket>,
-    /// When the first is durable, the records before the second may go.
+    /// Once the first ticket is durable, the records before the second can be deleted.
     pending_compaction: Option<(Ticket, Ticket)>,
 }
 
@@ -29,7 +29,7 @@ impl JournalTracker {
         self.last.next()
     }
 
-    /// The journal has this record, or is to get it.
+    /// Tracks a record that was recovered or is being appended.
     pub(crate) fn add(&mut self, ticket: Ticket, record: &JournalRecord) {
         self.last = ticket;
         if let Some(sequence) = record.sequence() {
@@ -42,20 +42,20 @@ impl JournalTracker {
         self.deferred.push_back((self.last, message));
     }
 
-    /// The next message that may leave.
+    /// Returns the next message whose records are durable.
     pub(crate) fn release(&mut self) -> Option<PbftMessage> {
         self.deferred.front().filter(|(ticket, _)| *ticket <= self.durable)?;
         self.deferred.pop_front().map(|(_, message)| message)
     }
 
-    /// Answers the ticket before which records may go now, if there is a new one.
+    /// Advances the durable ticket. If a compaction is now due, returns the first ticket to keep.
     pub(crate) fn on_durable(&mut self, ticket: Ticket) -> Option<Ticket> {
         self.durable = self.durable.max(ticket);
         self.pending_compaction.take_if(|(after, _)| *after <= ticket).map(|(_, before)| before)
     }
 
-    /// Records about batches up to `sequence` are needed no more. All else that still holds was
-    /// written again from `rewritten` on.
+    /// Schedules deletion of the records for batches up to `sequence`. The caller has appended all
+    /// other live records again, starting at `rewritten`.
     pub(crate) fn schedule_compaction(&mut self, sequence: Sequence, rewritten: Ticket) {
         self.first_tickets = self.first_tickets.split_off(&sequence.next());
         let before = self.first_tickets.values().copied().fold(rewritten, Ticket::min);

@@ -1,6 +1,7 @@
-//! Signatures, as far as the protocol knows them.
+//! Traits for signing and verifying.
 //!
-//! Real members use ed25519. The simulator uses something much faster, which its liars do not forge.
+//! Real members use ed25519. The simulator uses a much faster scheme, which its faulty members do
+//! not forge.
 
 use core::fmt::Debug;
 
@@ -10,7 +11,7 @@ use crate::hex::fixed_bytes;
 fixed_bytes!(PublicKey(32));
 fixed_bytes!(Signature(64));
 
-/// The claim that the owner of a key has signed a hash.
+/// An unverified claim that the owner of `key` has signed `hash`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignatureClaim {
     pub key: PublicKey,
@@ -18,18 +19,18 @@ pub struct SignatureClaim {
     pub signature: Signature,
 }
 
-/// Checks signatures. All members must agree on every signature, whether they check it alone or in
-/// a batch. Otherwise a client could make a request that splits them.
+/// Verifies signatures. Single and batch verification must agree on every signature, or a client
+/// could craft a request that only some members accept.
 pub trait Verifier: Debug + Send + Sync {
     fn verify(&self, claim: &SignatureClaim) -> bool;
 
-    /// Whether all claims hold.
+    /// Returns whether all signatures are valid.
     fn verify_all(&self, claims: &[SignatureClaim]) -> bool {
         claims.iter().all(|claim| self.verify(claim))
     }
 }
 
-/// Holds one secret key.
+/// Signs with one secret key.
 pub trait Signer: Verifier {
     fn public_key(&self) -> PublicKey;
 

@@ -1,13 +1,13 @@
-//! The protocol's own share of the replicated state: how far execution has come, the agreed time, the
+//! The protocol's part of the replicated state: the last executed batch, the agreed time, the
 //! roster, and each client's last timestamp (§4.1).
 //!
-//! A faulty primary may order a request twice, or long after its client has given up. So execution
-//! decides what counts, the same way on every member. A request counts if its timestamp is above the
-//! last of its session and near the agreed time. A session that the ledger forgets raises its key's
-//! *floor*, below which no request of an unknown session counts.
+//! A faulty primary may order a request twice, or long after its client has given up. So requests
+//! are filtered deterministically at execution. A request is admitted if its timestamp is newer
+//! than its session's last one and close to the agreed time. Evicting a session raises its key's
+//! *floor*, below which requests of unknown sessions are ignored.
 //!
-//! The ledger hashes every batch into a chain. The state machine is deterministic, so the chain stands
-//! for its state too, and a checkpoint costs no pass over the keys.
+//! The ledger hashes every batch into a chain. The state machine is deterministic, so the chain
+//! also identifies its state, and a checkpoint needs no scan of the keys.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -30,19 +30,19 @@ pub struct Ledger {
     sequence: Sequence,
     time: Time,
     history: Hash,
-    /// The epoch of the next batch, the last batch of the epoch before, and the roster.
+    /// The epoch of the next batch. `start` is the last batch of the previous epoch.
     epoch: Epoch,
     start: Sequence,
     roster: Roster,
-    /// The next roster that each member has last consented to.
+    /// The digest of the roster that each member last endorsed.
     endorsements: BTreeMap<MemberId, Hash>,
     clients: BTreeMap<PublicKey, SessionTimestamps>,
 }
 
-/// The last timestamps of one key.
+/// The last timestamp of each session of one client key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct SessionTimestamps {
-    /// No forgotten session had a later one.
+    /// An upper bound on the timestamps of evicted sessions.
     floor: Time,
     last: BTreeMap<u64, Time>,
 }
@@ -53,23 +53,24 @@ pub struct BatchExecution {
     pub sequence: Sequence,
     /// The batch's digest.
     pub digest: Hash,
-    /// The bytes of all its requests, also of those that do not count.
+    /// The encoded size of all requests, including those that were not admitted.
     pub size: usize,
-    /// The agreed time. It goes back only when the members' clocks were far ahead and have been set right.
+    /// The agreed time. It decreases only after the members' clocks were far ahead and have been
+    /// corrected.
     pub time: Time,
-    /// The requests that count, in order.
+    /// The admitted requests, in order.
     pub requests: Vec<(SignedRequest, RequestVerdict)>,
-    /// The ledger after the batch, if that is a checkpoint. A snapshot may be cut only there, and
-    /// holds this ledger.
+    /// The ledger after the batch, if the batch is a checkpoint. Snapshots are taken only at
+    /// checkpoints and include this ledger.
     pub checkpoint: Option<Ledger>,
 }
 
-/// What the ledger makes of a request that counts.
+/// The ledger's decision on an admitted request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestVerdict {
-    /// Execute its commands, as far as this access goes.
+    /// Execute the request's commands with this access level.
     Admitted(AccessLevel),
-    /// So many members consent to the roster now. It takes over when there are `needed`.
+    /// `count` members have endorsed the roster. It takes effect at `needed`.
     Endorsed {
         count: u32,
         needed: u32,
@@ -77,29 +78,31 @@ pub enum RequestVerdict {
     Rejected(PbftRequestError),
 }
 
-/// Why a request is not executed.
+/// The reason a request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 pub enum PbftRequestError {
-    #[error("too many requests of this key are waiting")]
+    #[error("too many pending requests for this key")]
     Busy,
     #[error("the request's time is too far from the cluster's; set the client's clock")]
     ClockSkew,
-    #[error("the request's signature does not hold; is the roster that of this cluster?")]
+    #[error("the request's signature is invalid; check that the roster belongs to this cluster")]
     InvalidSignature,
     #[error("only a member's key can endorse a roster")]
     NotMember,
-    #[error("the roster has changed meanwhile, or the new one cannot follow it; try again")]
+    #[error(
+        "the roster was changed concurrently, or the new one is not a valid successor; try again"
+    )]
     RosterConflict,
-    #[error("the session has had this request or a later one")]
+    #[error("the session has already sent this request or a later one")]
     Stale,
     #[error("the roster does not list this key")]
     UnknownKey,
-    #[error("the request is longer than a batch may be")]
+    #[error("the request exceeds the maximum batch size")]
     TooLarge,
 }
 
 impl Ledger {
-    /// The ledger before the first batch.
+    /// Creates the ledger as of before the first batch.
     #[must_use]
     pub fn new(founders: Roster) -> Self {
         Self {
@@ -114,31 +117,31 @@ impl Ledger {
         }
     }
 
-    /// The last batch executed.
+    /// Returns the sequence number of the last executed batch.
     #[must_use]
     pub fn sequence(&self) -> Sequence {
         self.sequence
     }
 
-    /// The agreed time.
+    /// Returns the agreed time.
     #[must_use]
     pub fn time(&self) -> Time {
         self.time
     }
 
-    /// The epoch that orders the next batch.
+    /// Returns the epoch that orders the next batch.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Whether the last batch was the last of its epoch.
+    /// Returns whether the last executed batch ended its epoch.
     #[must_use]
     pub fn ends_epoch(&self) -> bool {
         self.epoch > Epoch::ZERO && self.start == self.sequence
     }
 
-    /// Covers every batch so far, the clients' timestamps and the roster.
+    /// Returns a digest that covers every batch so far, the clients' timestamps and the roster.
     #[must_use]
     pub fn digest(&self) -> Hash {
         Hash::of("ledger", self)
@@ -152,7 +155,7 @@ impl Ledger {
         self.endorsements.iter().map(|(member, roster)| (*member, *roster))
     }
 
-    /// The vote for a checkpoint here.
+    /// Returns the checkpoint vote for the current state.
     pub(crate) fn checkpoint_vote(&self) -> PbftVote {
         let next = self.ends_epoch().then_some(&self.roster);
         PbftVote {
@@ -164,14 +167,14 @@ impl Ledger {
         }
     }
 
-    /// Whether the request is later than all that its session has had.
+    /// Returns whether the request is newer than all admitted requests of its session.
     pub(crate) fn is_new(&self, request: &SignedRequest) -> bool {
         self.clients.get(&request.client()).is_none_or(|sessions| {
             request.timestamp() > *sessions.last.get(&request.session()).unwrap_or(&sessions.floor)
         })
     }
 
-    /// Takes the next batch.
+    /// Applies the next batch.
     pub(crate) fn execute(
         &mut self,
         options: &PbftOptions,
@@ -207,8 +210,11 @@ impl Ledger {
         BatchExecution { sequence, digest, size: batch.size(), time, requests, checkpoint }
     }
 
-    /// No primary can turn the time back by more than backups accept. A time that is further back shows that the
-    /// honest members' clocks were set back, and holding on to the old time would refuse every request.
+    /// Advances the agreed time, or resets it after a clock correction.
+    ///
+    /// A primary can backdate a batch only as far as the backups tolerate. An even older time means
+    /// that the honest members' clocks were set back, and keeping the old time would reject every
+    /// request.
     fn update_time(&mut self, options: &PbftOptions, time: Time) {
         let is_set_back = self.time.since(time) > 2 * options.clock_skew_max + options.timeout_max;
         // The null request has no time.
@@ -217,7 +223,8 @@ impl Ledger {
         }
     }
 
-    /// Remembers the request if it counts, and answers what its key may do.
+    /// Records the request's timestamp and returns its key's access, or `None` if the request must
+    /// be ignored.
     fn admit(&mut self, options: &PbftOptions, request: &SignedRequest) -> Option<AccessLevel> {
         let access = self.roster.access(request.client())?;
         let timestamp = request.timestamp();
@@ -257,8 +264,8 @@ impl Ledger {
         RequestVerdict::Endorsed { count: count as u32, needed: needed as u32 }
     }
 
-    /// Forgets the old sessions of keys that have many. The others keep theirs, so that their floor does not rise
-    /// while the clocks are wrong.
+    /// Evicts expired sessions, but only for keys that have many. Other keys keep theirs, so that
+    /// their floor does not rise while the clocks are wrong.
     fn evict_expired_sessions(&mut self, options: &PbftOptions) {
         let crowded =
             self.clients.values_mut().filter(|it| it.last.len() > options.sessions_max / 16);
@@ -273,7 +280,8 @@ impl Ledger {
 }
 
 impl SessionTimestamps {
-    /// A key with too many sessions harms only itself: the floor is its own.
+    /// Raises the floor to the median timestamp. The floor is per key, so other clients are
+    /// unaffected.
     fn evict_older_half(&mut self) {
         let mut timestamps: Vec<Time> = self.last.values().copied().collect();
         timestamps.sort_unstable();
@@ -282,7 +290,7 @@ impl SessionTimestamps {
     }
 }
 
-variants!(PbftRequestError, "a refusal" {
+variants!(PbftRequestError, "a rejection reason" {
     0 => Busy, 1 => ClockSkew, 2 => InvalidSignature, 3 => NotMember, 4 => RosterConflict, 5 => Stale, 6 => UnknownKey,
     7 => TooLarge,
 });
@@ -332,7 +340,7 @@ fn decode_map<K: Decode + Ord, V: Decode>(
     let start = input.clone();
     let pairs = Vec::<(K, V)>::decode(input)?;
     if !pairs.is_sorted_by(|one, next| one.0 < next.0) {
-        return Err(start.error("keys that rise"));
+        return Err(start.error("keys in ascending order"));
     }
     Ok(pairs.into_iter().collect())
 }

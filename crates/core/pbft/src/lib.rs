@@ -1,29 +1,29 @@
-//! PBFT as a value (Castro and Liskov, "Practical Byzantine Fault Tolerance", OSDI 1999; section
-//! numbers in this crate are of that paper).
+//! PBFT as a sans-I/O state machine (Castro and Liskov, "Practical Byzantine Fault Tolerance", OSDI
+//! 1999; section numbers in this crate refer to that paper).
 //!
-//! Of 3f + 1 members, f may do anything: lie, stay silent, or work together. The others still
-//! execute the same requests in the same order. [`Pbft`] is given time, requests, messages and
-//! completions as [`PbftInput`]s and answers with [`PbftOutput`]s in order. It owns no clock, disk or
+//! Of 3f + 1 members, f may be Byzantine: they may lie, stay silent or collude. The others still
+//! execute the same requests in the same order. [`Pbft`] takes time, requests, messages and I/O
+//! completions as [`PbftInput`]s and returns ordered [`PbftOutput`]s. It owns no clock, disk or
 //! network, and signs through a [`Signer`].
 //!
-//! | to learn | read |
+//! | topic | modules |
 //! |---|---|
-//! | who takes part, and how many make a quorum | `roster`, `committee`, `epochs` |
-//! | what members sign | `vote`, `tally`, `evidence` |
-//! | what clients send, and what they believe (§4.1) | `request`, `pending`, `ledger`, `reply` |
+//! | membership and quorum sizes | `roster`, `committee`, `epochs` |
+//! | signed votes | `vote`, `tally`, `evidence` |
+//! | client requests and replies (§4.1) | `request`, `pending`, `ledger`, `reply` |
 //! | the three phases (§4.2) | `ordering` |
 //! | checkpoints and watermarks (§4.3) | `checkpoints` |
-//! | how a primary is replaced (§4.4, §4.5.2) | `suspicion`, `views`, `view_change` |
-//! | how a member catches up | `peers`, `decisions`, `transfer` |
-//! | what survives a crash | `journal`, `restored` |
+//! | view changes (§4.4, §4.5.2) | `failure_detector`, `views`, `view_change` |
+//! | catching up | `peers`, `decisions`, `transfer` |
+//! | crash recovery | `journal`, `recovery` |
 //!
-//! Where we leave the paper:
+//! Differences from the paper:
 //!
 //! - Everything is signed; there are no MACs. So a third party can check any vote, and a faulty
 //!   client cannot make a request that only some members accept.
-//! - Members crash and come back. A vote leaves only when the journal has it.
-//! - Reads are ordered like writes. The paper's fast path for them is not live under a faulty primary
-//!   (Berger, Reiser and Bessani, SRDS 2021).
+//! - Members crash and restart. A vote is sent only after its journal record is durable.
+//! - Reads are ordered like writes. The paper's fast path for them is not live under a faulty
+//!   primary (Berger, Reiser and Bessani, SRDS 2021).
 //! - Signatures are checked in the core, not before it. Only the core knows the epoch's keys, and
 //!   which votes it no longer needs.
 

@@ -1,7 +1,7 @@
-//! What members send each other.
+//! Messages between members.
 //!
-//! Whatever can change the order carries its own proof, so it does not matter who delivers it. Statuses
-//! and questions are unsigned: the transport vouches for their sender, who speaks only for itself.
+//! Every message that can affect the order is signed, so any member may relay it. Status and fetch
+//! messages are unsigned: they concern only their sender, which the transport authenticates.
 
 use alloc::vec::Vec;
 
@@ -20,28 +20,28 @@ use crate::vote::{QuorumCertificate, SignedVote};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PbftMessage {
-    /// Answers `WantBody`.
+    /// The reply to `FetchBatch`.
     Batch {
         sequence: Sequence,
         batch: RequestBatch,
     },
     Checkpoint(SignedVote),
-    /// Answers `WantChunk`; without bytes if the snapshot is gone.
+    /// The reply to `FetchChunk`. `bytes` is `None` if the snapshot is gone.
     Chunk {
         sequence: Sequence,
         offset: u64,
         bytes: Option<Bytes>,
     },
     Commit(SignedVote),
-    /// Answers `WantDecisions`.
+    /// The reply to `FetchDecisions`.
     Decisions(Vec<CommittedBatch>),
     Evidence(Evidence),
     Handover(Handover),
     NewView(NewView),
-    /// Answers `WantDecisions` when they are no longer kept.
+    /// The reply to `FetchDecisions` if the decisions were compacted.
     Offer(SnapshotOffer),
-    /// `proposal` is the primary's signature of the same vote. A member that was told something else
-    /// can convict the primary with it.
+    /// `proposal` is the primary's signature of the same vote. It lets a member that received a
+    /// different proposal prove that the primary equivocated.
     Prepare {
         signed: SignedVote,
         proposal: Signature,
@@ -50,7 +50,7 @@ pub enum PbftMessage {
         signed: SignedVote,
         batch: RequestBatch,
     },
-    /// A client's request, passed on.
+    /// A relayed client request.
     Request(SignedRequest),
     /// A stable checkpoint.
     Stable(QuorumCertificate),
@@ -69,16 +69,16 @@ pub enum PbftMessage {
     },
 }
 
-/// Where a member stands. The others send again what it lacks.
+/// A member's progress. Peers use it to decide which messages to resend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PbftStatus {
     pub epoch: Epoch,
     pub view: View,
-    /// Whether it has the view's beginning. Otherwise it waits for the new view.
+    /// `false` while the member waits for the new-view message of `view`.
     pub is_active: bool,
-    /// Whether it would like the next view.
+    /// Whether the member suspects the primary and wants the next view.
     pub suspects: bool,
-    /// Whether it has had work for a while, and has executed nothing.
+    /// Whether the member has had pending work for a while without executing a batch.
     pub is_stalled: bool,
     pub stable: Sequence,
     pub executed: Sequence,

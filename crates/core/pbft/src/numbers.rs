@@ -1,6 +1,6 @@
-//! The three numbers that place a vote: epoch, view and sequence.
+//! Epoch, view and sequence numbers.
 //!
-//! A liar may send any number, so their arithmetic saturates.
+//! A faulty member may send any number, so their arithmetic saturates.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -58,14 +58,14 @@ macro_rules! number {
 }
 
 number!(
-    /// The time in which one roster is in force. The founders' is 0.
+    /// A period with one roster. The first epoch is 0.
     Epoch
 );
 number!(
-    /// A batch's place in the order. The first is 1, and it goes on across epochs.
+    /// A batch's position in the total order. Starts at 1 and continues across epochs.
     Sequence
 );
 number!(
-    /// The time in which one member is the primary. Each epoch begins with view 0.
+    /// A period with one primary. Each epoch starts with view 0.
     View
 );

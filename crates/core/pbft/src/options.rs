@@ -1,32 +1,36 @@
-//! Bounds and times of the protocol.
+//! Protocol limits and timeouts.
 
 use core::time::Duration;
 
-/// All members of a cluster must have the same options: they decide what is valid.
+/// All members of a cluster must use the same options, because validation depends on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PbftOptions {
-    /// K: every so many batches there is a checkpoint.
+    /// K: the number of batches between checkpoints.
     pub checkpoint_period: u64,
     /// k: how far above the stable checkpoint a member votes. At least three periods, since the
-    /// primary leaves one to backups whose checkpoint becomes stable later than its own.
+    /// primary leaves one as slack for backups whose checkpoint becomes stable later.
     pub window: u64,
-    /// Batches that the primary has undecided at a time. Requests gather meanwhile (§5.1).
+    /// Maximum number of undecided proposals. Further requests accumulate for the next batch
+    /// (§5.1).
     pub in_flight_max: usize,
-    /// Also the most that one request may have.
+    /// Maximum size of a batch, and thus of a request.
     pub batch_bytes_max: usize,
-    /// Of one client key.
+    /// Maximum size of the pending requests per client key.
     pub pending_bytes_max: usize,
-    /// Sessions of one client key that the ledger remembers, and that may have a request pending.
+    /// Maximum number of sessions per client key, both in the ledger and among pending requests.
     pub sessions_max: usize,
-    /// How far a request's timestamp may be from the agreed time. A member holds it for half as long.
+    /// Maximum distance of a request's timestamp from the agreed time. A request stays pending for
+    /// at most half as long.
     pub request_lifetime: Duration,
-    /// How far the primary's clock may be from a backup's.
+    /// Maximum difference between the primary's clock and a backup's.
     pub clock_skew_max: Duration,
-    /// How often members tell each other where they stand, and look at their timers.
+    /// The interval at which members broadcast their status and check their timers.
     pub tick: Duration,
-    /// How long a request may wait before the primary is suspected. It doubles with each view change.
+    /// The time a request may wait before the primary is suspected. It doubles with each view
+    /// change.
     pub timeout: Duration,
-    /// At most a quarter of `request_lifetime`, or no request would wait so long.
+    /// The cap on the doubled timeout. At most a quarter of `request_lifetime`, or requests would
+    /// expire first.
     pub timeout_max: Duration,
     /// Bytes of a snapshot or of decisions in one message.
     pub chunk_bytes: u32,
@@ -52,7 +56,7 @@ impl Default for PbftOptions {
 }
 
 impl PbftOptions {
-    /// How long something may be missing before it is sent again.
+    /// Returns the retransmission delay.
     pub(crate) fn resend_after(&self) -> Duration {
         self.timeout / 4
     }

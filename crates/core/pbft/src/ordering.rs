@@ -1,13 +1,16 @@
-//! The three phases that give a batch its place (§4.2).
+//! The three phases that assign a sequence number to a batch (§4.2).
 //!
-//! 1. **Pre-prepare.** The primary proposes a batch for a sequence number. That is its prepare vote.
-//! 2. **Prepare.** A backup votes for the first proposal that it gets for that number in that view. With
-//!    the same vote from a quorum, the batch is *prepared*. Two quorums share an honest member, so no
-//!    other batch can be prepared there in this view.
-//! 3. **Commit.** A member that has it prepared says so. With that from a quorum, the batch is
-//!    *decided*: f + 1 honest members can prove that it was prepared, so every later view keeps it.
+//! 1. **Pre-prepare.** The primary proposes a batch for a sequence number. That is its prepare
+//!    vote.
+//! 2. **Prepare.** A backup votes for the first proposal that it gets for that number in that view.
+//!    With the same vote from a quorum, the batch is *prepared*. Two quorums share an honest
+//!    member, so no other batch can be prepared there in this view.
+//! 3. **Commit.** A member that has prepared the batch sends a commit vote. With commit votes from
+//!    a quorum, the batch is *decided*: f + 1 honest members can prove that it was prepared, so
+//!    every later view keeps it.
 //!
-//! A member votes only in the view in which it is active. It believes a quorum of commits from any view.
+//! A member votes only in the view in which it is active. It accepts a quorum of commits from any
+//! view.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -29,24 +32,25 @@ use crate::record::JournalRecord;
 use crate::tally::VoteTally;
 use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 
-/// The voting of one epoch, between the watermarks.
+/// The voting state of one epoch, between the watermarks.
 #[derive(Debug, Default)]
 pub(crate) struct OrderingState {
     slots: BTreeMap<Sequence, VotingSlot>,
-    /// The numbers with a proposal of this view that are not decided.
+    /// Sequence numbers that were proposed in this view and are undecided.
     in_flight: BTreeSet<Sequence>,
-    /// The highest number with a proposal of this view.
+    /// The highest sequence number proposed in this view.
     last_proposed: Sequence,
-    /// The view in which the operator was last told of the primary's clock.
+    /// The last view in which clock skew was reported.
     clock_warned: Option<View>,
 }
 
-/// What is known of one sequence number.
+/// The voting state of one sequence number.
 #[derive(Debug, Default)]
 struct VotingSlot {
     /// The newest pre-prepare that this member has accepted.
     proposal: Option<SignedVote>,
-    /// Every batch that it has voted for here. A later view may come back to any of them.
+    /// Every batch that this member has voted for in this slot. A later view may propose any of
+    /// them again.
     batches: Vec<RequestBatch>,
     prepares: VoteTally,
     /// The newest prepared certificate.
@@ -54,7 +58,7 @@ struct VotingSlot {
     commits: VoteTally,
 }
 
-/// [`OrderingState`] with what it borrows for one step.
+/// [`OrderingState`] together with the components that it borrows for one step.
 pub(crate) struct Orderer<'a> {
     pub(crate) state: &'a mut OrderingState,
     pub(crate) context: &'a mut PbftContext,
@@ -63,12 +67,12 @@ pub(crate) struct Orderer<'a> {
     pub(crate) pending: &'a mut RequestQueue,
     /// The view in which this member votes; `None` during a view change.
     pub(crate) active_view: Option<View>,
-    /// How long a message may take, as far as this member has learned.
+    /// The current timeout, used as an upper bound on message delay.
     pub(crate) timeout: Duration,
 }
 
 impl OrderingState {
-    /// Whether a proposal of this view is undecided.
+    /// Returns whether a proposal of this view is undecided.
     pub(crate) fn is_busy(&self) -> bool {
         !self.in_flight.is_empty()
     }
@@ -77,7 +81,7 @@ impl OrderingState {
         self.slots.get(&sequence)?.batch(digest)
     }
 
-    /// The prepared certificates above the low watermark, for a view change.
+    /// Returns the prepared certificates above the low watermark, for a view change.
     pub(crate) fn prepared(&self, low: Sequence) -> Vec<QuorumCertificate> {
         self.slots.range(low.next()..).filter_map(|(_, slot)| slot.prepared.clone()).collect()
     }
@@ -87,7 +91,7 @@ impl OrderingState {
         self.last_proposed = Sequence::ZERO;
     }
 
-    /// Drops what is below the low watermark, and notes what has been decided.
+    /// Drops the slots up to the low watermark, and removes decided batches from `in_flight`.
     pub(crate) fn prune(&mut self, low: Sequence, decisions: &DecisionLog) {
         while self.slots.first_key_value().is_some_and(|(sequence, _)| *sequence <= low) {
             self.slots.pop_first();
@@ -133,7 +137,8 @@ impl OrderingState {
 }
 
 impl Orderer<'_> {
-    /// As the primary, proposes the requests that wait, while there is room. The numbers up to `taken` are decided.
+    /// On the primary, proposes pending requests until the in-flight limit or the window is
+    /// reached. Sequence numbers up to `last_decided` are skipped.
     pub(crate) fn propose(&mut self, last_decided: Sequence) {
         let Some(view) = self.active_view.filter(|view| self.primary(*view) == self.context.id)
         else {
@@ -161,7 +166,7 @@ impl Orderer<'_> {
         }
         self.count_prepare(signed);
         let Some(slot) = self.state.slots.get(&sequence) else { return };
-        // Only a vote with a good signature is counted, and only the primary's first in its view.
+        // The tally holds only validly signed votes, and only the primary's first one in its view.
         let is_first = slot.prepares.get(signed.voter) == Some(&signed);
         if is_first
             && self.active_view == Some(view)
@@ -194,7 +199,7 @@ impl Orderer<'_> {
         if let Some(evidence) = slot.commits.contradiction(&signed) {
             return self.context.record_evidence(evidence);
         }
-        // The own vote is kept even so, for members that have missed it.
+        // This member's own vote is kept even after the decision, so that it can be resent.
         let is_needed = !self.decisions.is_decided(sequence) || signed.voter == self.context.id;
         if is_needed
             && slot.commits.is_new(&signed)
@@ -208,7 +213,7 @@ impl Orderer<'_> {
         }
     }
 
-    /// Accepts the pre-prepares with which a valid new view begins.
+    /// Accepts the pre-prepares of a valid new-view message.
     pub(crate) fn on_new_view(&mut self, proposals: &[SignedVote]) {
         for proposal in proposals {
             let PbftVote { view, sequence, .. } = proposal.vote;
@@ -220,7 +225,7 @@ impl Orderer<'_> {
         }
     }
 
-    /// After a start, casts the votes again that the journal shows for the active view.
+    /// Repeats the journaled votes of the active view after a restart.
     pub(crate) fn resume(&mut self) {
         let Some(view) = self.active_view else { return };
         let slots = self.state.slots.values();
@@ -294,8 +299,8 @@ impl Orderer<'_> {
         self.context.journal.send_when_durable(PbftMessage::Commit(own));
     }
 
-    /// Whether the primary's time is near this member's (§4.6). A proposal may have been on its way for
-    /// as long as messages take.
+    /// Returns whether the batch's time is close to the local clock (§4.6), allowing for message
+    /// delay.
     fn is_timely(&mut self, view: View, batch: &RequestBatch) -> bool {
         let (wall, skew) = (self.context.wall_time(), self.context.options.clock_skew_max);
         let is_timely = batch.time() <= wall + skew && wall <= batch.time() + skew + self.timeout;
@@ -305,7 +310,8 @@ impl Orderer<'_> {
         is_timely
     }
 
-    /// Whether clients of the roster have signed all requests. Otherwise a primary could make them up.
+    /// Returns whether the batch fits the size limit and every request is signed by a key in the
+    /// roster. This stops a primary from forging requests.
     fn has_valid_requests(&self, batch: &RequestBatch) -> bool {
         let committee = self.context.committee();
         let requests = batch.requests().iter();
@@ -339,7 +345,7 @@ impl VotingSlot {
         self.prepared.as_ref().is_some_and(|prepared| prepared.vote.view == view)
     }
 
-    /// The message with this member's prepare vote. The primary's brings the batch along.
+    /// Builds the message for this member's prepare vote. The primary's message includes the batch.
     fn prepare_message(&self, own: SignedVote, proposal: SignedVote) -> PbftMessage {
         match self.batch(own.vote.digest).filter(|_| own == proposal) {
             Some(batch) => PbftMessage::PrePrepare { signed: own, batch: batch.clone() },

@@ -1,4 +1,4 @@
-//! What a PBFT member wants done.
+//! Outputs of the PBFT state machine.
 
 use alloc::vec::Vec;
 
@@ -11,52 +11,57 @@ use crate::record::JournalRecord;
 use crate::request::SignedRequest;
 use crate::snapshot::PbftSnapshot;
 
-/// What a step wants done, in order.
+/// The actions that the caller must perform, in order.
 pub type PbftOutputs = Vec<PbftOutput>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PbftOutput {
-    /// Tell the operator.
+    /// Report an event to the operator.
     Event(PbftEvent),
-    /// Execute a batch, then report [`Executed`](crate::PbftInput::Executed). One is under way at a time.
+    /// Execute a batch, then report [`Executed`](crate::PbftInput::Executed). At most one is in
+    /// flight.
     Execute(BatchExecution),
-    /// The journal's records before this one may go.
+    /// The journal records before this ticket can be deleted.
     Compact { before: Ticket },
-    /// Replace the state by that of the snapshot which was kept last.
+    /// Replace the state with the most recently persisted snapshot.
     InstallSnapshot(PbftSnapshot),
-    /// The received file holds the state that f + 1 members vouch for. Make it durable under its real
-    /// name, and report [`SnapshotKept`](crate::PbftInput::SnapshotPersisted). No other file may get that far.
+    /// The received file matches the digest that f + 1 members signed. Make it durable under its
+    /// final name, and report [`SnapshotPersisted`](crate::PbftInput::SnapshotPersisted). An
+    /// unverified file must never get that name.
     PersistSnapshot(PbftSnapshot),
-    /// Append a record to the journal and report [`Durable`](crate::PbftInput::Durable). Tickets count
-    /// the journal's records without gaps, also across restarts.
+    /// Append a record to the journal and report [`Durable`](crate::PbftInput::Durable). Tickets
+    /// are consecutive, even across restarts.
     Append { ticket: Ticket, record: JournalRecord },
-    /// Read about `len` bytes of a snapshot and report [`SnapshotChunk`](crate::PbftInput::SnapshotChunk).
+    /// Read about `len` bytes of a snapshot and report
+    /// [`SnapshotChunk`](crate::PbftInput::SnapshotChunk).
     ReadSnapshot { to: MemberId, sequence: Sequence, offset: u64, len: u32 },
-    /// This member does not take the request. Others may, and a forged copy has the digest of the real one.
+    /// This member rejected the request. That is not final: other members may accept it, and a
+    /// forged copy has the same digest as the real request.
     Rejected { request: SignedRequest, reason: PbftRequestError },
-    /// Send a message now; whatever it promises is durable. It may be lost, reordered or repeated.
+    /// Send a message now; the records it depends on are durable. It may be lost, reordered or
+    /// duplicated.
     Send { to: MemberId, message: PbftMessage },
-    /// Append bytes to the snapshot being received; at offset zero, begin it anew. After the last
-    /// bytes, report [`SnapshotRead`](crate::PbftInput::SnapshotRead).
+    /// Append bytes to the incoming snapshot; offset zero starts a new file. After the last bytes,
+    /// report [`SnapshotRead`](crate::PbftInput::SnapshotRead).
     WriteSnapshot { snapshot: PbftSnapshot, offset: u64, bytes: Bytes },
 }
 
-/// What an operator should know of.
+/// A protocol event to report to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PbftEvent {
-    /// The primary's clock, or this member's, is off by more than is allowed.
+    /// The primary's clock differs too much from this member's.
     ClockSkew {
         primary: MemberId,
     },
-    /// A quorum has signed another history than this member has executed. More than f members
-    /// are faulty, or this member's data is.
+    /// A quorum has signed a history that differs from the one this member executed. Either more
+    /// than f members are faulty, or the local data is corrupt.
     Diverged {
         sequence: Sequence,
     },
     EpochStarted {
         epoch: Epoch,
     },
-    /// There is evidence against this member now.
+    /// New evidence proves that `member` signed conflicting votes.
     Equivocated {
         member: MemberId,
     },
@@ -64,11 +69,11 @@ pub enum PbftEvent {
         view: View,
         primary: MemberId,
     },
-    /// It has left the views before this one.
+    /// This member has started a view change to `view`.
     ViewChanging {
         view: View,
     },
-    /// A member has sent a snapshot that is not the state it had signed for.
+    /// A peer sent a snapshot that does not match the digest it signed.
     SnapshotMismatch {
         from: MemberId,
     },

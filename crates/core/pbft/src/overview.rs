@@ -1,4 +1,4 @@
-//! What a member looks like from outside.
+//! A summary of a member's state, for status reports.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -13,7 +13,7 @@ use crate::vote::QuorumCertificate;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PbftOverview {
     pub id: MemberId,
-    /// Whether the current roster lists it with the key that it has.
+    /// Whether the current roster lists this member with its key.
     pub is_voter: bool,
     pub status: PbftStatus,
     pub primary: MemberId,
@@ -21,21 +21,21 @@ pub struct PbftOverview {
     pub time: Time,
     /// The member's own clock.
     pub wall: Time,
-    /// How long a request may wait now before the primary is suspected.
+    /// The current request timeout, after which the primary is suspected.
     pub timeout: Duration,
-    /// Requests that wait to be executed.
+    /// The number of requests waiting for execution.
     pub pending: usize,
     /// The proof of the stable checkpoint; `None` at the start of an epoch.
     pub stable: Option<QuorumCertificate>,
     /// The commit certificate of the last batch executed, if it is still kept.
     pub committed: Option<QuorumCertificate>,
-    /// The digests of the next rosters that members have consented to.
+    /// The digest of the next roster that each member has endorsed.
     pub endorsements: Vec<(MemberId, Hash)>,
     pub evidence: Vec<Evidence>,
     pub peers: Vec<PeerOverview>,
 }
 
-/// What another member has last said of itself.
+/// A peer's last reported status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerOverview {
     pub id: MemberId,

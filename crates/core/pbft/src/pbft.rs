@@ -1,4 +1,4 @@
-//! The member: its parts, and the step function that leads each input to the part it concerns.
+//! The top-level state machine, which dispatches each input to a protocol component.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -30,7 +30,7 @@ use crate::transfer::StateTransfer;
 use crate::view_change::NewView;
 use crate::views::ViewState;
 
-/// A member of a PBFT cluster, as a value.
+/// The protocol state of one member of a PBFT cluster.
 #[derive(Debug)]
 pub struct Pbft {
     context: PbftContext,
@@ -42,19 +42,22 @@ pub struct Pbft {
     detector: FailureDetector,
     transfer: StateTransfer,
     views: ViewState,
-    /// When it last executed a batch or had nothing to do.
+    /// The last time this member executed a batch or was idle.
     last_progress: Time,
     next_tick: Time,
 }
 
 impl Pbft {
-    /// Starts a member. What it wants done first comes with the first [`flush`](Self::flush).
+    /// Starts a member. The first [`flush`](Self::flush) returns its initial outputs.
     ///
     /// # Panics
-    /// When the window is shorter than three checkpoint periods.
+    /// Panics if the window is shorter than three checkpoint periods.
     #[must_use]
     pub fn open(now: Time, options: PbftOptions, restored: PbftStartState) -> Self {
-        assert!(options.window >= 3 * options.checkpoint_period, "the window has three periods");
+        assert!(
+            options.window >= 3 * options.checkpoint_period,
+            "the window must span at least three checkpoint periods"
+        );
         let RecoveredComponents { context, checkpoints, decisions, ordering, views, snapshot } =
             restored.replay(now, options);
         let mut pbft = Self {
@@ -74,14 +77,14 @@ impl Pbft {
         pbft
     }
 
-    /// [`take`](Self::take), then [`flush`](Self::flush).
+    /// Calls [`handle`](Self::handle), then [`flush`](Self::flush).
     pub fn step(&mut self, now: Time, input: PbftInput) -> PbftOutputs {
         self.handle(now, input);
         self.flush(now)
     }
 
-    /// Takes one input. What follows from it comes with the next [`flush`](Self::flush): requests taken
-    /// together have their signatures checked together, and share a batch.
+    /// Handles one input and buffers its outputs until the next [`flush`](Self::flush). Requests
+    /// handled between two flushes are verified together and share a batch.
     pub fn handle(&mut self, now: Time, input: PbftInput) {
         self.context.now = now;
         match input {
@@ -114,7 +117,7 @@ impl Pbft {
         }
     }
 
-    /// What is to be done after the inputs taken since the last time, in order.
+    /// Advances the protocol and returns all outputs since the last flush, in order.
     #[must_use]
     pub fn flush(&mut self, now: Time) -> PbftOutputs {
         self.context.now = now;
@@ -130,7 +133,8 @@ impl Pbft {
             if let Some(new_view) = self.views.make_new_view(&self.context) {
                 self.start_view(&new_view);
             }
-            // A primary that was started on an empty disk by mistake would propose at numbers that it has used.
+            // Wait for the peers' progress: a primary started on an empty disk by mistake would
+            // otherwise reuse sequence numbers.
             if let Some(last_decided) = self.peers.executed(&self.context.committee().roster) {
                 self.orderer().propose(last_decided);
             }
@@ -139,7 +143,7 @@ impl Pbft {
         mem::take(&mut self.context.outputs)
     }
 
-    /// When [`PbftInput::Timeout`] is due.
+    /// Returns the time at which [`PbftInput::Timeout`] is due.
     #[must_use]
     pub fn next_timeout(&self) -> Time {
         self.next_tick
@@ -155,19 +159,20 @@ impl Pbft {
         &*self.context.signer
     }
 
-    /// The wall clock, as of the last input.
+    /// Returns the wall-clock time as of the last input.
     #[must_use]
     pub fn wall_time(&self) -> Time {
         self.context.wall_time()
     }
 
-    /// Whether a request with this digest waits to be executed. A session's newer request replaces its older one.
+    /// Returns whether a request with this digest waits to be executed. A session's newer request
+    /// replaces its older one.
     #[must_use]
     pub fn is_pending(&self, client: PublicKey, session: u64, digest: Hash) -> bool {
         self.pending.digest_of(client, session) == Some(digest)
     }
 
-    /// Signs the results of an executed batch: digests of requests and what came of them.
+    /// Signs the results of an executed batch, given as (request digest, result) pairs.
     #[must_use]
     pub fn sign_replies(
         &self,
@@ -216,8 +221,8 @@ impl Pbft {
         }
     }
 
-    /// Says again what it had said before the start. All of it waits for the first new record: what was
-    /// read back may have been in the page cache only.
+    /// Resends the messages from before the restart. They all wait for the first new record,
+    /// because the recovered records may exist only in the page cache.
     fn resume(&mut self, snapshot: Option<PbftSnapshot>) {
         self.context.append_record(JournalRecord::Started);
         // The operator may have given handovers that the journal lacks.
@@ -235,12 +240,12 @@ impl Pbft {
         self.views.resume(&mut self.context);
         self.orderer().resume();
         if let Some(new_view) = self.views.active_new_view().cloned() {
-            // A crash may have kept the new view's record, and lost those that follow from it.
+            // A crash may have preserved the new-view record but lost the records derived from it.
             self.carry_over(&new_view);
         }
     }
 
-    /// Sends the votes whose records are durable, and counts them here.
+    /// Sends the votes whose records are durable, and counts them locally.
     fn send_durable_votes(&mut self) {
         while let Some(message) = self.context.journal.release() {
             self.context.broadcast(&message);
@@ -317,7 +322,7 @@ impl Pbft {
         }
     }
 
-    /// Sends a member again what its status shows it to lack.
+    /// Resends the messages that a peer is missing according to its status.
     fn on_status(&mut self, from: MemberId, peer_status: &PbftStatus) {
         let is_stalled = peer_status.is_stalled || self.is_stalled();
         let context = &mut self.context;
@@ -368,11 +373,12 @@ impl Pbft {
         context.outputs.push(PbftOutput::Execute(execution));
     }
 
-    /// Leaves for the latest view that f + 1 members want, since one of them is honest (§4.5.2).
+    /// Starts a change to the highest view that f + 1 members want, since one of them is honest
+    /// (§4.5.2).
     fn maybe_change_view(&mut self) {
         let committee = self.context.committee();
         let own = self.status();
-        // The view that a member is in, and the one that it wants.
+        // Returns a member's current and desired view.
         let views_of = |member: MemberId| {
             let status = self.peers.status(member, committee.epoch);
             let status = if member == self.context.id { Some(&own) } else { status };
@@ -416,8 +422,8 @@ impl Pbft {
         self.orderer().on_new_view(&new_view.proposals);
     }
 
-    /// Measures the primary's pace. A backup that begins to wait makes sure that the primary has a
-    /// request, so that no client can make it look slow.
+    /// Measures the primary's pace. A backup that starts waiting forwards a request to the primary,
+    /// so that a client cannot make the primary look slow by withholding it.
     fn watch_primary(&mut self) {
         let primary = self.primary();
         let is_backup = self.views.active().is_some() && primary != self.context.id;
@@ -438,7 +444,7 @@ impl Pbft {
         if self.views.active().is_none() {
             return self.detector.suspects_next_primary(options, *now);
         }
-        // What waits for this member's own state machine is not the primary's fault.
+        // Delays in the local state machine are not the primary's fault.
         let is_behind =
             self.transfer.is_fetching() || (self.decisions.is_executing() && self.is_stalled());
         !is_behind && self.detector.suspects_primary(options, *now, self.pending.oldest())
@@ -448,7 +454,7 @@ impl Pbft {
         self.context.now.since(self.last_progress) >= self.context.options.resend_after()
     }
 
-    /// Begins the next epoch in view 0, if the handover holds.
+    /// Starts the next epoch in view 0 if the handover is valid.
     fn on_handover(&mut self, handover: &Handover) {
         let context = &mut self.context;
         let old_roster = context.committee().roster.clone();
@@ -456,7 +462,7 @@ impl Pbft {
             return;
         }
         context.append_record(JournalRecord::Handover(handover.clone()));
-        // It goes before any vote of the new epoch, and also to a member that is leaving.
+        // Send the handover before any vote of the new epoch, and to removed members too.
         let message = PbftMessage::Handover(handover.clone());
         context.broadcast(&message);
         let leaving =
@@ -484,7 +490,8 @@ impl Pbft {
         }
     }
 
-    /// Lets go of the decisions and records that the older of two snapshots stands for.
+    /// Registers a snapshot, and compacts the decisions and records that the previous snapshot
+    /// covers.
     fn on_snapshot(&mut self, snapshot: PbftSnapshot) {
         let Some(older) = self.transfer.add_snapshot(snapshot) else { return };
         self.decisions.compact(older);
@@ -492,7 +499,7 @@ impl Pbft {
         let mut records = self.context.permanent_records();
         records.extend(self.checkpoints.stable().cloned().map(JournalRecord::Stable));
         records.extend(self.views.record());
-        // A start goes on from the journal's last ticket, so one record must stay.
+        // A restart continues from the journal's last ticket, so one record must remain.
         records.push(JournalRecord::Started);
         records.into_iter().for_each(|record| self.context.append_record(record));
         self.context

@@ -1,8 +1,9 @@
-//! What the other members say of themselves, and how much each is given.
+//! Tracks each peer's reported status and rate-limits the replies to it.
 //!
-//! The paper assumes that lost messages are sent again. Here each member tells its status at every
-//! tick, and the others send what it lacks. A status may be a lie, so it only ever causes help, of a
-//! bounded amount, or counts as one of f + 1 wishes for another view.
+//! The paper assumes that lost messages are retransmitted. Here each member broadcasts its status
+//! at every tick, and its peers resend the missing messages. A status is untrusted, so it only
+//! triggers a bounded amount of resending, or counts as one of the f + 1 requests for a view
+//! change.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,13 +17,13 @@ use crate::numbers::{Epoch, Sequence};
 use crate::overview::PeerOverview;
 use crate::roster::Roster;
 
-/// Questions of one member that are answered in a tick.
+/// Maximum number of fetch requests served per peer and tick.
 const FETCHES_PER_TICK_MAX: u32 = 32;
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerTracker {
     peers: BTreeMap<MemberId, TrackedPeer>,
-    /// Who was last asked for decisions.
+    /// The peer from which decisions were last requested.
     fetch_source: MemberId,
 }
 
@@ -30,14 +31,14 @@ pub(crate) struct PeerTracker {
 struct TrackedPeer {
     status: PbftStatus,
     last_seen: Time,
-    /// How far it said it had executed at the last tick.
+    /// The value of `status.executed` at the last tick.
     executed_before: Sequence,
     last_resend: Option<Time>,
     fetches: u32,
 }
 
 impl PeerTracker {
-    /// Notes a status. Answers whether the member may be sent again what it lacks.
+    /// Records a peer's status. Returns whether a resend to that peer is due.
     pub(crate) fn on_status(
         &mut self,
         now: Time,
@@ -54,13 +55,13 @@ impl PeerTracker {
         is_due
     }
 
-    /// A member's last status, if it is in this epoch.
+    /// Returns a peer's last status if the peer is in `epoch`.
     pub(crate) fn status(&self, member: MemberId, epoch: Epoch) -> Option<&PbftStatus> {
         self.peers.get(&member).map(|peer| &peer.status).filter(|status| status.epoch == epoch)
     }
 
-    /// The last batch that f + 1 other members say they have executed, so one honest member has. `None` until so
-    /// many have been heard that they make a quorum with this one.
+    /// Returns the last batch that f + 1 peers, and thus one honest peer, report as executed.
+    /// Returns `None` until the reporting peers and this member form a quorum.
     pub(crate) fn executed(&self, roster: &Roster) -> Option<Sequence> {
         let mut all: Vec<Sequence> = self.peers.values().map(|peer| peer.status.executed).collect();
         all.sort_unstable();
@@ -71,15 +72,17 @@ impl PeerTracker {
             .filter(|_| all.len() + 1 >= roster.quorum())
     }
 
-    /// Whether another question of this member is answered in this tick. Its status must have come first.
+    /// Counts a fetch request and returns whether it is within this tick's limit. A peer must send
+    /// its status first.
     pub(crate) fn allow_fetch(&mut self, member: MemberId) -> bool {
         let Some(peer) = self.peers.get_mut(&member) else { return false };
         peer.fetches = peer.fetches.saturating_add(1);
         peer.fetches <= FETCHES_PER_TICK_MAX
     }
 
-    /// Answers whom to ask for decisions: a member that had more than `complete` a tick ago. They take
-    /// turns, since a liar may claim what it never sends.
+    /// Resets the rate limits and picks a peer to fetch decisions from: one that was beyond
+    /// `complete` a tick ago. The choice is round-robin, since a faulty peer may claim decisions
+    /// and never send them.
     pub(crate) fn on_tick(&mut self, complete: Sequence) -> Option<MemberId> {
         let later = self.peers.range((Excluded(self.fetch_source), Unbounded));
         let mut round_robin = later.chain(self.peers.range(..=self.fetch_source));
@@ -91,7 +94,8 @@ impl PeerTracker {
         next
     }
 
-    /// Whether the member whose turn it is says that it has more than `complete`.
+    /// Returns whether `member` is the current fetch source and reports decisions beyond
+    /// `complete`.
     pub(crate) fn has_more(&self, member: MemberId, complete: Sequence) -> bool {
         member == self.fetch_source
             && self.peers.get(&member).is_some_and(|peer| peer.executed_before > complete)

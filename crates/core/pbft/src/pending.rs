@@ -1,9 +1,9 @@
-//! Requests that a member knows of and has not executed (§4.1).
+//! Requests that a member has received but not yet executed (§4.1).
 //!
-//! Every member holds them, not only the primary. A backup that has held one for too long passes it on,
-//! in case the primary never got it, and then suspects the primary. The primary takes them in their
-//! order of arrival. Each key has its own bounds, so a client that floods delays the others only by
-//! its own share.
+//! Every member queues them, not only the primary. A backup relays an overdue request, in case the
+//! primary never received it, and later suspects the primary. The primary proposes requests in
+//! arrival order. Each key has its own quota, which bounds how much a flooding client can delay the
+//! others.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,23 +24,22 @@ use crate::request::SignedRequest;
 pub(crate) struct RequestQueue {
     /// Requests whose signatures are checked together at the next flush.
     unchecked: Vec<(SignedRequest, RequestSource)>,
-    /// By order of arrival.
+    /// Verified requests, keyed by arrival number.
     queue: BTreeMap<u64, QueuedRequest>,
-    /// The place in `held` of each session's one request.
+    /// The arrival number of each session's only request.
     sessions: BTreeMap<(PublicKey, u64), u64>,
-    /// The number and the bytes of each key's requests.
+    /// The count and total size of each key's requests.
     usage: BTreeMap<PublicKey, (usize, usize)>,
-    /// The places of those that no pre-prepare of this view holds.
+    /// The arrival numbers of requests not yet proposed in this view.
     unproposed: BTreeSet<u64>,
     arrivals: u64,
 }
 
-/// How a request came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestSource {
     /// From its client, which sends it to the other members too.
     Client,
-    /// From this member's own front. Nobody else has it.
+    /// From this member's own front. No other member has the request.
     Local,
     Peer,
 }
@@ -49,7 +48,7 @@ pub(crate) enum RequestSource {
 struct QueuedRequest {
     request: SignedRequest,
     arrived: Time,
-    /// When it arrived or was last passed on.
+    /// The time of the last relay, initially the arrival time.
     relayed: Time,
 }
 
@@ -58,17 +57,17 @@ impl RequestQueue {
         self.queue.len()
     }
 
-    /// When the request arrived that has waited longest.
+    /// Returns the arrival time of the oldest request.
     pub(crate) fn oldest(&self) -> Option<Time> {
         self.queue.values().next().map(|queued| queued.arrived)
     }
 
-    /// The oldest request that the primary has yet to propose.
+    /// Returns the oldest request that the primary has yet to propose.
     pub(crate) fn first_unproposed(&self) -> Option<&SignedRequest> {
         self.unproposed.first().map(|arrival| &self.queue[arrival].request)
     }
 
-    /// Whether this very request is held, and its signature therefore good.
+    /// Returns whether this exact request is queued, which implies that its signature is valid.
     pub(crate) fn contains(&self, request: &SignedRequest) -> bool {
         self.queued_for_session(request).is_some_and(|queued| {
             queued.digest() == request.digest() && queued.signature() == request.signature()
@@ -83,7 +82,7 @@ impl RequestQueue {
         self.unchecked.push((request, source));
     }
 
-    /// Checks the requests that have arrived, and holds those that may be ordered.
+    /// Validates newly arrived requests and queues the valid ones.
     pub(crate) fn check_arrivals(&mut self, context: &mut PbftContext, ledger: &Ledger) {
         let mut arrivals = mem::take(&mut self.unchecked);
         arrivals.retain(|(request, source)| {
@@ -106,7 +105,7 @@ impl RequestQueue {
         }
     }
 
-    /// The primary's next batch: the oldest requests that fit.
+    /// Builds the primary's next batch from the oldest requests that fit.
     pub(crate) fn next_batch(&self, context: &PbftContext) -> RequestBatch {
         let mut bytes = 0;
         let requests = self.unproposed.iter().map(|arrival| &self.queue[arrival].request);
@@ -117,8 +116,8 @@ impl RequestQueue {
         RequestBatch::new(context.wall_time(), fitting.cloned().collect())
     }
 
-    /// A pre-prepare of this view holds the batch, whose signatures are good. Its requests are waited
-    /// for like any others.
+    /// Marks the requests of a verified pre-prepare as proposed. Unknown ones are queued, so that
+    /// the timeout applies to them too.
     pub(crate) fn on_proposed(
         &mut self,
         context: &PbftContext,
@@ -135,7 +134,8 @@ impl RequestQueue {
         }
     }
 
-    /// What the last primary has proposed may have been dropped.
+    /// Marks all requests as unproposed, since the previous primary's proposals may have been
+    /// dropped.
     pub(crate) fn on_new_view(&mut self) {
         self.unproposed = self.queue.keys().copied().collect();
     }
@@ -161,13 +161,13 @@ impl RequestQueue {
         }
     }
 
-    /// Passes on what has waited for a while. It goes to all members: f + 1 must miss it before the
-    /// primary is replaced.
+    /// Relays overdue requests to all members, since f + 1 of them must time out before the primary
+    /// is replaced.
     pub(crate) fn relay_overdue(&mut self, context: &mut PbftContext) {
         let mut bytes = 0;
         for queued in self.queue.values_mut() {
             let waited = context.now.since(queued.relayed);
-            // The pause grows with the age, so that a cluster under strain gets no more of it.
+            // Back off with the request's age, to avoid adding load to an overloaded cluster.
             if waited >= context.options.resend_after().max(queued.relayed.since(queued.arrived)) {
                 queued.relayed = context.now;
                 context.broadcast(&PbftMessage::Request(queued.request.clone()));
@@ -179,8 +179,8 @@ impl RequestQueue {
         }
     }
 
-    /// A session's newer request takes the place of its older one, which the client has given up or
-    /// seen answered.
+    /// Queues a request. It replaces an older request of the same session, which the client has
+    /// abandoned or already has a result for.
     fn insert(
         &mut self,
         context: &PbftContext,
@@ -208,13 +208,14 @@ impl RequestQueue {
         Ok(())
     }
 
-    /// Removes the request that is held for the session of this one.
+    /// Removes the queued request of `request`'s session.
     fn remove(&mut self, request: &SignedRequest) {
         let arrival =
             self.sessions.remove(&session_of(request)).expect("the session has a request");
-        let queued = self.queue.remove(&arrival).expect("a session's request is held");
+        let queued = self.queue.remove(&arrival).expect("a session's request is queued");
         self.unproposed.remove(&arrival);
-        let (count, bytes) = self.usage.get_mut(&request.client()).expect("its key has a share");
+        let (count, bytes) =
+            self.usage.get_mut(&request.client()).expect("the key has a usage entry");
         (*count, *bytes) = (*count - 1, *bytes - queued.request.size());
     }
 
@@ -227,8 +228,8 @@ fn session_of(request: &SignedRequest) -> (PublicKey, u64) {
     (request.client(), request.session())
 }
 
-/// Why a request is not worth waiting for, apart from its signature. The bound on its time is half of
-/// the ledger's, so that what a member holds still counts when it is executed.
+/// Validates everything but the signature. The timestamp limit is half of the ledger's, so that a
+/// queued request is still admitted when it is executed.
 fn rejection_reason(
     context: &PbftContext,
     ledger: &Ledger,

@@ -1,4 +1,4 @@
-//! What a member writes into its journal.
+//! Journal records.
 
 use synod_base::variants;
 
@@ -11,7 +11,8 @@ use crate::vote::{QuorumCertificate, SignedVote};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JournalRecord {
-    /// The pre-prepare that it votes for. One from a new view comes without its batch.
+    /// A pre-prepare that this member voted for. `batch` is `None` if it came from a new-view
+    /// message.
     Accepted {
         proposal: SignedVote,
         batch: Option<RequestBatch>,
@@ -23,20 +24,21 @@ pub enum JournalRecord {
     },
     Evidence(Evidence),
     Handover(Handover),
-    /// The view in which it takes part.
+    /// The new-view message of the view that this member entered.
     NewView(NewView),
-    /// The certificate behind its commit vote.
+    /// The prepared certificate that justifies this member's commit vote.
     Prepared(QuorumCertificate),
     /// A stable checkpoint.
     Stable(QuorumCertificate),
-    /// A start. It makes everything durable that was read back before.
+    /// Written at startup. Syncing it also makes all recovered records durable.
     Started,
-    /// Its own view change.
+    /// This member's own view change.
     ViewChange(ViewChange),
 }
 
 impl JournalRecord {
-    /// The batch that it is about. The other records hold until they are replaced.
+    /// Returns the record's sequence number. Records without one stay live until they are
+    /// superseded.
     pub(crate) fn sequence(&self) -> Option<Sequence> {
         match self {
             Self::Accepted { proposal, .. } => Some(proposal.vote.sequence),

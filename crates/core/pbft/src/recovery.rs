@@ -1,7 +1,7 @@
-//! Starting: from the newest snapshot and the journal.
+//! Recovers a member's state from the newest snapshot and the journal.
 //!
-//! The journal's records are read in order. Handovers come first, because they say which of the other
-//! records are of the current epoch, and which decisions lie beyond the end of theirs.
+//! Records are replayed in order, but handovers are applied first. They determine which records
+//! belong to the current epoch, and which decisions lie beyond the end of their epoch.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -24,22 +24,22 @@ use crate::record::JournalRecord;
 use crate::snapshot::PbftSnapshot;
 use crate::views::ViewState;
 
-/// What a member starts with.
+/// The identity and stored state with which a member starts.
 #[derive(Debug)]
 pub struct PbftStartState {
     pub id: MemberId,
     pub signer: Box<dyn Signer>,
-    /// The first roster, and whatever handovers the operator has given.
+    /// The first roster, plus any handovers supplied by the operator.
     pub epochs: EpochChain,
-    /// The snapshot whose state the state machine has, and the ledger in it.
+    /// The snapshot that the state machine has loaded, with its ledger.
     pub snapshot: Option<(PbftSnapshot, Ledger)>,
     /// All records that the journal still has.
     pub journal: Vec<(Ticket, JournalRecord)>,
-    /// What the wall clock says.
+    /// The current wall-clock time.
     pub wall: Time,
 }
 
-/// The parts of a member as the journal has left them.
+/// The protocol components after journal replay.
 pub(crate) struct RecoveredComponents {
     pub(crate) context: PbftContext,
     pub(crate) checkpoints: Checkpoints,
@@ -80,7 +80,7 @@ impl PbftStartState {
 }
 
 impl RecoveredComponents {
-    /// `batches` are those that earlier records held, by their digests.
+    /// Replays one record. `batches` holds the batches of earlier records by digest.
     fn restore(&mut self, record: JournalRecord, batches: &mut BTreeMap<Hash, RequestBatch>) {
         if let JournalRecord::Accepted { batch: Some(batch), .. }
         | JournalRecord::Decided { batch: Some(batch), .. } = &record

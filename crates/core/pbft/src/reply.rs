@@ -1,9 +1,10 @@
-//! What members answer, and what a client believes (§4.1).
+//! Signed replies and their verification by clients (§4.1).
 //!
-//! A client believes a result when f + 1 members have signed it for its request: one of them is honest.
+//! A client accepts a result when f + 1 members have signed it for its request: one of them is
+//! honest.
 //!
-//! A signature costs as much as some hundred hashes. So a member puts the results of a batch into a
-//! Merkle tree and signs the root once. Each reply carries the path from its leaf to that root.
+//! A signature costs as much as a few hundred hashes. So a member puts the results of a batch into
+//! a Merkle tree and signs the root once. Each reply carries the path from its leaf to that root.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -17,10 +18,10 @@ use crate::keys::{PublicKey, Signer, Verifier};
 use crate::numbers::{Sequence, View};
 use crate::vote::{PbftVote, SignedVote, VotePhase};
 
-/// A batch of 2^32 requests would need so many steps.
+/// The Merkle path length for a batch of 2^32 requests.
 const PATH_MAX: usize = 32;
 
-/// One member's answer to one request.
+/// One member's reply to one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedReply {
     /// The digest of the request, which covers its client and timestamp.
@@ -31,28 +32,28 @@ pub struct SignedReply {
     pub root: SignedVote,
 }
 
-/// The replies that a client has got to one request.
+/// Collects the replies to one request on the client.
 #[derive(Debug)]
 pub struct ReplyCollector {
     request: Hash,
-    /// What each member has signed: where the request was ordered, and its result.
+    /// The sequence number and result that each member signed.
     results: BTreeMap<MemberId, (Sequence, Bytes)>,
-    /// The key with which each has signed.
+    /// The key that each member signed with.
     keys: BTreeMap<MemberId, PublicKey>,
 }
 
-/// A result that at least one honest member stands for.
+/// A result signed by f + 1 members, and thus by at least one honest member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgreedResult {
     pub sequence: Sequence,
     pub result: Bytes,
     pub signers: Vec<MemberId>,
-    /// Members that have signed something else, and so have lied.
+    /// Members that signed a different result and are therefore faulty.
     pub dissenters: Vec<MemberId>,
 }
 
 impl SignedReply {
-    /// The replies to one batch, in the order of `results`: digests of requests and what came of them.
+    /// Signs a batch's (request digest, result) pairs and returns the replies in the same order.
     #[must_use]
     pub fn sign_all(
         signer: &dyn Signer,
@@ -83,8 +84,8 @@ impl SignedReply {
         results.into_iter().enumerate().map(reply).collect()
     }
 
-    /// Whether the member that it names has signed it, with its key in this committee. The reply may
-    /// be of another epoch: a member signs in the newest that it knows.
+    /// Verifies the reply against its signer's key in `committee`. The reply's epoch may differ,
+    /// because a member signs in the newest epoch it knows.
     #[must_use]
     pub fn is_signed(&self, verifier: &dyn Verifier, committee: &Committee) -> bool {
         let SignedVote { vote, voter, signature } = self.root;
@@ -99,21 +100,22 @@ impl SignedReply {
 }
 
 impl ReplyCollector {
-    /// Waits for replies to the request with this digest.
+    /// Creates a collector for the request with this digest.
     #[must_use]
     pub fn new(request: Hash) -> Self {
         Self { request, results: BTreeMap::new(), keys: BTreeMap::new() }
     }
 
-    /// Takes a reply. Each member's first counts. Answers the result once f + 1 members agree on
-    /// it, and again with each later reply, which may show a liar.
+    /// Adds a reply; only the first from each member counts. Returns the result once f + 1 members
+    /// agree, and again for each later reply, which may reveal a dissenter.
     pub fn add(
         &mut self,
         verifier: &dyn Verifier,
         committee: &Committee,
         reply: &SignedReply,
     ) -> Option<AgreedResult> {
-        // Only f of one roster may lie. Liars of two rosters together could be more.
+        // Drop replies signed by keys that have left the roster: two rosters together may contain
+        // more than f faulty members.
         let key_of = |member: MemberId| committee.roster.member(member).map(|listed| listed.key);
         self.results.retain(|member, _| self.keys.get(member).copied() == key_of(*member));
         let voter = reply.root.voter;
@@ -141,7 +143,7 @@ fn leaf_hash(request: Hash, result: &[u8]) -> Hash {
     hasher.finish()
 }
 
-/// The children are sorted, so that a path need not say on which side each sibling is.
+/// Hashes two children in sorted order, so that a path need not record each sibling's side.
 fn node_hash(one: Hash, other: Hash) -> Hash {
     Hash::of("replies", &(one.min(other), one.max(other)))
 }

@@ -1,8 +1,8 @@
-//! What a client asks for: ⟨REQUEST, o, t, c⟩, signed (§4.1).
+//! Signed client requests: ⟨REQUEST, o, t, c⟩ (§4.1).
 //!
-//! The paper's client has one request under way, and its timestamps rise. Here that holds for each
-//! *session* of a key, so that several programs can share a key. A request may hold many commands, so a
-//! busy program gathers them while it waits, and signs once.
+//! In the paper, a client has one request in flight and uses increasing timestamps. Here that
+//! applies to each *session* of a key, so that several programs can share a key. A request may
+//! contain many commands, so a busy client batches them while it waits and signs once.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ use crate::keys::{PublicKey, Signature, SignatureClaim, Signer};
 use crate::numbers::Epoch;
 use crate::roster::Roster;
 
-/// A signed request. Whether the signature is good is another question. Clones share their bytes.
+/// A request with a signature, which may not have been verified. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedRequest(Arc<RequestInner>);
 
@@ -38,16 +38,16 @@ struct RequestContent {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PbftOperation {
-    /// Commands for the state machine, executed in this order. Without any, the request only
-    /// makes its sender's member catch up and the agreed time move on.
+    /// Commands for the state machine, executed in order. An empty list only makes the sender's
+    /// member catch up and advances the agreed time.
     Commands(Vec<Bytes>),
-    /// A member's consent that `roster` follows the roster of `epoch`.
+    /// A member's approval of `roster` as the successor to the roster of `epoch`.
     Endorse { epoch: Epoch, roster: Roster },
 }
 
 impl SignedRequest {
-    /// `session` is a random number of the running program. `timestamp` is its wall clock, and must
-    /// rise within the session.
+    /// Creates a signed request. `session` is a random id of the client process. `timestamp` is its
+    /// wall-clock time and must increase within the session.
     #[must_use]
     pub fn sign(
         signer: &dyn Signer,
@@ -89,19 +89,19 @@ impl SignedRequest {
         &self.0.content.operation
     }
 
-    /// Covers everything but the signature.
+    /// Returns the digest of everything but the signature.
     #[must_use]
     pub fn digest(&self) -> Hash {
         self.0.digest
     }
 
-    /// Its encoded bytes.
+    /// Returns the encoded size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.0.size
     }
 
-    /// What must hold for this to be the client's request to this cluster.
+    /// Returns the signature to verify, bound to `cluster`.
     #[must_use]
     pub fn claim(&self, cluster: Hash) -> SignatureClaim {
         let hash = signed_hash(cluster, self.digest());

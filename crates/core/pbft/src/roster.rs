@@ -1,9 +1,10 @@
-//! Who takes part: members and clients, each with a public key (§2).
+//! The members and clients of a cluster, each with a public key (§2).
 //!
-//! With n members, f = ⌊(n − 1) / 3⌋ may be faulty. A quorum is so large that two quorums share an
-//! honest member, and so small that the honest members alone make one. For n = 3f + 1 that is 2f + 1.
+//! With n members, f = ⌊(n − 1) / 3⌋ may be faulty. A quorum is large enough that any two share an
+//! honest member, and small enough that the honest members alone form one. For n = 3f + 1 that is
+//! 2f + 1.
 //!
-//! Clients are listed too. If any key could write, a single lying member could make one up.
+//! Clients are listed too. If any key could write, a single faulty member could invent a client.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -26,7 +27,7 @@ pub struct Roster {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RosterMember {
-    /// It stays when the member gets a new key.
+    /// Stable across key rotations.
     pub id: MemberId,
     pub name: String,
     pub key: PublicKey,
@@ -34,7 +35,7 @@ pub struct RosterMember {
     pub peer_address: String,
     /// `host:port` for native clients.
     pub client_address: String,
-    /// Who administers it; empty if that is not said.
+    /// The member's administrator; empty if unspecified.
     pub operator: String,
 }
 
@@ -45,14 +46,14 @@ pub struct RosterClient {
     pub access: AccessLevel,
 }
 
-/// What the owner of a key may ask for.
+/// The operations that a key may request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessLevel {
     Read,
     Write,
 }
 
-/// Why members and clients make no roster, or one roster cannot follow another.
+/// A roster is invalid, or is not a valid successor to another roster.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum RosterError {
     #[error("a roster has at most {} clients, not {count}", Roster::CLIENTS_MAX)]
@@ -72,7 +73,7 @@ pub enum RosterError {
 }
 
 impl RosterMember {
-    /// The id of the member with this name.
+    /// Derives the id of the member with this name.
     #[must_use]
     pub fn id_of(name: &str) -> MemberId {
         let hash = Hash::of("member", &name.to_string());
@@ -82,12 +83,13 @@ impl RosterMember {
 
 impl Roster {
     pub const CLIENTS_MAX: usize = 1024;
-    /// Every member sends to every other, so the cost grows with the square.
+    /// Kept small because the message count is quadratic in the number of members.
     pub const MEMBERS_MAX: usize = 16;
     pub const MEMBERS_MIN: usize = 4;
 
     /// # Errors
-    /// When there are too few or too many, or two share a name or a key.
+    /// Fails if the number of members or clients is out of range, or a name, id or key is
+    /// duplicated.
     pub fn new(
         cluster: String,
         mut members: Vec<RosterMember>,
@@ -109,7 +111,7 @@ impl Roster {
         Ok(Self { cluster, members, clients })
     }
 
-    /// The cluster's name.
+    /// Returns the cluster's name.
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.cluster
@@ -135,32 +137,33 @@ impl Roster {
         self.members.iter().find(|member| member.key == key)
     }
 
-    /// What a key may ask for. A member may read; it may write only if its key is a client's too.
+    /// Returns a key's access level. A member may read, and may write only if its key is also
+    /// listed as a client.
     #[must_use]
     pub fn access(&self, key: PublicKey) -> Option<AccessLevel> {
         let client = self.clients.iter().find(|client| client.key == key);
         client.map(|client| client.access).or(self.member_by_key(key).map(|_| AccessLevel::Read))
     }
 
-    /// f: how many members may be faulty.
+    /// Returns f, the number of faulty members tolerated.
     #[must_use]
     pub fn max_faulty(&self) -> usize {
         (self.members.len() - 1) / 3
     }
 
-    /// f + 1: so many members include an honest one.
+    /// Returns f + 1, the smallest number of members that must include an honest one.
     #[must_use]
     pub fn weak_quorum(&self) -> usize {
         self.max_faulty() + 1
     }
 
-    /// 2f + 1, or more where there are more than 3f + 1 members.
+    /// Returns the quorum size: 2f + 1, or more if there are more than 3f + 1 members.
     #[must_use]
     pub fn quorum(&self) -> usize {
         (self.members.len() + self.max_faulty() + 1).div_ceil(2)
     }
 
-    /// The members take turns in the order of their names.
+    /// Returns the primary of `view`. Members rotate in name order.
     #[must_use]
     pub fn primary(&self, view: View) -> &RosterMember {
         &self.members[(view.get() % self.members.len() as u64) as usize]
@@ -171,11 +174,12 @@ impl Roster {
         Hash::of("roster", self)
     }
 
-    /// Whether `next` may follow this roster. Enough members must stay to vouch for the state that a
-    /// new one fetches.
+    /// Checks that `next` may follow this roster. Enough members must remain to attest the state
+    /// that a new member fetches.
     ///
     /// # Errors
-    /// When it changes nothing, or more than one member.
+    /// Fails if `next` is identical, belongs to another cluster, or adds or removes more than one
+    /// member key.
     pub fn check_successor(&self, next: &Self) -> Result<(), RosterError> {
         if self == next || self.cluster != next.cluster {
             return Err(RosterError::Unrelated);

@@ -1,7 +1,7 @@
-//! Snapshots, as far as the protocol knows them.
+//! Snapshot metadata used by the protocol.
 //!
-//! All members cut their snapshots at the same checkpoints. Their files may differ in framing, but the
-//! state in them has one digest.
+//! All members take snapshots at the same checkpoints. Their files may differ in framing, but the
+//! state in them has the same digest.
 
 use synod_base::{Bytes, fields};
 
@@ -11,19 +11,19 @@ use crate::vote::SignedVote;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PbftSnapshot {
-    /// The checkpoint at which it was cut.
+    /// The checkpoint at which the snapshot was taken.
     pub sequence: Sequence,
     /// Covers the ledger and the state machine's state.
     pub digest: Hash,
-    /// The bytes that the digest covers.
+    /// The number of bytes that the digest covers.
     pub size: u64,
-    /// The bytes of this member's file.
+    /// The length of this member's file.
     pub len: u64,
-    /// What the state machine needs in order to receive that file.
+    /// Opaque metadata that the state machine needs to receive the file.
     pub file: Bytes,
 }
 
-/// A member's word that a snapshot holds the agreed state, and that it can send it.
+/// A member's signed statement that it can send a snapshot of the agreed state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotOffer {
     pub snapshot: PbftSnapshot,
@@ -31,13 +31,14 @@ pub struct SnapshotOffer {
 }
 
 impl PbftSnapshot {
-    /// What offers of this state sign, whatever their files.
+    /// Returns the hash that an offer signs, which is independent of the file's framing.
     #[must_use]
     pub fn state_hash(&self) -> Hash {
         Hash::of("state", &(self.digest, self.size))
     }
 
-    /// Whether framing can explain the file's length. A liar could send bytes for ever otherwise.
+    /// Returns whether the file length is plausible for the state's size. Without this check, a
+    /// faulty peer could send unlimited data.
     pub(crate) fn is_plausible(&self) -> bool {
         (1..=self.size.saturating_mul(2).saturating_add(1 << 20)).contains(&self.len)
     }

@@ -1,7 +1,7 @@
-//! Counting the votes of one phase at one sequence number.
+//! Counts the votes of one phase at one sequence number.
 //!
-//! A member has one vote, that of its newest view. So a vote that overtakes the new view that it
-//! belongs to is not lost, and a liar can fill no more than its own place.
+//! Only each member's vote with the highest view is kept. A vote that arrives before its new-view
+//! message is thus not lost, and a faulty member can occupy only one entry.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -21,25 +21,26 @@ impl VoteTally {
         self.votes.get(&member)
     }
 
-    /// Whether [`add`](Self::add) would count it.
+    /// Returns whether [`add`](Self::add) would count the vote.
     pub(crate) fn is_new(&self, signed: &SignedVote) -> bool {
         self.get(signed.voter).is_none_or(|known| known.vote.view < signed.vote.view)
     }
 
-    /// The vote's signature must have been checked.
+    /// Adds a vote. The caller must have verified its signature.
     pub(crate) fn add(&mut self, signed: SignedVote) {
         if self.is_new(&signed) {
             self.votes.insert(signed.voter, signed);
         }
     }
 
-    /// What would convict the voter, if the signature of `signed` is good.
+    /// Returns evidence if `signed` conflicts with the voter's recorded vote. Does not verify the
+    /// signature.
     pub(crate) fn contradiction(&self, signed: &SignedVote) -> Option<Evidence> {
         let known = self.get(signed.voter).filter(|known| known.vote.contradicts(&signed.vote))?;
         Some(Evidence { first: *known, second: *signed })
     }
 
-    /// A certificate, once a quorum has signed exactly this vote.
+    /// Returns a certificate once a quorum has signed exactly this vote.
     pub(crate) fn certificate(&self, vote: PbftVote, quorum: usize) -> Option<QuorumCertificate> {
         let matching = self.votes.values().filter(|signed| signed.vote == vote);
         let signatures: Vec<_> =

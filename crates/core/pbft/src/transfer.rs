@@ -1,9 +1,9 @@
 //! State transfer: a member that is too far behind for decisions fetches a snapshot (§4.3, §5.3).
 //!
-//! No single member is believed. The fetch begins when f + 1 members have signed the same digest for
-//! the same checkpoint, since one of them is honest. The file comes from one of them, and is kept only
-//! if the state in it has that digest. A source that lies, falls silent or trickles is dropped for the
-//! next one.
+//! No single member is trusted. The fetch starts when f + 1 members have signed the same digest for
+//! the same checkpoint, since one of them is honest. The file comes from one of them, and is kept
+//! only if the state in it has that digest. A source that sends bad data, stalls or is too slow is
+//! dropped for the next one.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -19,19 +19,20 @@ use crate::output::{PbftEvent, PbftOutput};
 use crate::snapshot::{PbftSnapshot, SnapshotOffer};
 use crate::vote::{PbftVote, VotePhase};
 
-/// Snapshots that a member offers. Members finish theirs at different times, and still share one.
+/// The number of snapshots that a member offers. With two, members that finish snapshots at
+/// different times still have one in common.
 const SNAPSHOTS_MAX: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct StateTransfer {
     /// This member's own snapshots, oldest first.
     snapshots: Vec<PbftSnapshot>,
-    /// The newest that each other member has signed for, oldest first.
+    /// The latest snapshots that each peer has offered, oldest first.
     offers: BTreeMap<MemberId, Vec<PbftSnapshot>>,
     fetch: Option<SnapshotFetch>,
     /// Sources that have failed in this round.
     failed: BTreeSet<MemberId>,
-    /// Rounds in which all sources have failed. Each makes the member twice as patient.
+    /// The number of rounds in which all sources failed. Each doubles the timeout.
     failed_rounds: u32,
 }
 
@@ -52,7 +53,7 @@ enum FetchStage {
     },
     /// All bytes are here, and the state machine is reading them.
     Reading,
-    /// The state is the right one, and is being made durable.
+    /// The state is verified and is being made durable.
     Persisting(Ledger),
 }
 
@@ -61,13 +62,14 @@ impl StateTransfer {
         self.fetch.is_some()
     }
 
-    /// This member has a new snapshot. Answers the older one of the two that it offers, if it has two.
+    /// Registers a local snapshot. If two are now on offer, returns the sequence number of the
+    /// older one.
     pub(crate) fn add_snapshot(&mut self, snapshot: PbftSnapshot) -> Option<Sequence> {
         keep_newest(&mut self.snapshots, snapshot);
         (self.snapshots.len() == SNAPSHOTS_MAX).then(|| self.snapshots[0].sequence)
     }
 
-    /// Offers a member the snapshots that are beyond what it has.
+    /// Offers a peer the snapshots newer than `after`.
     pub(crate) fn offer(&self, context: &mut PbftContext, to: MemberId, after: Sequence) {
         for snapshot in self.snapshots.iter().filter(|snapshot| snapshot.sequence > after) {
             let signed = context.sign(offer_vote(context, snapshot));
@@ -88,7 +90,7 @@ impl StateTransfer {
         }
     }
 
-    /// Only offers of the current members count.
+    /// Discards all offers, since only those of current members count.
     pub(crate) fn on_handover(&mut self) {
         self.offers.clear();
     }
@@ -157,7 +159,7 @@ impl StateTransfer {
         }
     }
 
-    /// Ends the fetch. Answers the snapshot and its ledger if they are durable.
+    /// Ends the fetch. Returns the snapshot and its ledger if they are durable.
     pub(crate) fn on_persisted(
         &mut self,
         sequence: Sequence,
@@ -170,13 +172,14 @@ impl StateTransfer {
         Some((fetch.snapshot, ledger))
     }
 
-    /// Asks again, gives up a source, or begins a fetch. `complete` is how far decisions take the member.
+    /// Retries a chunk, abandons a slow source or starts a fetch. `complete` is the last batch
+    /// reachable without a snapshot.
     pub(crate) fn on_tick(&mut self, context: &mut PbftContext, complete: Sequence) {
         let timeout = context.options.timeout.saturating_mul(2 << self.failed_rounds.min(8));
         if let Some(fetch) = &mut self.fetch
             && let FetchStage::Receiving { offset, last_received, last_requested } = fetch.stage
         {
-            // A source has the time for one message, and for four chunks on average.
+            // A source must deliver a chunk within each timeout, and four per timeout on average.
             let parts = offset / (4 * u64::from(context.options.chunk_bytes)) + 2;
             let allowed = timeout.saturating_mul(u32::try_from(parts).unwrap_or(u32::MAX));
             if fetch.snapshot.sequence <= complete {
@@ -240,7 +243,8 @@ fn offer_vote(context: &PbftContext, snapshot: &PbftSnapshot) -> PbftVote {
     }
 }
 
-/// A member has one snapshot for each checkpoint, so that it is counted once.
+/// Inserts a snapshot and drops the oldest beyond the limit. Keeps one per checkpoint, so that a
+/// member is counted once.
 fn keep_newest(snapshots: &mut Vec<PbftSnapshot>, snapshot: PbftSnapshot) {
     snapshots.retain(|known| known.sequence != snapshot.sequence);
     snapshots.push(snapshot);

@@ -1,13 +1,13 @@
 //! The two messages that carry the order from one view into the next (§4.4).
 //!
-//! A batch that any member has committed was prepared by a quorum. A new view rests on the view
-//! changes of a quorum, and the two quorums share an honest member. That member shows its prepared
-//! certificate, and no certificate of a later view can name another batch. So the new view keeps, at
-//! each sequence number, the batch with the certificate of the highest view. Where there is none,
-//! nothing was committed, and the null request fills the gap.
+//! A batch that any member has committed was prepared by a quorum. A new view is built from the
+//! view changes of a quorum, and the two quorums share an honest member. That member includes its
+//! prepared certificate, and no certificate of a later view can name another batch. So the new view
+//! keeps, at each sequence number, the batch with the certificate of the highest view. Where there
+//! is none, nothing was committed, and the null request fills the gap.
 //!
 //! The new primary has no choice in this. Backups compute the same list from the same view changes,
-//! and refuse a new view that differs.
+//! and reject a new view that differs.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -21,28 +21,28 @@ use crate::keys::{SignatureClaim, Verifier};
 use crate::numbers::{Sequence, View};
 use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 
-/// ⟨VIEW-CHANGE, v + 1, n, C, P, i⟩: a member has left the views before, and votes in them no more.
+/// ⟨VIEW-CHANGE, v + 1, n, C, P, i⟩: a member has stopped voting in all earlier views.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChange {
     pub signed: SignedVote,
-    /// C: its stable checkpoint; `None` at the start of the epoch.
+    /// C: the sender's stable checkpoint; `None` at the start of the epoch.
     pub stable: Option<QuorumCertificate>,
-    /// P: for each batch above that checkpoint that it has prepared, the newest certificate.
+    /// P: the sender's newest prepared certificate for each sequence number above that checkpoint.
     pub prepared: Vec<QuorumCertificate>,
 }
 
-/// ⟨NEW-VIEW, v + 1, V, O⟩: the primary begins its view.
+/// ⟨NEW-VIEW, v + 1, V, O⟩: the primary starts its view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewView {
     pub signed: SignedVote,
-    /// V: of a quorum, in the order of the members' ids.
+    /// V: the view changes of a quorum, sorted by member id.
     pub changes: Vec<ViewChange>,
-    /// O: the primary's pre-prepares for what is carried over.
+    /// O: the primary's pre-prepares for the batches carried over.
     pub proposals: Vec<SignedVote>,
 }
 
 impl ViewChange {
-    /// What a member signs that brings these certificates into `view`.
+    /// Returns the vote to sign for a view change to `view` with these certificates.
     #[must_use]
     pub fn vote(
         committee: &Committee,
@@ -60,14 +60,15 @@ impl ViewChange {
         self.signed.vote.view
     }
 
-    /// Whether its member has signed it as it is. That says nothing of the certificates in it.
+    /// Verifies the sender's signature over the message, but not the certificates in it.
     pub(crate) fn is_signed(&self, verifier: &dyn Verifier, committee: &Committee) -> bool {
         let vote = Self::vote(committee, self.view(), self.stable.as_ref(), &self.prepared);
         self.signed.vote == vote
             && committee.is_signed(verifier, VotePhase::ViewChange, &self.signed)
     }
 
-    /// Whether every certificate in it holds, and lies where an honest member can have one.
+    /// Returns whether every certificate is valid and within the range that an honest member could
+    /// have.
     pub(crate) fn has_valid_certificates(
         &self,
         verifier: &dyn Verifier,
@@ -92,7 +93,7 @@ impl ViewChange {
 }
 
 impl NewView {
-    /// What the primary signs that begins `view` from these view changes.
+    /// Returns the vote that the primary signs to start `view` from `changes`.
     #[must_use]
     pub fn vote(committee: &Committee, view: View, changes: &[ViewChange]) -> PbftVote {
         let signed: Vec<SignedVote> = changes.iter().map(|change| change.signed).collect();
@@ -101,8 +102,8 @@ impl NewView {
         PbftVote { phase, epoch, view, sequence: Sequence::ZERO, digest }
     }
 
-    /// The pre-prepares that `view` must begin with: one for each number from min-s + 1 to max-s. The
-    /// view changes must be proven.
+    /// Returns the pre-prepares that `view` must start with: one for each number from min-s + 1 to
+    /// max-s. The certificates in `changes` must be verified.
     #[must_use]
     pub fn carried_over(
         committee: &Committee,
@@ -131,13 +132,14 @@ impl NewView {
         self.signed.vote.view
     }
 
-    /// The highest stable checkpoint in it: min-s.
+    /// Returns the highest stable checkpoint among the view changes: min-s.
     pub(crate) fn stable(&self) -> Option<&QuorumCertificate> {
         let all = self.changes.iter().filter_map(|change| change.stable.as_ref());
         all.max_by_key(|stable| stable.vote.sequence)
     }
 
-    /// Whether the view's primary has signed it, and has done what it had to.
+    /// Returns whether the view's primary signed the message and derived it correctly from a quorum
+    /// of valid view changes.
     pub(crate) fn is_valid(
         &self,
         verifier: &dyn Verifier,

@@ -1,11 +1,11 @@
-//! Leaving one view and beginning the next (§4.4).
+//! The view change protocol (§4.4).
 //!
-//! A member that leaves its view stops voting and sends a view change. That is a promise: the new view
-//! relies on the member having shown all that it will ever prepare in the old one. So views only rise.
-//! The next primary begins its view when it has the view changes of a quorum.
+//! A member that leaves its view stops voting and sends a view change. The new view relies on that
+//! message listing every batch that the member will ever prepare in the old view, so views only
+//! increase. The next primary starts its view when it has view changes from a quorum.
 //!
-//! The certificates in a view change are costly to check, and a liar can send many. So only the primary
-//! checks them on arrival. The backups do when a new view rests on them.
+//! The certificates in a view change are expensive to verify, and a faulty member can send many. So
+//! only the primary verifies them on arrival. Backups verify them as part of a new-view message.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -21,20 +21,20 @@ use crate::record::JournalRecord;
 use crate::view_change::{NewView, ViewChange};
 use crate::vote::QuorumCertificate;
 
-/// The views of one epoch.
+/// The current view and the received view changes of one epoch.
 #[derive(Debug, Default)]
 pub(crate) struct ViewState {
     view: View,
     stage: ViewStage,
     /// Whether the message in `stage` is durable, and may be sent again.
     is_durable: bool,
-    /// The newest view change of each member, and whether its certificates hold, once that is known.
+    /// Each member's newest view change, with the cached result of verifying its certificates.
     changes: BTreeMap<MemberId, (ViewChange, Option<bool>)>,
 }
 
 #[derive(Debug, Default)]
 enum ViewStage {
-    /// View 0, which needs no beginning.
+    /// View 0, which needs no new-view message.
     #[default]
     First,
     Active(NewView),
@@ -46,12 +46,12 @@ impl ViewState {
         self.view
     }
 
-    /// The view, unless its beginning is awaited.
+    /// Returns the current view, or `None` during a view change.
     pub(crate) fn active(&self) -> Option<View> {
         (!matches!(self.stage, ViewStage::Changing(_))).then_some(self.view)
     }
 
-    /// The message that began the active view.
+    /// Returns the message that started the active view.
     pub(crate) fn active_new_view(&self) -> Option<&NewView> {
         match &self.stage {
             ViewStage::Active(new_view) => Some(new_view),
@@ -59,12 +59,13 @@ impl ViewState {
         }
     }
 
-    /// The view that a member has signed a view change for.
+    /// Returns the highest view for which `member` has signed a view change.
     pub(crate) fn announced_by(&self, member: MemberId) -> View {
         self.changes.get(&member).map_or(View::ZERO, |(change, _)| change.view())
     }
 
-    /// Leaves for a later view, with the stable checkpoint and all prepared certificates above it.
+    /// Starts a change to a later view, with the stable checkpoint and all prepared certificates
+    /// above it.
     pub(crate) fn leave(
         &mut self,
         context: &mut PbftContext,
@@ -72,7 +73,7 @@ impl ViewState {
         stable: Option<QuorumCertificate>,
         prepared: Vec<QuorumCertificate>,
     ) {
-        assert!(view > self.view, "views only rise");
+        assert!(view > self.view, "the view must increase");
         let vote = ViewChange::vote(context.committee(), view, stable.as_ref(), &prepared);
         let change = ViewChange { signed: context.sign(vote), stable, prepared };
         context.append_record(JournalRecord::ViewChange(change.clone()));
@@ -90,7 +91,7 @@ impl ViewState {
         }
     }
 
-    /// As the primary of the awaited view, makes its beginning if a quorum has sent what it takes.
+    /// On the next primary, builds the new-view message once a quorum has sent valid view changes.
     pub(crate) fn make_new_view(&mut self, context: &PbftContext) -> Option<NewView> {
         let (view, committee) = (self.view, context.committee());
         if self.active().is_some() || committee.roster.primary(view).id != context.id {
@@ -115,7 +116,8 @@ impl ViewState {
         Some(NewView { signed, changes, proposals })
     }
 
-    /// Whether this begins the awaited view or a later one, and is valid.
+    /// Returns whether `new_view` is valid and starts the pending view or a later one. Records
+    /// evidence if it conflicts with the active view's message.
     pub(crate) fn accepts(&self, context: &mut PbftContext, new_view: &NewView) -> bool {
         if let Some(known) = self.active_new_view()
             && known.signed.vote.contradicts(&new_view.signed.vote)
@@ -134,11 +136,11 @@ impl ViewState {
         }
         context.emit(PbftEvent::ViewStarted { view, primary });
         self.enter(view, ViewStage::Active(new_view));
-        // Another member's word needs no disk of ours.
+        // A message signed by another member can be resent before it is durable here.
         self.is_durable = primary != context.id;
     }
 
-    /// One of this member's messages has become durable.
+    /// Records that one of this member's messages has become durable.
     pub(crate) fn on_released(&mut self, message: &PbftMessage) {
         self.is_durable |= match (message, &self.stage) {
             (PbftMessage::NewView(sent), ViewStage::Active(own)) => sent.signed == own.signed,
@@ -147,7 +149,7 @@ impl ViewState {
         };
     }
 
-    /// Sends again what a member lacks that is not active in this view.
+    /// Resends the view-change or new-view message to a peer that is not yet active in this view.
     pub(crate) fn resend(&self, context: &mut PbftContext, to: MemberId, peer_status: &PbftStatus) {
         let is_behind = peer_status.view < self.view
             || (peer_status.view == self.view && !peer_status.is_active);
@@ -156,7 +158,7 @@ impl ViewState {
         }
     }
 
-    /// The record from which a start finds this view again.
+    /// Returns the record that restores this view after a restart.
     pub(crate) fn record(&self) -> Option<JournalRecord> {
         match &self.stage {
             ViewStage::First => None,
@@ -177,7 +179,7 @@ impl ViewState {
         }
     }
 
-    /// After a start, says again how it came into this view.
+    /// Resends the view-change or new-view message after a restart.
     pub(crate) fn resume(&self, context: &mut PbftContext) {
         if let Some(message) = self.message() {
             context.journal.send_when_durable(message);

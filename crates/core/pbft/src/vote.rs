@@ -1,7 +1,8 @@
-//! The one kind of statement that members sign, and certificates of it.
+//! Votes, the only kind of statement that members sign, and their certificates.
 //!
-//! A vote says: in this epoch and view, at this sequence number, I stand for this digest. The phase
-//! says in which sense. The cluster's identity is signed with it, so a vote means nothing elsewhere.
+//! A vote endorses a digest for an epoch, view and sequence number. The phase gives the digest its
+//! meaning. The signature also covers the cluster's identity, so a vote is invalid in other
+//! clusters.
 
 use alloc::vec::Vec;
 
@@ -21,22 +22,23 @@ pub struct PbftVote {
     pub digest: Hash,
 }
 
-/// What a vote's digest is the digest of.
+/// The kind of a vote. Each variant describes the data that the digest covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VotePhase {
     /// The ledger after this batch (§4.3).
     Checkpoint,
     /// A batch that the voter knows to be prepared (§4.2).
     Commit,
-    /// The view changes from which the primary begins its view (§4.4).
+    /// The view changes from which the primary starts its view (§4.4).
     NewView,
-    /// The batch that the voter accepts at this place. The primary's is its pre-prepare (§4.2).
+    /// The batch that the voter accepts at this sequence number. The primary's vote is its
+    /// pre-prepare (§4.2).
     Prepare,
     /// The results of this batch, as the root of a Merkle tree (§4.1).
     Reply,
     /// The whole state after this batch, as a snapshot holds it.
     State,
-    /// What the voter brings into the view (§4.4).
+    /// The certificates that the voter carries into the view (§4.4).
     ViewChange,
 }
 
@@ -55,13 +57,13 @@ pub struct QuorumCertificate {
 }
 
 impl PbftVote {
-    /// What is signed.
+    /// Returns the hash to sign.
     #[must_use]
     pub fn hash(&self, cluster: Hash) -> Hash {
         Hash::of("vote", &(cluster, *self))
     }
 
-    /// Whether an honest member signs at most one of the two.
+    /// Returns whether the votes differ only in their digest. An honest member never signs both.
     #[must_use]
     pub fn contradicts(&self, other: &Self) -> bool {
         self.digest != other.digest && *self == Self { digest: self.digest, ..*other }

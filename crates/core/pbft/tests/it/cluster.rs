@@ -1,4 +1,4 @@
-//! Four members whose disks take no time, on a network that a test controls.
+//! A cluster of four members with instant disks and a test-controlled network.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use synod_pbft::{
 
 use crate::fixtures::{CLIENT, START, founders, id, open};
 
-/// How long a message takes from one member to another, in milliseconds; `None` if it is lost.
+/// Returns the delay of a message between two members in milliseconds, or `None` to drop it.
 pub(crate) type LatencyFn = fn(u8, u8, &PbftMessage) -> Option<u64>;
 
 pub(crate) const FAST_NETWORK: LatencyFn = |_, _, _| Some(1);
@@ -49,7 +49,7 @@ impl PbftTestCluster {
         lengths.max().expect("there are members")
     }
 
-    /// Runs for so long, with a request to all members at every multiple of `every_ms`.
+    /// Runs for `for_ms`, sending a request to all members every `every_ms`.
     pub(crate) fn run(&mut self, for_ms: u64, every_ms: u64) {
         for _ in 0..for_ms {
             self.now_ms += 1;

@@ -1,4 +1,5 @@
-//! The bytes of messages and records. Journals and signatures outlive releases, so these never change.
+//! Pins the encoding of messages and records. Journals and signatures outlive releases, so it must
+//! never change.
 
 use std::fmt::Debug;
 
@@ -23,7 +24,8 @@ fn hex(value: &impl Encode) -> String {
     synod_base::hex(&encode_to_vec(value))
 }
 
-/// Each value reads back, and no part of its bytes does. Answers the first bytes, which are the tags.
+/// Asserts that each value round-trips and that truncated encodings fail. Returns each value's tag
+/// byte.
 fn assert_round_trips<T: Encode + Decode + PartialEq + Debug>(values: &[T]) -> Vec<u8> {
     let tag = |value: &T| {
         let bytes = encode_to_vec(value);

@@ -9,13 +9,13 @@ use synod_pbft::{
     SignedVote, Signer, Verifier,
 };
 
-/// Its signature is the hash followed by the key.
+/// A fake key whose signature is the hash followed by the key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FakeKey(pub(crate) u8);
 
 pub(crate) const CLIENT: FakeKey = FakeKey(100);
 
-/// What all wall clocks show at the beginning.
+/// The initial wall-clock time.
 pub(crate) const START: Time = Time::from_nanos(1_700_000_000_000_000_000);
 
 impl Verifier for FakeKey {
@@ -57,10 +57,10 @@ pub(crate) fn roster(numbers: impl IntoIterator<Item = u8>) -> Roster {
     let client =
         RosterClient { name: "app".into(), key: CLIENT.public_key(), access: AccessLevel::Write };
     let members = numbers.into_iter().map(member).collect();
-    Roster::new("test".into(), members, vec![client]).expect("it is a roster")
+    Roster::new("test".into(), members, vec![client]).expect("valid roster")
 }
 
-/// Members 1 to 4.
+/// Returns the founding committee of members 1 to 4.
 pub(crate) fn founders() -> Committee {
     EpochChain::new(roster(1..=4)).first().clone()
 }
@@ -73,13 +73,13 @@ pub(crate) fn signed(number: u8, vote: PbftVote) -> SignedVote {
     }
 }
 
-/// Of members 1 to 3.
+/// Returns a certificate signed by members 1 to 3.
 pub(crate) fn certificate(vote: PbftVote) -> QuorumCertificate {
     let signatures = (1..=3).map(|number| (id(number), signed(number, vote).signature)).collect();
     QuorumCertificate { vote, signatures }
 }
 
-/// One of the founders, with an empty disk.
+/// Starts a founding member with an empty disk.
 pub(crate) fn open(number: u8, options: PbftOptions) -> Pbft {
     let restored = PbftStartState {
         id: id(number),

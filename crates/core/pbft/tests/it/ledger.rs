@@ -1,4 +1,5 @@
-//! Which requests of a decided batch count. A request may be two minutes from the agreed time.
+//! Tests which requests of a decided batch are admitted. A timestamp may be up to two minutes from
+//! the agreed time.
 
 use synod_base::Time;
 use synod_pbft::{
@@ -9,7 +10,7 @@ use synod_pbft::{
 
 use crate::fixtures::{CLIENT, FakeKey, after, certificate, founders, id, open, roster};
 
-/// A member that is told decisions, so that a test can put anything into a batch.
+/// A member that is fed decisions directly, so that a test can put anything into a batch.
 struct PassiveMember(Pbft);
 
 impl PassiveMember {
@@ -45,7 +46,7 @@ impl PassiveMember {
         self.execute(second, requests).requests.iter().map(|(_, verdict)| *verdict).collect()
     }
 
-    /// The sessions of the requests that count.
+    /// Executes a batch and returns the sessions of the admitted requests.
     fn admitted(&mut self, second: u64, requests: &[SignedRequest]) -> Vec<u64> {
         self.execute(second, requests)
             .requests
@@ -97,7 +98,9 @@ fn evicts_expired_session_without_allowing_replay() {
     let mut member = PassiveMember::new();
     let mut size_after = |second, requests: &[SignedRequest]| {
         let last = (0..4).map(|_| member.execute(second, requests)).last();
-        let ledger = last.and_then(|execution| execution.checkpoint).expect("every fourth is one");
+        let ledger = last
+            .and_then(|execution| execution.checkpoint)
+            .expect("every fourth batch is a checkpoint");
         synod_base::encode_to_vec(&ledger).len()
     };
     let remembered = size_after(1, &[request(1, 1)]);

@@ -1,5 +1,5 @@
-//! What the lab's seeds do not show: formats, exact rules, and behaviour that is neither unsafe nor stuck
-//! when it is wrong.
+//! Tests for properties that the simulator does not check: formats, exact rules, and behaviour that
+//! affects neither safety nor liveness.
 
 mod cluster;
 mod codec;

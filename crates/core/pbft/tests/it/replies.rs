@@ -1,4 +1,4 @@
-//! Merkle paths, and what a client believes.
+//! Tests Merkle paths and reply collection.
 
 use synod_base::Bytes;
 use synod_pbft::{Committee, Hash, ReplyCollector, Sequence, SignedReply};

@@ -1,4 +1,4 @@
-//! Quorums, and which rosters there can be.
+//! Tests quorum sizes and roster validation.
 
 use synod_pbft::{Roster, RosterError, RosterMember, Signer};
 

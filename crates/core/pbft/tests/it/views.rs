@@ -1,4 +1,4 @@
-//! When the primary is replaced, and when it is not. The timeout is one second.
+//! Tests the conditions under which the primary is replaced. The timeout is one second.
 
 use synod_pbft::{PbftMessage, PbftOptions};
 
@@ -51,7 +51,7 @@ fn partitioned_member_stays_in_view() {
 
     cluster.network = FAST_NETWORK;
     cluster.run(1_000, 100);
-    // Now there is no quorum without it.
+    // Isolate member 3, so that a quorum needs member 4.
     cluster.network = |from, to, _| (from != 3 && to != 3).then_some(1);
     cluster.run(550, 100);
     assert_eq!(cluster.views(), [0; 4]);
