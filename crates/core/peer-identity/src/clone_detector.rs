@@ -1,43 +1,46 @@
-//! Whether two processes run as one member, as on a cloned machine.
+//! Detects two processes that run as the same member, as on a cloned machine.
 //!
-//! Each process has a random number, its run. A restart brings a new run too, so a new one proves nothing. But a
-//! run that calls again after another one has called was alive all the time, beside the other.
+//! Each process has a random run id. A new id proves nothing, because a restart also changes it.
+//! But if a run reconnects after another run has connected, both were alive at the same time.
 
 use alloc::collections::VecDeque;
 
-/// So many runs of a member are remembered. Twins take turns many times a second.
+/// The number of runs remembered per member. Clones alternate many times a second.
 const RUNS_MAX: usize = 8;
 
-/// The runs of one member that have called.
+/// Tracks the runs that have connected as one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CloneDetector {
-    /// The newest is last, each with whether it was seen beside another.
+    /// Run ids, oldest first, each with whether it overlapped another run.
     seen: VecDeque<(u64, bool)>,
     generation: u64,
 }
 
-/// What a call shows.
+/// The result of checking a connecting peer for clones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloneCheck {
-    /// The caller has a twin, which answers at the member's known address. The caller is refused.
+    /// The peer has a clone, and that clone is at the member's known address. Reject the peer.
     RejectedClone,
-    /// Another run called while this call was under way. The caller may have ended since, and has to call again.
+    /// Another run connected during this handshake. The peer may have exited since, and must
+    /// reconnect.
     Superseded,
-    /// Nothing speaks against the caller.
+    /// This connection shows no sign of a clone.
     Unique,
-    /// The caller has a twin, and is admitted.
+    /// The peer has a clone, but is accepted.
     AcceptedClone,
 }
 
 impl CloneDetector {
-    /// To be read before a caller is asked for its run.
+    /// Returns how often the newest run has changed. Read it before requesting a peer's run id.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// A caller that was asked in `turn` has named its `run`. `resident` is the run that answers at the member's
-    /// known address: the leader sends entries only there, so that one is of use.
+    /// Checks the `run` of a peer whose handshake started in `generation`.
+    ///
+    /// `run_at_address` is the run that listens at the member's known address. It is preferred,
+    /// because the leader sends entries only there.
     pub fn on_connect(
         &mut self,
         generation: u64,
@@ -59,7 +62,7 @@ impl CloneDetector {
         }
     }
 
-    /// Makes `run` the newest. Returns whether it had called before.
+    /// Makes `run` the newest. Returns whether it had connected before.
     fn make_newest(&mut self, run: u64) -> bool {
         self.generation += 1;
         let index = self.seen.iter().position(|(seen, _)| *seen == run);
@@ -83,7 +86,7 @@ mod tests {
         detector.on_connect(detector.generation(), run, run_at_address)
     }
 
-    /// The connection to the run before may still seem open.
+    /// The connection to the previous run may still appear open.
     #[test]
     fn restart_is_not_a_clone() {
         let mut detector = CloneDetector::default();
@@ -112,6 +115,10 @@ mod tests {
         assert_eq!(connect(&mut detector, 1, Some(1)), CloneCheck::AcceptedClone);
         assert_eq!(connect(&mut detector, 2, Some(1)), CloneCheck::RejectedClone);
         assert_eq!(connect(&mut detector, 2, Some(1)), CloneCheck::RejectedClone);
-        assert_eq!(connect(&mut detector, 2, None), CloneCheck::Unique, "the other one has ended");
+        assert_eq!(
+            connect(&mut detector, 2, None),
+            CloneCheck::Unique,
+            "the other clone has exited"
+        );
     }
 }

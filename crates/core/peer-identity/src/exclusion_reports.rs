@@ -1,4 +1,4 @@
-//! What others say of a member, and what the member makes of it.
+//! Decides from peers' reports whether the local member is excluded from its cluster.
 
 use alloc::collections::BTreeMap;
 
@@ -6,52 +6,54 @@ use synod_base::MemberId;
 
 use crate::ExclusionReason;
 
-/// So many that came unasked must say the same before a founder that has only just begun believes them.
+/// The number of unsolicited claims that stop a bootstrapping member.
 const CLAIMS_MIN: usize = 2;
 
-/// What others say of a member. Each counts once, with what it said last.
+/// Each peer's latest report on whether the local member is excluded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExclusionReports {
-    /// Of those that the member asked: `None` for one that talks to it.
+    /// Responses of peers that this member dialed. `None` means that the peer accepted it.
     responses: BTreeMap<MemberId, Option<ExclusionReason>>,
-    /// Of those that came and said it unasked.
+    /// Unsolicited claims of peers that dialed this member.
     claims: BTreeMap<MemberId, ExclusionReason>,
 }
 
-/// What a member knows by itself of its place in the cluster.
+/// A member's own view of its membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalMembership<'a> {
     pub member: MemberId,
-    /// The voters that it knows: by its log or, before it has any, by what it was told.
+    /// The voters from the log, or from the configuration while the log has none.
     pub voters: &'a [MemberId],
-    /// Its log is empty: it has agreed with nobody on anything yet.
     pub is_log_empty: bool,
-    /// Its directory was empty when the process began.
+    /// The data directory was empty when the process started.
     pub is_new: bool,
 }
 
 impl ExclusionReports {
-    /// The member asked `voter`, at its known address, which talks to it or says why it does not.
+    /// Records the response of `voter`, dialed at its known address. `None` means that it accepted
+    /// this member.
     pub fn on_response(&mut self, voter: MemberId, response: Option<ExclusionReason>) {
         self.responses.insert(voter, response);
     }
 
-    /// `caller` came and said so. That is no answer: whoever comes may be anybody.
+    /// Records the claim of an inbound peer. It counts less than a response, because any process
+    /// can connect.
     pub fn on_claim(&mut self, peer: MemberId, reason: ExclusionReason) {
         self.claims.insert(peer, reason);
     }
 
-    /// Whether the member has to believe that it is none any more. Until then it works on.
+    /// Returns the reason if the member must consider itself excluded. Until then it keeps running.
     ///
-    /// | the member | ends when |
+    /// | the member | is excluded by |
     /// |---|---|
-    /// | is a founder that has only just begun | one voter that it asked says so, or two that came |
-    /// | knows other voters | most of these say so |
-    /// | knows none | never |
+    /// | is bootstrapping a cluster | one voter's response, or two claims |
+    /// | knows other voters | responses from a majority of them |
+    /// | knows no other voter | nothing |
     ///
-    /// A founder has only just begun as long as its log is empty or, if it founds a cluster alone, until it is
-    /// started again. It has nothing to lose yet, and may be about to found an empty cluster in the place of one
-    /// whose members know its former self: some of them are strangers to it.
+    /// An initial voter is bootstrapping while its log is empty or, if it is the only voter, until
+    /// its first restart. It has no data to lose, and may be about to create an empty cluster in
+    /// place of an existing one. The members of that cluster know its previous incarnation, but it
+    /// may not know them.
     #[must_use]
     pub fn decide(&self, local: &LocalMembership<'_>) -> Option<ExclusionReason> {
         let others = || local.voters.iter().filter(|voter| **voter != local.member);
@@ -67,7 +69,7 @@ impl ExclusionReports {
     }
 }
 
-/// What is said most often, if so many say something.
+/// Returns the most common reason, if there are at least `needed` in total.
 fn most_common(
     reasons: impl Iterator<Item = ExclusionReason>,
     needed: usize,
@@ -96,7 +98,7 @@ mod tests {
         Some(Some(ExclusionReason::Replaced)),
     ];
 
-    /// All answers that up to five others may have given, `None` for one that was not reached.
+    /// Returns every combination of responses from `others` peers. `None` is an unreachable peer.
     fn all_responses(others: u32) -> impl Iterator<Item = Vec<Option<Option<ExclusionReason>>>> {
         (0..4_usize.pow(others)).map(move |number| {
             (0..others).map(|digit| RESPONSES[number / 4_usize.pow(digit) % 4]).collect()
@@ -115,7 +117,7 @@ mod tests {
                     let mut reports = ExclusionReports::default();
                     for (voter, response) in voters.iter().zip(&responses) {
                         response.iter().for_each(|response| reports.on_response(*voter, *response));
-                        // What is said unasked changes nothing, whoever says it.
+                        // Unsolicited claims have no effect, whatever their source.
                         reports.on_claim(*voter, ExclusionReason::Removed);
                         reports
                             .on_claim(MemberId::new(voter.get() + 100), ExclusionReason::Replaced);
@@ -135,8 +137,8 @@ mod tests {
                         let reason = reports.decide(&local);
                         assert_eq!(reason.is_some(), rejections * 2 > others, "{responses:?}");
                         let is_reported = reason.is_none_or(|reason| count(reason) > 0);
-                        assert!(is_reported, "{responses:?}: {reason:?}, which nobody said");
-                        // One that was added has founded nothing, though its log is empty.
+                        assert!(is_reported, "{responses:?}: {reason:?}, which no peer reported");
+                        // An added member is not bootstrapping, even with an empty log.
                         let with_empty_log =
                             reports.decide(&LocalMembership { is_log_empty: true, ..local });
                         assert_eq!(with_empty_log.is_some(), is_voter || rejections * 2 > others);
@@ -173,7 +175,7 @@ mod tests {
                 let is_excluded = claims >= 2 && is_new && !voters.is_empty();
                 assert_eq!(reports.decide(&local).is_some(), is_excluded, "{claims} {local:?}");
             }
-            // The same one says it again and again.
+            // Repeated claims of one peer count once.
             for _ in 0..3 {
                 reports.on_claim(MemberId::new(10 + claims), ExclusionReason::Replaced);
             }

@@ -1,33 +1,33 @@
-//! One life of a member, and how it ends.
+//! Incarnations, and the tombstones that replace them when a member is excluded.
 
 use synod_base::{Decode, DecodeError, Encode, Reader};
 
-/// One life of a member: as long as that of its data directory.
+/// The random identity of a member's data directory. A replaced disk starts a new incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incarnation(u64);
 
-/// Why a member is none any more.
+/// The reason why a member no longer belongs to its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExclusionReason {
-    /// The cluster goes on without it.
+    /// A membership change removed the member.
     Removed,
-    /// It has come back without what it had promised.
+    /// The member returned without its votes and acknowledged entries.
     Replaced,
 }
 
 impl Incarnation {
-    /// Stands in the place of a member's own once its data is known to be lost.
+    /// The tombstone of a member that lost its data.
     const LOST: Self = Self(0);
-    /// Stands in the place of a removed member's.
+    /// The tombstone of a removed member.
     const REMOVED: Self = Self(1);
 
-    /// The one with this number, as it was written down or sent.
+    /// Wraps a stored or received value, which may be a tombstone.
     #[must_use]
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// A new life, from a random number.
+    /// Creates an incarnation from a random number, avoiding the tombstone values.
     #[must_use]
     pub const fn from_random(random: u64) -> Self {
         Self(if random > Self::REMOVED.0 { random } else { random + 2 })
@@ -38,7 +38,7 @@ impl Incarnation {
         self.0
     }
 
-    /// What stands in the place of an incarnation that has ended so.
+    /// Returns the value that is stored for a member excluded for `reason`.
     #[must_use]
     pub const fn tombstone(reason: ExclusionReason) -> Self {
         match reason {
@@ -47,7 +47,7 @@ impl Incarnation {
         }
     }
 
-    /// How it ended, if it did.
+    /// Returns the reason for the exclusion if this is a tombstone.
     #[must_use]
     pub const fn exclusion(self) -> Option<ExclusionReason> {
         match self {
@@ -57,7 +57,8 @@ impl Incarnation {
         }
     }
 
-    /// Why one that is known by this incarnation and comes with another is refused.
+    /// Returns the reason for rejecting a peer that is recorded with this incarnation but presents
+    /// another.
     pub(crate) fn mismatch_reason(self) -> ExclusionReason {
         if self == Self::REMOVED { ExclusionReason::Removed } else { ExclusionReason::Replaced }
     }

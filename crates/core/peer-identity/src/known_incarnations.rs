@@ -1,4 +1,4 @@
-//! Whom a member has met.
+//! Checks a peer's incarnation against the first one seen for its id.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use synod_base::MemberId;
 
 use crate::{ExclusionReason, Incarnation};
 
-/// The incarnations that a member has met, its own among them.
+/// The first incarnation seen of each member, including this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownIncarnations {
     member: MemberId,
@@ -14,21 +14,22 @@ pub struct KnownIncarnations {
     known: BTreeMap<MemberId, Incarnation>,
 }
 
-/// What to do with one that calls.
+/// The result of checking a connecting peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerAdmission {
-    /// Talk to it.
+    /// The peer has its recorded incarnation. Accept it.
     Known,
-    /// Talk to it, once it is [written down](Acquaintances::meet) as the first that was met of its id.
+    /// The peer was never seen before. Accept it once it is [recorded](KnownIncarnations::insert)
+    /// durably.
     New,
-    /// The caller is no member any more: nothing that it says counts.
+    /// The peer is no longer a member. Ignore its claims.
     Rejected(ExclusionReason),
-    /// The caller takes this member for one that has ended so, and would not talk. That is its opinion.
+    /// The peer claims that this member is excluded. The claim is unverified.
     ClaimsExclusion(ExclusionReason),
 }
 
 impl KnownIncarnations {
-    /// Those of `member`, as they were written down. Without an incarnation of its own it begins `own`.
+    /// Restores the table of `member`. `own` is used only if `known` has no entry for `member`.
     #[must_use]
     pub fn new(
         member: MemberId,
@@ -39,30 +40,30 @@ impl KnownIncarnations {
         Self { member, own, known }
     }
 
-    /// Whose they are.
+    /// Returns the id of the local member.
     #[must_use]
     pub fn member(&self) -> MemberId {
         self.member
     }
 
-    /// The member's own incarnation, as long as the process lives.
+    /// Returns the local member's incarnation, which is fixed for the life of the process.
     #[must_use]
     pub fn own(&self) -> Incarnation {
         self.own
     }
 
-    /// The one that was met of `member`, if any was.
     #[must_use]
     pub fn get(&self, member: MemberId) -> Option<Incarnation> {
         self.known.get(&member).copied()
     }
 
-    /// All that is to be written down.
+    /// Returns all entries, for persisting.
     pub fn iter(&self) -> impl Iterator<Item = (MemberId, Incarnation)> {
         self.known.iter().map(|(member, incarnation)| (*member, *incarnation))
     }
 
-    /// Judges a caller, and only then what it says: `met` is the incarnation by which it knows this member.
+    /// Verifies a connecting peer first, and then `expected`, the incarnation that the peer has
+    /// recorded for this member.
     #[must_use]
     pub fn check_peer(
         &self,
@@ -81,10 +82,10 @@ impl KnownIncarnations {
         }
     }
 
-    /// Whether `member` was met before in this incarnation.
+    /// Returns whether `member` is already recorded with this incarnation.
     ///
     /// # Errors
-    /// When it was met in another one, or has ended.
+    /// Fails if it is recorded with another incarnation, or is excluded.
     pub fn verify(
         &self,
         member: MemberId,
@@ -98,18 +99,19 @@ impl KnownIncarnations {
         }
     }
 
-    /// Remembers the first that is met of a member.
+    /// Records the incarnation of `member`, unless one is already recorded.
     pub fn insert(&mut self, member: MemberId, incarnation: Incarnation) {
         self.known.entry(member).or_insert(incarnation);
     }
 
-    /// Forgets one whom nobody could write down.
+    /// Undoes an [`insert`](Self::insert) that could not be persisted.
     pub fn forget(&mut self, member: MemberId) {
         self.known.remove(&member);
     }
 
-    /// These members were removed, for good: nobody gets their ids again. What this one is itself, the
-    /// others tell it. Returns whether that is news.
+    /// Marks `members` as permanently removed, and returns whether anything changed.
+    ///
+    /// Skips the local member, which learns of its removal only from its peers.
     pub fn mark_removed(&mut self, members: &BTreeSet<MemberId>) -> bool {
         let own = self.member;
         let others = members.iter().filter(|member| **member != own);
@@ -118,8 +120,9 @@ impl KnownIncarnations {
         })
     }
 
-    /// This member is none any more. Its directory says so from now on, since it would otherwise begin anew
-    /// each time until it hears of the others again. Returns whether that is news.
+    /// Marks the local member as excluded, and returns whether anything changed.
+    ///
+    /// Without this mark, the member would run after every restart until its peers reject it again.
     pub fn exclude_self(&mut self, reason: ExclusionReason) -> bool {
         self.exclude(self.member, reason)
     }
@@ -139,7 +142,7 @@ mod tests {
     const FIRST: Incarnation = Incarnation::new(7);
     const SECOND: Incarnation = Incarnation::new(8);
 
-    /// Every state in which the caller may be known × what it says it is × whom it takes this one for.
+    /// Covers every combination of recorded, presented and expected incarnation.
     #[test]
     fn verifies_peer_before_its_claim() {
         let [lost, removed] =
@@ -153,8 +156,9 @@ mod tests {
                     let result = result.check_peer(OTHER, presented, expected);
                     let is_alive = presented == FIRST || presented == SECOND;
                     let is_genuine = is_alive && known.is_none_or(|known| known == presented);
-                    let label =
-                        alloc::format!("{known:?} comes as {presented:?} and met {expected:?}");
+                    let label = alloc::format!(
+                        "recorded {known:?}, presented {presented:?}, expected {expected:?}"
+                    );
                     match (result, expected) {
                         (PeerAdmission::Rejected(_), _) => assert!(!is_genuine, "{label}"),
                         (PeerAdmission::ClaimsExclusion(reason), Some(expected)) => {
@@ -166,7 +170,7 @@ mod tests {
                             );
                         }
                         (PeerAdmission::ClaimsExclusion(_), None) => {
-                            panic!("{label}: nothing was said")
+                            panic!("{label}: the peer made no claim")
                         }
                         (PeerAdmission::Known, _) => {
                             assert!(is_genuine && known.is_some(), "{label}")
@@ -189,7 +193,7 @@ mod tests {
         assert!(known.mark_removed(&BTreeSet::from([OWN, OTHER])));
         assert!(!known.mark_removed(&BTreeSet::from([OWN, OTHER])));
         assert_eq!(known.verify(OTHER, FIRST), Err(ExclusionReason::Removed));
-        assert_eq!(known.get(OWN), Some(FIRST), "others tell it, not its own log");
+        assert_eq!(known.get(OWN), Some(FIRST), "only peers can exclude the local member");
         assert!(known.exclude_self(ExclusionReason::Replaced));
         assert_eq!(
             known.get(OWN).and_then(Incarnation::exclusion),

@@ -1,20 +1,20 @@
-//! Who is who among members, and when a member believes that it is none any more.
+//! Detects members that were removed, lost their data, rolled back or were cloned.
 //!
-//! The ids of a new cluster's members follow from what they are told. So one that has lost its disk comes
-//! back under its old id, but without the votes that it gave and the entries that it said were safe. Its
-//! [`Incarnation`] gives it away: a random number that is made with the data directory and lost with it.
-//! Each member keeps the first one that it meets of each other member, and talks to no other of that id
-//! ([`KnownIncarnations`]).
+//! The member ids of a new cluster are derived from its configuration. A member that loses its disk
+//! therefore returns under its old id, but without its votes and acknowledged entries. Its
+//! [`Incarnation`], a random number stored in the data directory, reveals this. Each member records
+//! the first incarnation that it sees of each peer, and rejects any other ([`KnownIncarnations`]).
 //!
-//! Members tell each other whom they take them for. What one of them says may be false or late: it comes
-//! back with an old directory, or with an edited one. So the caller is judged before anything that it says
-//! is, and what others say of a member is an opinion, which the member weighs ([`ExclusionReports`]) after it has
-//! asked the voters that it knows at their known addresses. Only what most of them say ends it.
+//! A peer may report that this member is excluded from the cluster. The report can be false or
+//! stale, because the peer may run from an old or edited directory. The member therefore verifies
+//! the peer first, and then queries the voters at their known addresses. It stops only if a
+//! majority of them confirms the report ([`ExclusionReports`]).
 //!
-//! An old copy of a directory has the right incarnation. It gives itself away by having less than the others
-//! remember ([`RollbackDetector`]), and a clone by calling in turns with its original ([`CloneDetector`]).
+//! An old copy of a directory has the right incarnation, but is behind the progress that its peers
+//! recorded ([`RollbackDetector`]). A clone is detected when its connections alternate with the
+//! original's ([`CloneDetector`]).
 //!
-//! All of it is data: files and connections are `synod-net`'s, and the simulator's.
+//! This crate does no I/O: `synod-net` and the simulator provide files and connections.
 
 #![no_std]
 

@@ -1,15 +1,16 @@
-//! What a member may do whose directory is a copy.
+//! Restricts a member whose data directory is a copy.
 //!
-//! The copy may be older than the member's last vote and acknowledgement. So the member takes no part until
-//! every other voter has reported. Their notes may be a moment late, but their own logs are not. Therefore the
-//! member afterwards helps to elect only a candidate whose log is as new as any that was reported, and only in a
-//! later term than any that was reported.
+//! The copy may predate the member's last vote and acknowledgement, so the member stays out of Raft
+//! until every other voter has reported. The voters' watermarks may lag, but their logs do not.
+//! Afterwards the member therefore votes only for a candidate whose log is as new as every reported
+//! log, and only in a term above every reported term.
 //!
-//! The copy's membership may be old too. So each report says who else has become a voter, and who was removed.
+//! The copy's membership may also be stale, so each report lists the current voters and the removed
+//! members.
 //!
-//! The copy of a sole voter has nobody to wait for, and works at once. Its new entries can have the very positions that
-//! the original has used. So the first report that it ever hears is compared with where its log ended when it was found
-//! to be a copy: until then nobody can have learned of more from the copy itself.
+//! A copy of a sole voter has no peers to wait for, and runs at once. Its new entries can reuse the
+//! original's positions. The first report is therefore compared with the end of the log when the
+//! copy was detected: before that report, no peer can have learned a later position from the copy.
 
 use alloc::collections::BTreeSet;
 
@@ -18,21 +19,21 @@ use synod_raft::{MessageBody, RaftMessage};
 
 use crate::{MemberProgress, ProgressReport};
 
-/// The default is that of a directory that is no copy: it restricts nothing.
+/// The restrictions on a copied directory. The default restricts nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Probation {
     is_active: bool,
-    /// Where the log of a sole voter's copy ended.
+    /// The end of a sole voter's log when the copy was detected.
     sole_voter_log_end: Option<LogPosition>,
     pending_voters: BTreeSet<MemberId>,
-    /// The member itself, and those that have reported or were removed.
+    /// The local member, and members that have reported or were removed.
     resolved: BTreeSet<MemberId>,
-    /// The most that an awaited voter has reported of itself.
+    /// The highest progress that a pending voter has reported.
     required: MemberProgress,
 }
 
 impl Probation {
-    /// The copy's log ended at `end`.
+    /// Starts the probation of a copy whose log ends at `end`.
     pub(crate) fn new(member: MemberId, mut voters: BTreeSet<MemberId>, end: LogPosition) -> Self {
         let is_sole = voters.remove(&member) && voters.is_empty();
         Self {
@@ -56,7 +57,8 @@ impl Probation {
         self.sole_voter_log_end
     }
 
-    /// Only a voter's first report raises the bar: the member has promised nothing since it started.
+    /// Handles a report. Only a voter's first report raises `required`, because this member has
+    /// promised nothing since it started.
     pub(crate) fn on_report(&mut self, from: MemberId, report: &ProgressReport) {
         self.end_as_sole_voter();
         if self.pending_voters.is_empty() {
@@ -79,7 +81,7 @@ impl Probation {
         self.is_active &= self.sole_voter_log_end.take().is_none();
     }
 
-    /// The member's disk holds the log up to `position`. Returns whether that ends the probation.
+    /// Records that the log is durable up to `position`. Returns whether that ends the probation.
     pub(crate) fn on_durable(&mut self, position: LogPosition) -> bool {
         let all_reported = self.pending_voters.is_empty() && self.sole_voter_log_end.is_none();
         let ends = self.is_active && all_reported && position >= self.required.position;
@@ -87,7 +89,7 @@ impl Probation {
         ends
     }
 
-    /// Whether the member may send or receive `message`.
+    /// Returns whether the member may send or receive `message`.
     pub(crate) fn allows(&self, message: &RaftMessage) -> bool {
         let is_new_enough = |last| !self.is_active || last >= self.required.position;
         match message.body {

@@ -1,11 +1,11 @@
-//! How far a member has come.
+//! The measure of progress that rollback detection compares.
 
 use alloc::vec::Vec;
 use core::fmt;
 
 use synod_base::{Decode, DecodeError, Encode, LogPosition, Reader, Term};
 
-/// A term, and a position in the log.
+/// A member's term and log position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemberProgress {
     pub term: Term,
@@ -13,19 +13,19 @@ pub struct MemberProgress {
 }
 
 impl MemberProgress {
-    /// A disk that holds an entry also holds the entry's term.
+    /// Returns the progress of a member that has stored this entry, and therefore also its term.
     #[must_use]
     pub const fn from_entry(position: LogPosition) -> Self {
         Self { term: position.term, position }
     }
 
-    /// The higher term and the later position of both.
+    /// Returns the higher term and the later position of the two.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         Self { term: self.term.max(other.term), position: self.position.max(other.position) }
     }
 
-    /// Whether neither the term nor the position is behind `other`'s.
+    /// Returns whether neither the term nor the position is behind `other`'s.
     #[must_use]
     pub fn covers(self, other: Self) -> bool {
         self.join(other) == self

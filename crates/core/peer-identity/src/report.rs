@@ -1,4 +1,4 @@
-//! What members tell each other of how far they have come.
+//! The progress reports that members exchange.
 
 use alloc::vec::Vec;
 
@@ -6,20 +6,21 @@ use synod_base::{Decode, DecodeError, Encode, MemberId, Reader};
 
 use crate::MemberProgress;
 
-/// What a member tells another one.
+/// A member's progress, watermarks and view of the membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProgressReport {
-    /// Its term, and its last entry or the last that it knows to have lost. Its disk may not have them yet.
+    /// The sender's term, and its last entry or the last entry it knows it lost. They may not be
+    /// durable yet.
     pub progress: MemberProgress,
-    /// Its note on itself is among them.
+    /// Includes the sender's own watermark.
     pub watermarks: Vec<(MemberId, MemberProgress)>,
-    /// The voters of its newest membership.
+    /// The voters of the sender's latest membership.
     pub voters: Vec<MemberId>,
-    /// The members that it knows to be removed for good.
+    /// The members known to be permanently removed.
     pub removed: Vec<MemberId>,
 }
 
-/// A member has less than it once had.
+/// A member's progress is below its watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RollbackError {
     pub member: MemberId,
@@ -28,13 +29,15 @@ pub struct RollbackError {
 }
 
 impl ProgressReport {
-    /// Compares the note on `member` with that member's `own` report, which it made after this one.
+    /// Checks this report's watermark for `member` against that member's `own` report, which must
+    /// be the later one.
     ///
-    /// A member that knows the noted index to be committed has lost nothing, even if the note names a later term
-    /// there. Then it is the others that went back, and their leader took the member's log for its own.
+    /// A member that knows the watermark's index to be committed has lost nothing, even if the
+    /// watermark has a later term at that index. In that case the other members rolled back, and
+    /// their leader mistook the member's log for its own.
     ///
     /// # Errors
-    /// When it has less.
+    /// Fails if the member is below the watermark.
     pub fn check_rollback(&self, member: MemberId, own: &Self) -> Result<(), RollbackError> {
         let Some(expected) = self.watermark_for(member) else { return Ok(()) };
         let actual = own.progress;
@@ -102,7 +105,6 @@ mod tests {
             watermarks: vec![(member, MemberProgress::from_entry(entry(position)))],
             ..ProgressReport::default()
         };
-        // Its term, its last entry, the last that it knows to be committed, and whether it is refused.
         for (term, last, committed, is_rejected) in [
             (3, (3, 30), (0, 0), false),
             (3, (3, 29), (3, 29), true),

@@ -1,17 +1,19 @@
-//! How far each member has come, so that one that goes back in time is noticed.
+//! Detects a member whose data directory was rolled back.
 //!
-//! An old copy of a directory has the member's incarnation, but lacks its later votes and entries. So members
-//! keep a note on each other, and pass their notes on. A member that has less than a note says has gone back.
+//! An old copy of a directory has the right incarnation, but lacks later votes and entries. Members
+//! therefore keep a *watermark* for each other, the highest progress seen, and exchange these
+//! watermarks. A member that is below its watermark has rolled back.
 //!
-//! A healthy member must never be taken for one. A note therefore holds only what a member cannot lose:
+//! There must be no false positives, so a watermark covers only state that a healthy member cannot
+//! lose:
 //!
-//! | what could lower a member's reach | why no note is above it |
+//! | event that could lower progress | why it stays at or above the watermark |
 //! |---|---|
-//! | a crash or a power cut | only what the member's disk had is noted |
-//! | a new leader truncates the log | only committed entries are noted |
+//! | a crash or a power cut | only durable state is recorded |
+//! | a new leader truncates the log | only committed entries are recorded |
 //! | a snapshot replaces the log | that snapshot is newer than every committed entry of the log |
-//! | the log is damaged | the member reports what it knows to have lost, if that is more |
-//! | a report is overtaken by a note | the note is read first, and the report is asked for afterwards |
+//! | the log is corrupt | the member reports the last entry it knows it lost, if that is later |
+//! | a watermark overtakes a report | the watermark is read before the report is requested |
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,15 +26,15 @@ use crate::probation::Probation;
 use crate::unconfirmed_entry::UnconfirmedEntry;
 use crate::{MemberProgress, ProgressReport, RollbackError};
 
-/// What one member knows of how far it and the others have come.
+/// Tracks the watermarks of all members, and checks the local member against its peers' reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RollbackDetector {
     member: MemberId,
     progress: MemberProgress,
-    /// Where its log ended on the disk when it started.
+    /// The end of the durable log at startup.
     initial_log_end: LogPosition,
     membership: Membership,
-    /// The member's own note is among them, for the others to take over.
+    /// Includes the local member's watermark, so that peers can merge it.
     watermarks: BTreeMap<MemberId, MemberProgress>,
     removed: BTreeSet<MemberId>,
     probation: Probation,
@@ -43,7 +45,7 @@ pub struct RollbackDetector {
 }
 
 impl RollbackDetector {
-    /// The memory of a member that has just opened its log, with the `notes` that it had written down.
+    /// Creates the detector from a freshly opened log and the persisted `watermarks`.
     #[must_use]
     pub fn new(raft: &Raft, watermarks: &[(MemberId, MemberProgress)]) -> Self {
         let mut detector = Self {
@@ -60,13 +62,13 @@ impl RollbackDetector {
             is_dirty: false,
         };
         detector.observe(raft, false);
-        // A copy of a running member's directory can have newer notes than its log.
+        // In a copy of a running member's directory, the watermarks can be newer than the log.
         let (own, last) = (detector.member, raft.status().last);
         let is_valid = |(member, watermark): &&(MemberId, MemberProgress)| {
             *member != own || watermark.position <= last
         };
         let mut watermarks: Vec<_> = watermarks.iter().filter(is_valid).collect();
-        // The newest is the one to look out for.
+        // Newest first, so that `unconfirmed` tracks the newest entry.
         watermarks.sort_by_key(|(_, watermark)| Reverse(watermark.position));
         watermarks
             .into_iter()
@@ -74,8 +76,11 @@ impl RollbackDetector {
         detector
     }
 
-    /// The member's directory is a copy. The member takes no part until the other `voters` have reported.
-    /// `sole_from` is what an earlier start of this copy answered to [`sole_from`](Self::sole_voter_log_end).
+    /// Blocks Raft messages until the other `voters` have reported, because the directory is a
+    /// copy.
+    ///
+    /// `sole_voter_log_end` is the [value](Self::sole_voter_log_end) saved by an earlier start of
+    /// this copy.
     pub fn start_probation(
         &mut self,
         voters: impl IntoIterator<Item = MemberId>,
@@ -85,29 +90,32 @@ impl RollbackDetector {
         self.probation = Probation::new(self.member, voters.into_iter().collect(), end);
     }
 
-    /// Where the log of a sole voter's copy ended, while it has heard no report. That has to outlast restarts. Once it
-    /// is over, the directory has to be marked as the original before a note leaves.
+    /// Returns the end of a sole voter's log when the copy was detected, until the first report
+    /// arrives.
+    ///
+    /// The caller must persist it across restarts. Once it is `None`, the caller must mark the
+    /// directory as the original before it sends any watermark.
     #[must_use]
     pub fn sole_voter_log_end(&self) -> Option<LogPosition> {
         self.probation.sole_voter_log_end()
     }
 
-    /// Whether the directory is a copy that may still lack something that the member has promised.
+    /// Returns whether the directory is a copy that may still lack votes or acknowledged entries.
     #[must_use]
     pub fn is_on_probation(&self) -> bool {
         self.probation.is_active()
     }
 
-    /// The voters that a copy still waits for.
+    /// Returns the voters whose reports the probation still needs.
     #[must_use]
     pub fn pending_voters(&self) -> &BTreeSet<MemberId> {
         self.probation.pending_voters()
     }
 
-    /// Looks at the member's Raft after a step, before any message of that step leaves.
+    /// Updates the watermarks after a Raft step. Call it before sending that step's messages.
     ///
-    /// `is_synced` says that the log was synced since the start. Until then Raft counts entries as durable that a
-    /// killed process may have left in the page cache only.
+    /// `is_synced` is true once the log has been synced since startup. Until then, Raft counts
+    /// entries as durable that a killed process may have left only in the page cache.
     pub fn observe(&mut self, raft: &Raft, is_synced: bool) {
         let status = raft.status();
         self.progress =
@@ -137,7 +145,8 @@ impl RollbackDetector {
         self.is_dirty |= self.probation.on_durable(durable);
     }
 
-    /// Whether Raft may see a message that has arrived. A granted vote is noted: it was durable before it left.
+    /// Returns whether a received message may be passed to Raft. A granted vote raises the sender's
+    /// watermark, because the vote was durable before it was sent.
     pub fn admit(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         if matches!(message.body, MessageBody::VoteResponse { granted: true }) {
             self.raise_watermark(
@@ -148,7 +157,7 @@ impl RollbackDetector {
         self.allows(message)
     }
 
-    /// Whether a message of Raft's may leave.
+    /// Returns whether a Raft message may be sent.
     #[must_use]
     pub fn allows(&self, message: &RaftMessage) -> bool {
         !self.is_fenced && self.probation.allows(message)
@@ -164,15 +173,15 @@ impl RollbackDetector {
         }
     }
 
-    /// The notes, to be written down. Each names a committed entry.
+    /// Returns the watermarks, for persisting. Each refers to a committed entry.
     pub fn watermarks(&self) -> impl Iterator<Item = (MemberId, MemberProgress)> {
         self.watermarks.iter().map(|(member, watermark)| (*member, *watermark))
     }
 
-    /// Compares this member with what `from` remembers of it.
+    /// Checks the local member against the watermarks in a peer's report.
     ///
     /// # Errors
-    /// When this member has gone back. It is silent from then on.
+    /// Fails if the local member has rolled back, which also fences it.
     pub fn on_report(
         &mut self,
         from: MemberId,
@@ -184,10 +193,11 @@ impl RollbackDetector {
         Ok(())
     }
 
-    /// A sole voter elects itself at once, so its term and last entry look newer than any note, however old it is.
+    /// Checks a sole voter, which elects itself at once. Its term and last entry therefore look
+    /// newer than any watermark, however old its data is.
     fn check_sole_voter(&self, report: &ProgressReport) -> Result<(), RollbackError> {
         let (member, actual) = (self.member, self.progress);
-        // It has had every committed entry, whoever the note is on.
+        // A sole voter held every committed entry, so every member's watermark applies to it.
         let expected = report
             .watermarks
             .iter()
@@ -207,7 +217,8 @@ impl RollbackDetector {
         }
     }
 
-    /// Takes over the notes on others, from a member that this one has called at its known address.
+    /// Merges the watermarks of other members. They must come from a peer that was dialed at its
+    /// known address.
     pub fn merge(&mut self, watermarks: &[(MemberId, MemberProgress)]) {
         let own = self.member;
         for (member, watermark) in watermarks.iter().filter(|(member, _)| *member != own) {
@@ -215,7 +226,7 @@ impl RollbackDetector {
         }
     }
 
-    /// Forgets members that were removed for good.
+    /// Forgets permanently removed members.
     pub fn remove(&mut self, members: &BTreeSet<MemberId>) {
         self.is_dirty |= !members.is_subset(&self.removed);
         self.removed.extend(members);
@@ -223,17 +234,18 @@ impl RollbackDetector {
         self.watermarks.retain(|member, _| !members.contains(member));
     }
 
-    /// The member was refused: no message of Raft's passes any more.
+    /// Blocks all further Raft messages, after the member was rejected.
     pub fn fence(&mut self) {
         self.is_fenced = true;
     }
 
-    /// Whether a note has risen or the probation has ended since this was asked last.
+    /// Returns whether a watermark has risen or the probation has ended since the last call.
     pub fn take_dirty(&mut self) -> bool {
         core::mem::take(&mut self.is_dirty)
     }
 
-    /// A committed entry that the cluster has lost, if one was found since this was asked last.
+    /// Returns a committed entry that the cluster has lost, if one was detected since the last
+    /// call.
     pub fn take_lost_entry(&mut self) -> Option<LogPosition> {
         self.lost_entry.take()
     }

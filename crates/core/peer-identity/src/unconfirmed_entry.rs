@@ -1,27 +1,29 @@
-//! Committed entries that a member has only heard of.
+//! Detects the loss of a committed entry that this member knows only from a watermark.
 //!
-//! If most voters go back in time together, they elect a leader that lacks committed entries. A member that has these
-//! entries stops (Raft's `Denial`). One that lacks them too has nothing to keep, but it may be the only one that knows.
+//! If a majority of the voters rolls back together, it elects a leader that lacks committed
+//! entries. Raft stops a member that has those entries. A member that also lacks them has nothing
+//! to preserve, but may be the only one able to report the loss.
 
 use synod_base::LogPosition;
 use synod_raft::Raft;
 
-/// A noted entry that the member's own log has yet to confirm.
+/// A committed entry, known from a watermark, that the local log has yet to confirm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UnconfirmedEntry(Option<LogPosition>);
 
 impl UnconfirmedEntry {
-    /// An entry of a later term does not take the place of an earlier one: it may come from the leader that lacks it.
+    /// Tracks `position`. An entry of a later term never replaces the tracked one, because it may
+    /// come from a leader that lacks the tracked entry.
     pub(crate) fn track(&mut self, position: LogPosition) {
         if self.0.is_none_or(|pending| pending.term == position.term && pending < position) {
             self.0 = Some(position);
         }
     }
 
-    /// Returns the entry, once, if the member's committed log has no room for it.
+    /// Returns the tracked entry, once, if the committed log contradicts it.
     pub(crate) fn take_if_lost(&mut self, raft: &Raft) -> Option<LogPosition> {
         let (pending, commit) = (self.0?, raft.status().commit);
-        // An entry that has left memory can't be compared any more.
+        // An entry that is no longer in memory cannot be compared.
         let own = raft.position_of(commit.min(pending.index));
         let is_lost = own.is_some_and(|own| {
             own.term > pending.term || own.index == pending.index && own.term != pending.term
