@@ -1,4 +1,4 @@
-//! How long a slot waits before it is started again.
+//! Restart backoff of a slot.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use synod_spec::Restart;
 
 use crate::{Desired, Exit, ExitCause, Instance, ObservedInstance};
 
-/// The [`not_before_ms`](crate::Instance::not_before_ms) of what is not started again by itself. As
-/// large as readers in any language can hold.
+/// The [`not_before_ms`](crate::Instance::not_before_ms) of an instance that is never restarted
+/// automatically. It fits a signed integer, so that clients in any language can read it.
 pub const NEVER_MS: u64 = i64::MAX as u64;
 
-/// How long a machine may take to come back. Nobody saw when it went, so that time seems to be part of the life
-/// of what ran there.
+/// The longest expected downtime of a machine. The time of a machine's crash is not recorded, so
+/// its downtime looks like part of an instance's run time.
 const MAX_DOWNTIME: Duration = Duration::from_secs(600);
 
-/// What an ended instance leaves to the one after it in its slot.
+/// The restart state that an instance inherits from its predecessor in the slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RestartState {
     pub(crate) failures: u32,
@@ -23,7 +23,8 @@ pub(crate) struct RestartState {
     pub(crate) previous: Option<Exit>,
 }
 
-/// The wait after so many failures in a row: doubles from `backoff_min` to `backoff_max`.
+/// Returns the delay after `failures` consecutive failures. It doubles from `backoff_min` to
+/// `backoff_max`.
 pub(crate) fn backoff(restart: &Restart, failures: u32) -> Duration {
     let backoff = Backoff::new(restart.backoff_min, max_backoff(restart));
     backoff.delay(failures.saturating_sub(1))
@@ -33,8 +34,8 @@ fn max_backoff(restart: &Restart) -> Duration {
     restart.backoff_max.max(restart.backoff_min)
 }
 
-/// Whether the time until which a slot waits is still to come. One that is further away than any
-/// wait lasts was written before the clock was set back, and nobody waits for that.
+/// Returns whether `not_before_ms` is still in the future. A time beyond the maximum backoff was
+/// written before the clock was set back, and is ignored.
 pub(crate) fn is_backing_off(restart: &Restart, not_before_ms: u64, now_ms: u64) -> bool {
     if not_before_ms == NEVER_MS {
         return true;
@@ -43,11 +44,11 @@ pub(crate) fn is_backing_off(restart: &Restart, not_before_ms: u64, now_ms: u64)
     remaining_ms > 0 && remaining_ms <= millis(max_backoff(restart))
 }
 
-/// What `ended`, of the version that is wanted now, leaves to its successor.
+/// Returns the restart state for the successor of `ended`, an instance of the current version.
 ///
-/// An exit that was asked for wipes the slate clean; a lost node leaves it as it was, and so does an instance that
-/// ended with its machine. None costs a wait. But one that is lost again soon may be the program's doing, which
-/// crashes its machine or takes all its memory.
+/// A requested stop resets the failure count, while a lost node or a machine shutdown leaves it
+/// unchanged. None of these causes a delay. A second loss in a short time does count as a failure,
+/// because the program may be crashing its machine or exhausting its memory.
 pub(crate) fn next_restart_state(
     restart: &Restart,
     ended: ObservedInstance<'_>,
@@ -64,30 +65,31 @@ pub(crate) fn next_restart_state(
     let is_lost = exit.as_ref().is_some_and(is_lost);
     let downtime = if is_lost { MAX_DOWNTIME } else { Duration::ZERO };
     let ran_long_enough = millis(restart.reset + downtime) <= ended_ms.saturating_sub(started_ms);
-    // A task that is given up some time may well take long to fail.
+    // With a limit on attempts, a long run does not reset the count: a task may be slow to fail.
     let prior_failures =
         if ran_long_enough && restart.tries.is_none() { 0 } else { instance.failures };
     if is_lost && (ran_long_enough || !predecessor_was_lost(instance)) {
         return RestartState { failures: prior_failures, not_before_ms: 0, previous: exit };
     }
-    // An exit without a cause is a status that somebody else made up: the careful reading.
+    // Our agent always records the exit. If it is missing, assume a failure.
     let failed = exit.as_ref().is_none_or(|exit| exit.failure);
     let failures = prior_failures + u32::from(failed);
     if failed && restart.tries.is_some_and(|tries| failures >= tries) {
         return RestartState { failures, not_before_ms: NEVER_MS, previous: exit };
     }
     let wait = if failed { backoff(restart, failures) } else { restart.backoff_min };
-    // Not from the exit on: that is by the agent's clock. One that is ahead would stretch the wait, and with one
-    // that is behind there would be none.
+    // Count from now, because the exit time comes from the agent's clock. Skew would stretch or
+    // skip the delay.
     RestartState { failures, not_before_ms: now_ms.saturating_add(millis(wait)), previous: exit }
 }
 
-/// Whether the program most likely ended with its machine, or was killed with all that ran beside it.
+/// Returns whether the program most likely died with its machine, or was killed together with its
+/// shim.
 fn is_lost(exit: &Exit) -> bool {
     exit.unobserved || exit.cause == ExitCause::ShimLost
 }
 
-/// Whether the instance of the same version before it was lost, too.
+/// Returns whether the previous instance of the same version was also lost.
 fn predecessor_was_lost(instance: &Instance) -> bool {
     instance.restarts > 0 && instance.previous_exit.as_ref().is_some_and(is_lost)
 }
@@ -96,12 +98,11 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// That a task is given up, for the eye.
 pub(crate) fn given_up_message(failures: u32) -> String {
     format!("given up after {failures} {}", if failures == 1 { "try" } else { "tries" })
 }
 
-/// A wait for the eye: whole seconds, or milliseconds.
+/// Formats a delay in whole seconds if possible, otherwise in milliseconds.
 pub(crate) fn format_delay(duration: Duration) -> String {
     match duration.subsec_millis() {
         0 => format!("{}s", duration.as_secs()),

@@ -1,41 +1,42 @@
-//! Which directory the instances of a service own that keeps data, and how another one takes its place.
+//! Tracks a service's data directories across rebuilds.
 //!
-//! Directories are numbered. Number 0 is the one that the manifest names; the others have their number behind a
-//! dot. A rebuild fills the next one by a second instance, which gets no requests. When that one knows all that
-//! the first one does, its directory becomes the current one, and it replaces the other instance as a new version
-//! would. Nothing is renamed, so whoever has a directory open keeps it.
+//! Directories are numbered. Number 0 is the path in the manifest, and the others append
+//! `.<number>` to it. During a rebuild, a second instance that gets no requests fills the next
+//! directory. Once it has caught up, its directory becomes current, and it replaces the first
+//! instance as a new version would. Directories are never renamed, so they stay valid for the
+//! processes that use them.
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DataDirectories {
-    /// What instances work on that take requests.
+    /// The directory of the serving instances.
     pub current: u32,
-    /// What a second instance fills, while a rebuild is under way.
+    /// The directory being rebuilt, if any.
     pub next: Option<u32>,
-    /// What was current before. It stays until the next rebuild is done.
+    /// The previously current directory, which is kept until the next rebuild finishes.
     pub previous: Option<u32>,
-    /// What can be deleted once nobody owns it.
+    /// Directories to delete once no instance owns them.
     pub unneeded: Vec<u32>,
-    /// The greatest number that was ever given. None is given twice.
+    /// The highest number assigned so far. Numbers are never reused.
     pub newest: u32,
-    /// Why the last rebuild came to nothing.
+    /// The reason the last rebuild was aborted.
     pub abort_reason: Option<String>,
 }
 
 impl DataDirectories {
-    /// Begins a rebuild, unless one is under way. `is_taken` says whether there is something of that number
-    /// already, which is then of somebody else.
+    /// Starts a rebuild and returns its directory number, or `None` if one is in progress. Skips
+    /// numbers for which `is_taken` reports an existing directory, since that is not ours.
     pub fn start_rebuild(&mut self, is_taken: impl Fn(u32) -> bool) -> Option<u32> {
         if self.next.is_some() {
             return None;
         }
-        // What is gone need not be remembered.
+        // Forget directories that have been deleted.
         self.unneeded.retain(|number| is_taken(*number));
         let number = (self.newest + 1..).find(|number| !is_taken(*number))?;
         (self.next, self.newest, self.abort_reason) = (Some(number), number, None);
         Some(number)
     }
 
-    /// Makes the directory of the rebuild the current one. `false` when it is not that one which is under way.
+    /// Makes the rebuilt directory current. Returns `false` if `number` is not being rebuilt.
     pub fn finish_rebuild(&mut self, number: u32) -> bool {
         if self.next != Some(number) {
             return false;
@@ -46,7 +47,7 @@ impl DataDirectories {
         true
     }
 
-    /// Ends a rebuild that is under way, and remembers why. What was current stays so.
+    /// Aborts the rebuild and records the reason. Returns `false` if none is in progress.
     pub fn abort_rebuild(&mut self, reason: &str) -> bool {
         let Some(number) = self.next.take() else { return false };
         self.unneeded.push(number);
@@ -54,7 +55,7 @@ impl DataDirectories {
         true
     }
 
-    /// Gives up the directory that was current before, if there is one yet.
+    /// Marks the previous directory, if any, for deletion and returns its number.
     pub fn prune(&mut self) -> Option<u32> {
         let previous = self.previous.take()?;
         self.unneeded.push(previous);
@@ -90,7 +91,7 @@ mod tests {
         assert_eq!(
             directories.start_rebuild(|number| number == 1),
             Some(2),
-            "somebody keeps a copy there"
+            "directory 1 already exists"
         );
         assert!(directories.abort_rebuild("it was changed"));
         assert!(!directories.abort_rebuild("again"));
@@ -99,7 +100,7 @@ mod tests {
             (directories.unneeded.as_slice(), directories.abort_reason.as_deref()),
             (&[2][..], Some("it was changed"))
         );
-        // Deleted meanwhile.
+        // Directory 2 has been deleted by now.
         assert_eq!(directories.start_rebuild(|_| false), Some(3));
         assert_eq!(
             (directories.unneeded.as_slice(), directories.abort_reason.as_deref()),

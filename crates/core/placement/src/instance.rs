@@ -1,11 +1,13 @@
-//! Instances: what the control plane wants of them, and what the agent says of them.
+//! The desired and observed state of an instance.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
-/// One run of a service in a slot. Immutable but for `desired`, `rests`, `waits` and, when the app is applied again,
-/// the back-off: a restart is a new instance in the same slot. Written by the control plane only.
+/// One run of a service in a slot. Only the control plane writes it.
+///
+/// A restart creates a new instance in the same slot. Only `desired`, `on_standby` and
+/// `wait_reasons` change, and the backoff when the app is applied again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
     /// Unique over time and over all apps: `<service>-<slot>-<serial>`.
@@ -14,125 +16,126 @@ pub struct Instance {
     pub service: String,
     /// The slot, from 0.
     pub slot: u32,
-    /// The job's version that it runs.
+    /// The job version that the instance runs.
     pub version: String,
-    /// The job's `restart_nonce` that it runs.
+    /// The job's `restart_nonce` when the instance was created.
     pub restart_nonce: u64,
-    /// The number of the directory that it owns, if its service has data; see [`DataDirectories`](crate::DataDirectories).
+    /// The number of its data directory, if the service has data; see
+    /// [`DataDirectories`](crate::DataDirectories).
     pub directory: u32,
     /// The node it is placed on; `None` while no node fits.
     pub node: Option<String>,
-    /// What should become of it.
     pub desired: Desired,
-    /// Whether it gets no requests, but runs on in case that its successor fails.
+    /// Whether the instance gets no requests, but keeps running in case its successor fails.
     pub on_standby: bool,
-    /// Why it is not started yet, a reason a line; empty once `desired` is `Run`.
+    /// One-line reasons why the instance has not started. Empty once `desired` is `Run`.
     pub wait_reasons: Vec<String>,
-    /// Failures in a row in this slot before this instance.
+    /// The number of consecutive failures in this slot before this instance.
     pub failures: u32,
-    /// How many instances of the same version in this slot ended by themselves before this one.
+    /// The number of earlier instances of this version in this slot that exited on their own.
     pub restarts: u32,
-    /// Milliseconds since the Unix epoch before which it does not start (back-off).
+    /// The end of the restart backoff, in milliseconds since the Unix epoch.
     pub not_before_ms: u64,
-    /// When it was made, in milliseconds since the Unix epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// How the instance before it in this slot ended.
+    /// The exit of the previous instance in this slot.
     pub previous_exit: Option<Exit>,
 }
 
 impl Instance {
-    /// The number that ends its id. Of two instances of a slot the later one has the greater.
+    /// Returns the numeric suffix of the id. Within a slot, newer instances have higher serials.
     #[must_use]
     pub fn serial(&self) -> u64 {
         self.id.rsplit('-').next().and_then(|serial| serial.parse().ok()).unwrap_or(0)
     }
 }
 
-/// What should become of an instance. Moves only forward.
+/// The desired state of an instance. It only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Desired {
-    /// Nothing yet: `waits` says why.
+    /// Do not start yet; see `wait_reasons`.
     Hold,
     Run,
-    /// It should take no new requests, then end: draining, TERM, grace, KILL.
+    /// Drain, then send TERM, and KILL after the grace period.
     Stop,
 }
 
-/// How an instance stands. Written by its node's agent only.
+/// The observed state of an instance. Only its node's agent writes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceStatus {
-    /// The instance.
     pub id: String,
     pub phase: Phase,
-    /// Whether it takes requests.
+    /// Whether the instance is serving requests.
     pub ready: bool,
-    /// Where it could take requests. It gets none, because its directory is yet being filled, or because it rests.
+    /// The address of a healthy instance that gets no requests, because it is rebuilding its
+    /// directory or is on standby.
     pub standby: Option<IpAddr>,
-    /// Why it is not ready, or how a probe fails, in one line.
+    /// A one-line reason why the instance is not ready or a probe is failing.
     pub reason: Option<String>,
     /// The process id while it runs.
     pub pid: Option<u32>,
-    /// The number of each of its ports, by name.
+    /// Port numbers by name.
     pub ports: BTreeMap<String, u16>,
-    /// When it was started, in milliseconds since the Unix epoch.
+    /// The start time, in milliseconds since the Unix epoch.
     pub started_ms: Option<u64>,
-    /// When it first was ready, in milliseconds since the Unix epoch. Until then it is still starting.
+    /// The time the instance first became ready, in milliseconds since the Unix epoch. `None` while
+    /// it is starting.
     pub ready_ms: Option<u64>,
-    /// Whether one that follows a crash runs from the files that were applied: nobody had written them since.
+    /// For an instance restarted after a crash, whether its files are unmodified since the app was
+    /// applied.
     pub files_unchanged: bool,
     pub exit: Option<Exit>,
 }
 
-/// How far an instance is. Moves only forward.
+/// The lifecycle phase of an instance. It only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// The agent prepares it.
+    /// The agent is preparing the instance.
     Starting,
     Running,
-    /// It takes no new requests and is about to be asked to end.
+    /// The instance gets no new requests and is about to be stopped.
     Draining,
-    /// It was asked to end.
+    /// The stop signal was sent.
     Stopping,
-    /// It ended, or could not be started.
+    /// The instance exited or failed to start.
     Exited,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
     pub cause: ExitCause,
-    /// Whether it counts as a failure: not when it was asked to end or exited well.
+    /// False for a requested stop or a successful exit.
     pub failure: bool,
-    /// When, in milliseconds since the Unix epoch.
+    /// The exit time, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Whether it ended while no agent was there, as in a reboot.
+    /// Whether the instance exited while no agent was running, as in a reboot.
     pub unobserved: bool,
 }
 
-/// Why an instance ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExitCause {
-    /// It exited with this code.
+    /// The process exited with this code.
     Code(i32),
-    /// The kernel killed it for want of memory.
+    /// The kernel's OOM killer killed the process.
     OutOfMemory,
-    /// A probe failed; which, and its last answer.
+    /// A probe failed. The text names the probe and its last result.
     Probe(String),
-    /// Its shim was killed, and it with it.
+    /// The shim was killed, and the instance with it.
     ShimLost,
-    /// It died of this signal.
+    /// This signal killed the process.
     Signal(i32),
     StartFailed(String),
 }
 
 impl fmt::Display for ExitCause {
-    /// Follows the name of what ended, as in `order-0-7 exited with code 3`.
+    /// Writes a phrase that follows the instance's name, as in `order-0-7 exited with code 3`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Code(code) => write!(f, "exited with code {code}"),
-            Self::OutOfMemory => f.write_str("was killed for want of memory"),
+            Self::OutOfMemory => f.write_str("ran out of memory and was killed"),
             Self::Probe(result) => write!(f, "failed a probe: {result}"),
             Self::ShimLost => f.write_str("lost its shim, as in a reboot"),
-            Self::Signal(signal) => write!(f, "died of signal {signal}"),
+            Self::Signal(signal) => write!(f, "was killed by signal {signal}"),
             Self::StartFailed(reason) => write!(f, "could not be started: {reason}"),
         }
     }

@@ -1,4 +1,4 @@
-//! Jobs: what should run.
+//! Jobs: the desired state of services.
 
 use synod_spec::Service;
 
@@ -9,27 +9,30 @@ use crate::DataDirectories;
 pub struct Job {
     pub app: String,
     pub spec: Service,
-    /// A digest of `spec` and of what was built. Instances of another version are replaced.
+    /// A digest of `spec` and the build output. Instances of another version are replaced.
     pub version: String,
-    /// Advanced by a restart, also one for edited files. Instances of a smaller one are replaced.
+    /// Incremented by every restart, including those for edited files. Instances with a lower nonce
+    /// are replaced.
     pub restart_nonce: u64,
-    /// The `restart_nonce` of the last restart that somebody asked for, who wants the instances before it to end.
+    /// The `restart_nonce` of the last restart that a user requested. Older instances are neither
+    /// kept on standby nor allowed to finish.
     pub manual_restart_nonce: u64,
-    /// What should become of it.
+    /// The desired state.
     pub state: JobState,
-    /// What its instances find around them; `None` for the environment of the daemon that starts them.
+    /// The environment that the instances inherit. `None` means that of the daemon that starts
+    /// them.
     pub environment: Option<Surroundings>,
-    /// Which directories its instances own, if `spec` has data.
+    /// The data directories, if `spec` has data.
     pub directories: DataDirectories,
 }
 
-/// The surroundings of whoever applied the manifest: the environment, above all. A node keeps them, and
-/// nobody else learns what they say.
+/// A reference to the saved environment of the command that applied the manifest. The contents
+/// never leave the node that stores them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Surroundings {
-    /// By what the node finds them.
+    /// The id under which the node stores the environment.
     pub id: String,
-    /// The node that has them. Instances are placed there only.
+    /// The node that stores the environment. Instances are placed only there.
     pub node: String,
 }
 
@@ -37,25 +40,26 @@ impl Surroundings {
     /// Never the id of a saved environment, which is hexadecimal.
     const DAEMON: &str = "daemon";
 
-    /// The environment of whichever daemon runs on `node`.
+    /// Returns a reference to the environment of whichever daemon runs on `node`.
     #[must_use]
     pub fn daemon(node: &str) -> Self {
         Self { id: Self::DAEMON.to_owned(), node: node.to_owned() }
     }
 
-    /// Whether this came from [`Surroundings::daemon`], and so refers to no saved environment.
+    /// Returns whether this came from [`EnvironmentRef::daemon`], and so refers to no saved
+    /// environment.
     #[must_use]
     pub fn is_daemon(&self) -> bool {
         self.id == Self::DAEMON
     }
 }
 
-/// What should become of a job.
+/// The desired state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobState {
-    /// Its instances should stop, then it should vanish.
+    /// Stop the instances, then delete the job.
     Remove,
     Run,
-    /// Its instances should stop; it stays.
+    /// Stop the instances, but keep the job.
     Stop,
 }

@@ -1,24 +1,23 @@
-//! Which instances take requests although a probe failed.
+//! Decides which instances keep serving despite a failed probe.
 //!
-//! An instance that says no, or that nobody can connect to, gets no requests: so users of Kubernetes
-//! and Consul know it. One that merely does not answer in time is alive, as a rule, and busy. To
-//! withdraw it sends its share to the others, which then are slow, too, until nobody is left and every
-//! request fails. So, as with the panic threshold of Envoy, at least half of a service's instances take
-//! requests however slow they are; of a single one that is all.
+//! An instance that reports itself unhealthy or refuses connections gets no requests, as in
+//! Kubernetes and Consul. An instance that merely times out is usually alive but busy. Removing it
+//! shifts its load to the others, which then time out too, until none is left and every request
+//! fails. So, as with Envoy's panic threshold, at least half of a service's instances keep serving
+//! however slow they are. A sole instance always does.
 
-/// How an instance failed a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeFailure {
-    /// It answered that it is not well.
+    /// The instance responded that it is unhealthy.
     Unhealthy,
-    /// It takes no connections.
+    /// The instance refused the connection.
     Refused,
-    /// It did not answer in time, or could not be asked.
+    /// The probe timed out or could not be run.
     NoResponse,
 }
 
-/// Whether an instance that failed a probe and was ready before takes requests all the same. `others`
-/// of the service's `all` instances that were ready take requests beside it.
+/// Returns whether a previously ready instance keeps serving despite a failed probe. `total` counts
+/// the service's instances that have been ready, and `others` those still serving besides this one.
 #[must_use]
 pub fn is_last_resort(failure: ProbeFailure, others: usize, total: usize) -> bool {
     match failure {

@@ -1,13 +1,13 @@
-//! Reconcile and place: what should change so that the instances match their jobs.
+//! Reconciliation and placement: computes the changes that make instances match their jobs.
 //!
-//! Pure functions. [`reconcile`] compares a job with its instances and says what to do;
-//! [`place`] picks a node for each new instance or says why none fits; [`summary`] says how a
-//! service stands, for every view and for the start gates of others.
+//! All functions are pure. [`reconcile`] compares a job with its instances and returns a plan.
+//! [`place`] picks a node for each new instance, or explains why none fits. [`summary`] computes a
+//! service's status, which is shown to users and gates the start of its dependents.
 //!
-//! The control plane writes what is wanted ([`Instance`]), the node's agent writes what is
-//! ([`InstanceStatus`]), and neither writes the other's. Instances are immutable: a restart is a
-//! new instance in the same slot. Everything is level-triggered: `reconcile` looks at the state
-//! and never at how it came about, so a step that was lost is simply found missing.
+//! Only the control plane writes the desired state ([`Instance`]), and only the node's agent writes
+//! the observed state ([`InstanceStatus`]). Instances are immutable: a restart creates a new
+//! instance in the same slot. `reconcile` is level-triggered: it reads only the current state, so a
+//! lost action is simply planned again.
 
 mod backoff;
 mod directories;

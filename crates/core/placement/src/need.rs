@@ -1,22 +1,22 @@
-//! Start gates: what of a needed service still keeps an instance from starting.
+//! Checks whether an instance's dependencies (`needs`) allow it to start.
 
 use synod_spec::{Kind, Need, NeedCondition};
 
 use crate::{JobSummary, ServiceState};
 
-/// Which versions of a needed service will do.
+/// The versions of a dependency that satisfy a need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VersionRequirement {
-    /// Any that takes requests: what ran before goes on with what there is.
+    /// Any serving version. This suffices for a restart.
     Any,
-    /// The one that is wanted now: what is new may rely on what is new with it.
+    /// Only the current version, because new code may rely on changes deployed with it.
     Current,
 }
 
-/// Why `need` does not hold yet, in one line; `None` when it holds. `summary` is how the needed
-/// service stands, if there is one.
+/// Returns a one-line reason why `need` is not met, or `None` if it is. `summary` is the status of
+/// the dependency, if that exists.
 ///
-/// A task that is done holds under every condition: it is never readier than that.
+/// A finished task meets every condition.
 #[must_use]
 pub fn unmet_reason(
     need: &Need,
@@ -48,8 +48,8 @@ pub fn unmet_reason(
     let kind = if summary.kind == Kind::Task { "task " } else { "" };
     Some(match (state, &summary.reason) {
         (ServiceState::Stopped | ServiceState::Stopping, _) => format!("{kind}{name} is stopped"),
-        // Only what failed is quoted: a probe's last answer may change with every question, and
-        // each change would be a write here.
+        // Include the reason only for a failure. A probe's result may change on every attempt, and
+        // each change would cost a store write.
         (ServiceState::Failed, Some(reason)) => format!("{kind}{name} failed: {reason}"),
         _ => format!("{kind}{name} is not {condition}"),
     })

@@ -1,4 +1,4 @@
-//! Nodes: where instances run.
+//! Nodes and their load.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     pub name: String,
-    /// Whether it takes new instances.
+    /// Whether the node accepts new instances.
     pub eligible: bool,
-    /// The most instances it takes.
+    /// The maximum number of instances.
     pub capacity: u32,
-    /// What it says of itself, such as the isolation level it enforces.
+    /// Self-reported attributes, such as the isolation level that the node enforces.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -19,35 +19,33 @@ impl Node {
     pub const NETWORK: &str = "network";
 }
 
-/// A node and what was put on it.
+/// A node and the instances placed on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeLoad {
     pub node: Node,
-    /// How many instances of each service take up room on it, by app and service.
+    /// The number of instances that use capacity, by app and service.
     pub instances: BTreeMap<(String, String), u32>,
 }
 
 impl NodeLoad {
-    /// A node with nothing on it.
     #[must_use]
     pub fn new(node: Node) -> Self {
         Self { node, instances: BTreeMap::new() }
     }
 
-    /// How many instances take up room.
+    /// Returns the number of instances that use capacity.
     #[must_use]
     pub fn used(&self) -> u32 {
         self.instances.values().sum()
     }
 
-    /// How many of them belong to the service.
     #[must_use]
     pub fn instance_count(&self, app: &str, service: &str) -> u32 {
         let key = (app.to_owned(), service.to_owned());
         self.instances.get(&key).copied().unwrap_or(0)
     }
 
-    /// Puts one more instance of the service on it.
+    /// Counts one more instance of the service.
     pub fn add(&mut self, app: &str, service: &str) {
         *self.instances.entry((app.to_owned(), service.to_owned())).or_default() += 1;
     }

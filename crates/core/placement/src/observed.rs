@@ -1,18 +1,16 @@
-//! An instance together with what its agent says of it.
+//! Predicates over an instance's desired and observed state.
 
 use crate::{Desired, ExitCause, Instance, InstanceStatus, Job, Phase};
 
-/// An instance together with what its agent says of it, if it said anything yet.
+/// An instance with its status, if its agent has reported one.
 #[derive(Clone, Copy, Debug)]
 pub struct ObservedInstance<'a> {
-    /// What is wanted.
     pub instance: &'a Instance,
-    /// What is.
     pub status: Option<&'a InstanceStatus>,
 }
 
 impl ObservedInstance<'_> {
-    /// Whether it runs what the job asks for now.
+    /// Returns whether the instance has the job's current version, restart nonce and directory.
     #[must_use]
     pub fn is_current(&self, job: &Job) -> bool {
         let Instance { version, restart_nonce, directory, .. } = self.instance;
@@ -21,7 +19,7 @@ impl ObservedInstance<'_> {
             && *directory == job.directories.current
     }
 
-    /// Whether it fills the directory of a rebuild, beside the instances that take requests.
+    /// Returns whether the instance is filling the directory of a rebuild.
     #[must_use]
     pub fn is_rebuilding(&self, job: &Job) -> bool {
         job.directories.next == Some(self.instance.directory)
@@ -32,33 +30,34 @@ impl ObservedInstance<'_> {
         self.is_in(Phase::Exited)
     }
 
-    /// Whether it takes requests and should.
+    /// Returns whether the instance is serving requests and should keep running.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.is_running() && self.status.is_some_and(|status| status.ready)
     }
 
-    /// Whether it ever took requests.
+    /// Returns whether the instance has ever been ready.
     #[must_use]
     pub fn has_served(&self) -> bool {
         self.status.is_some_and(|status| status.ready || status.ready_ms.is_some())
     }
 
-    /// Whether its process runs and should.
+    /// Returns whether the instance is running and should keep running.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.instance.desired == Desired::Run && self.is_in(Phase::Running)
     }
 
-    /// Whether requests may still reach it, wanted or not. An instance that drains counts: it leaves
-    /// that phase when the gateway has let go of it. So does one that rests say that it does.
+    /// Returns whether requests may still reach the instance, whatever its desired state. An
+    /// instance leaves the draining phase, or reports standby, only once the gateway has stopped
+    /// using it.
     #[must_use]
     pub fn may_serve(&self) -> bool {
         let is_standby = self.status.is_some_and(|status| status.standby.is_some());
         self.is_in(Phase::Running) && !is_standby || self.is_in(Phase::Draining)
     }
 
-    /// Whether it ended by itself and well.
+    /// Returns whether the instance exited successfully on its own.
     #[must_use]
     pub fn is_done(&self) -> bool {
         let exit = self.status.and_then(|status| status.exit.as_ref());
@@ -67,7 +66,7 @@ impl ObservedInstance<'_> {
             && exit.is_some_and(|exit| !exit.failure)
     }
 
-    /// Why it failed, if it ended by itself and not well.
+    /// Returns the cause of the exit if the instance failed.
     #[must_use]
     pub fn failure(&self) -> Option<&ExitCause> {
         let exit = self.status.filter(|_| self.is_exited())?.exit.as_ref()?;

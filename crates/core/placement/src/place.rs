@@ -1,32 +1,32 @@
-//! Which node runs an instance, or why none does.
+//! Chooses a node for each instance.
 //!
-//! Each filter that turns a node away is counted, so that a wait can always be explained. Among
-//! the nodes left the one with the fewest instances of the same service wins, then the emptiest,
-//! then the first by name: spread, and the same answer every time.
+//! Rejected nodes are counted by reason, so that a pending instance can always be explained. The
+//! remaining nodes are ranked by their instances of the same service, then by total load, then by
+//! name. This spreads a service and is deterministic.
 
 use std::fmt;
 
 use crate::NodeLoad;
 
-/// What is asked for: room for one instance of a service.
+/// A request to place one instance of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementRequest {
     pub app: String,
     pub service: String,
-    /// The only node that will do, if there is one.
+    /// The node that the instance is pinned to, if any.
     pub node: Option<String>,
 }
 
-/// Why no node fits.
+/// No node fits. Counts the rejected nodes by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PlacementError {
-    /// How many nodes were looked at.
+    /// All nodes that were considered.
     pub nodes: u32,
-    /// How many take no new instances.
+    /// Nodes that accept no new instances.
     pub not_eligible: u32,
-    /// How many have no room left.
+    /// Nodes at capacity.
     pub full: u32,
-    /// How many are not the one that was asked for.
+    /// Nodes other than the one that the instance is pinned to.
     pub wrong_node: u32,
 }
 
@@ -36,7 +36,8 @@ impl fmt::Display for PlacementError {
             return f.write_str("no node is there");
         }
         if self.wrong_node == self.nodes {
-            let text = "the node where `synod up` was called is away; `synod up` on another takes the app over, but not its `data`";
+            let text = "the node where `synod up` was called is offline; `synod up` on another node \
+                 takes the app over, but not its `data`";
             return f.write_str(text);
         }
         write!(f, "0 of {} nodes fit: ", self.nodes)?;
@@ -48,7 +49,7 @@ impl fmt::Display for PlacementError {
     }
 }
 
-/// Finds a node for each request in turn; those before it in the batch take up room.
+/// Places each request in order. Earlier requests in the batch use up capacity.
 #[must_use]
 pub fn place(
     batch: &[PlacementRequest],

@@ -4,20 +4,20 @@ use std::fmt;
 
 use crate::{Instance, Job, JobState, ObservedInstance};
 
-/// A fixed port of a service that an instance of another one still has. It does not want it any more: the
-/// services of an app have no fixed port in common.
+/// A service whose outdated instance still holds a fixed port that now belongs to another service.
+/// Two services of an app never share a fixed port, so the holder must release it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortHolder {
     pub number: u16,
     pub service: String,
 }
 
-/// Between the port and its holder in the reason of whoever waits.
+/// The text between the port and its holder in a wait reason.
 const HOLDER_SEPARATOR: &str = " still belongs to ";
 
 impl PortHolder {
-    /// Who has ports that `job` is to have, among the instances of its app. Each of those comes with its own job,
-    /// if that is still there.
+    /// Finds the holders of `job`'s fixed ports among its app's instances. Each instance is paired
+    /// with its own job, if that still exists.
     #[must_use]
     pub fn find_all<'a>(
         job: &Job,
@@ -38,7 +38,8 @@ impl PortHolder {
         held.filter(|holder| fixed.contains(&holder.number)).collect()
     }
 
-    /// The ports that `service` has to give up for a held instance: none unless that waits for `holders` alone.
+    /// Returns the ports that `service` must release so that `held` can start. The list is empty
+    /// unless `holders` are the only thing blocking it.
     #[must_use]
     pub fn ports_to_release(holders: &[Self], held: &Instance, service: &str) -> Vec<u16> {
         let reasons: Vec<_> = holders.iter().map(ToString::to_string).collect();
@@ -49,7 +50,7 @@ impl PortHolder {
         own.map(|holder| holder.number).collect()
     }
 
-    /// Whether such a port keeps a held instance, as its reasons say.
+    /// Returns whether a port holder is among the wait reasons of `held`.
     #[must_use]
     pub fn blocks(held: &Instance) -> bool {
         held.wait_reasons
@@ -59,13 +60,13 @@ impl PortHolder {
 }
 
 impl fmt::Display for PortHolder {
-    /// Why an instance that is to have the port waits.
+    /// Writes the wait reason of the instance that needs the port.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "port {}{HOLDER_SEPARATOR}{}", self.number, self.service)
     }
 }
 
-/// Whether an instance is not what its job asks for now.
+/// Returns whether the instance no longer matches its job.
 fn is_outdated(instance: &Instance, job: Option<&Job>) -> bool {
     job.is_none_or(|job| {
         let is_current =

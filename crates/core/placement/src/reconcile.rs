@@ -1,14 +1,15 @@
-//! What should change so that a job's instances match it.
+//! Plans the changes that make a job's instances match the job.
 //!
-//! The unit is the *slot*: a job for three instances has slots 0, 1 and 2, and each slot holds one
-//! instance that runs what the job asks for now. Two may share a slot only while one replaces the
-//! other. Each slot is read by itself (`slot`); what ties slots together is the roll: of the
-//! slots that serve with an earlier version, one at a time is replaced, and the next only when
-//! all others serve. While a rebuild fills another directory, the instance that does so is looked after by itself,
-//! as the only one of such a job. Where the old instance must end before the new one starts, it serves until
-//! nothing else keeps the new one. Where it need not, it rests for a moment when the new one is ready, and takes the
-//! requests again should that one fail. One that has served and misses a probe is not given up for that,
-//! and a task that is under way is never cut off by a change.
+//! The unit is the *slot*. A job with three instances has slots 0, 1 and 2, and each holds one
+//! instance of the current version. Two instances share a slot only while one replaces the other.
+//! Slots are planned independently, except in a rolling update: outdated slots are replaced one at
+//! a time, and only while all others are serving. An instance that rebuilds a directory is planned
+//! separately, as a job with one slot.
+//!
+//! If the old instance must stop first, it serves until nothing else blocks the new one. Otherwise
+//! it stays on standby briefly after the new one is ready, and serves again if that fails. An old
+//! instance that has served is not stopped for missing a probe, and an update never interrupts a
+//! running task.
 
 use std::collections::BTreeMap;
 
@@ -28,82 +29,62 @@ use slot::{RunState, SlotInstances, run_state};
 
 mod slot;
 
-/// How long an instance has to be ready before the one that served before it ends.
+/// The time a new instance must stay ready before its predecessor is stopped.
 const MIN_READY_MS: u64 = 3_000;
 
-/// What [`reconcile`] looks at.
+/// The input of [`reconcile`].
 #[derive(Clone, Debug)]
 pub struct JobView<'a> {
     pub job: &'a Job,
-    /// All its instances.
+    /// All instances of the job.
     pub instances: Vec<ObservedInstance<'a>>,
-    /// How the services stand that it needs.
+    /// The status of the job's dependencies.
     pub needs: BTreeMap<String, JobSummary>,
-    /// The services that need it, directly or not, that are to stop too and still have instances.
+    /// Direct and indirect dependents that are also stopping and still have instances.
     pub dependents: Vec<String>,
-    /// Whether a task that it needs is to work on its data directory, and waits until that is free.
+    /// Whether a task that the job depends on is waiting to use the job's data directory.
     pub must_release_data: bool,
-    /// Who has ports that it is to have.
+    /// Other services that still hold this job's fixed ports.
     pub port_holders: Vec<PortHolder>,
-    /// Ports that its instances of earlier versions have, and for which alone another service waits.
+    /// Ports of this job's outdated instances that are the only thing blocking another service.
     pub ports_to_release: Vec<u16>,
-    /// The nodes with all that is on them, this job's instances included. An instance on a node
-    /// that is not listed is lost.
+    /// The nodes and their load, including this job's instances. An instance on an unlisted node is
+    /// lost.
     pub nodes: &'a [NodeLoad],
-    /// Ends the ids of instances made now. Must be greater than any used before.
+    /// The id suffix for new instances. Must be greater than any used before.
     pub serial: u64,
 }
 
-/// What to do, in one transaction.
+/// The changes to apply in one transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReconcilePlan {
     /// The changes; no two touch the same instance.
     pub actions: Vec<ReconcileAction>,
-    /// When to look again even if nothing changes, in milliseconds since the Unix epoch.
+    /// The time to reconcile again even if nothing changes, in milliseconds since the Unix epoch.
     pub wake_at_ms: Option<u64>,
-    /// Whether an instance waits for room on a node.
+    /// Whether an instance is waiting for a node with free capacity.
     pub needs_capacity: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReconcileAction {
-    /// Makes an instance, to hold or to run at once.
+    /// Creates an instance, which is either held or started at once.
     Create(Instance),
-    /// Writes down why an instance waits.
-    Hold {
-        /// The instance.
-        id: String,
-        /// A reason a line.
-        wait_reasons: Vec<String>,
-    },
+    /// Updates the wait reasons of a held instance.
+    Hold { id: String, wait_reasons: Vec<String> },
     /// Deletes the record of an instance that ended, was never started, or is lost.
-    Remove {
-        /// The instance.
-        id: String,
-    },
+    Remove { id: String },
     /// Takes an instance out of service, or back into it.
-    SetStandby {
-        /// The instance.
-        id: String,
-        /// Whether it rests.
-        on_standby: bool,
-    },
-    /// Deletes the job. Nothing of it is left.
+    SetStandby { id: String, on_standby: bool },
+    /// Deletes the job, which has no instances left.
     RemoveJob,
     /// Starts an instance.
-    Run {
-        /// The instance.
-        id: String,
-        node: String,
-    },
-    /// Asks an instance to end.
-    Stop {
-        /// The instance.
-        id: String,
-    },
+    Run { id: String, node: String },
+    /// Stops an instance.
+    Stop { id: String },
 }
 
-/// What should change so that the job's instances match it. `now_ms` counts from the Unix epoch.
+/// Plans the changes that make the job's instances match it. `now_ms` counts from the Unix epoch.
 #[must_use]
 pub fn reconcile(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
     let Some(next) = view.job.directories.next.filter(|_| view.job.state == JobState::Run) else {
@@ -112,7 +93,8 @@ pub fn reconcile(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
     let mut serving = view.clone();
     serving.instances.retain(|observed| !observed.is_rebuilding(view.job));
     let plan = plan_job(&serving, now_ms);
-    // What serves comes first. Ids end with the serial, so that only one of the two can make an instance.
+    // Serving instances come first. Both plans share one serial for ids, so only one of them may
+    // create an instance.
     if !plan.actions.is_empty() {
         return plan;
     }
@@ -127,7 +109,7 @@ pub fn reconcile(view: &JobView<'_>, now_ms: u64) -> ReconcilePlan {
     }
 }
 
-/// The job of the instance that fills a directory.
+/// Returns the single-instance job that rebuilds `directory`.
 fn rebuild_job(job: &Job, directory: u32) -> Job {
     let mut rebuild = job.clone();
     rebuild.directories = DataDirectories { current: directory, ..DataDirectories::default() };
@@ -148,7 +130,7 @@ struct Planner<'a> {
     view: &'a JobView<'a>,
     now_ms: u64,
     plan: ReconcilePlan,
-    /// What may run as soon as there is a node for it.
+    /// Instances that can start as soon as they are placed.
     starts: Vec<PendingStart<'a>>,
 }
 
@@ -173,14 +155,15 @@ impl<'a> Planner<'a> {
         }
         let mut slots: Vec<_> =
             (0..desired).map(|number| SlotInstances::new(view, number)).collect();
-        // Several would take up much room, and a version that fails in one slot stops at the next one anyway.
+        // Only the last slot keeps its old instance on standby. More would use too many resources,
+        // and a version that fails in an earlier slot halts the update anyway.
         let is_last = slots.iter().filter(|slot| slot.old.is_some()).count() == 1;
         slots.iter_mut().for_each(|slot| slot.is_last = is_last);
-        // A slot that does not serve, or is half replaced, comes first: only when there is none
-        // may the next one of an earlier version be given up.
+        // Replace the next outdated slot only when all slots are serving and none is being
+        // replaced.
         let all_stable =
             slots.iter().all(|slot| slot.is_stable() && self.stable_at_ms(slot).is_none());
-        // Of those the first that has stopped answering, which costs the least.
+        // Prefer a slot whose instance is not ready, which costs the least to replace.
         let outdated = slots.iter_mut().filter(|slot| slot.is_outdated());
         let is_ready = |slot: &&mut SlotInstances<'_>| slot.old.is_some_and(|old| old.is_ready());
         if all_stable && let Some(next) = outdated.min_by_key(is_ready) {
@@ -192,7 +175,7 @@ impl<'a> Planner<'a> {
         self.place_pending();
     }
 
-    /// Ends what does not belong in the slot, and sees to it that what belongs there comes.
+    /// Stops or removes the slot's surplus instances, and creates or starts the desired one.
     fn plan_slot(&mut self, slot: &SlotInstances<'a>) {
         for surplus in &slot.surplus {
             self.stop_or_remove(*surplus);
@@ -213,7 +196,7 @@ impl<'a> Planner<'a> {
         slot.dead.iter().for_each(|dead| self.remove(dead.instance));
     }
 
-    /// Makes the slot's next instance unless something else must go first.
+    /// Creates the slot's next instance, unless another must stop first.
     fn create(&mut self, slot: &SlotInstances<'a>) {
         let may_create = match (slot.old, self.stops_first(slot)) {
             (Some(_), _) => (slot.should_replace || slot.is_rolling()) && slot.stopping() < 1,
@@ -229,7 +212,7 @@ impl<'a> Planner<'a> {
             Some(last) if last.is_current(job) => {
                 next_restart_state(&job.spec.restart, last, self.now_ms)
             }
-            // Another version, or a restart that a user asked for: a clean slate.
+            // A new version or a manual restart resets the backoff.
             Some(last) => RestartState {
                 previous: last.status.and_then(|status| status.exit.clone()),
                 ..RestartState::default()
@@ -262,8 +245,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Lets a held instance go once nothing keeps it, else writes down what does; and ends the one
-    /// that it has replaced.
+    /// Starts a held instance once nothing blocks it, or else updates its wait reasons. Stops its
+    /// predecessor once that is no longer needed.
     fn advance(&mut self, slot: &SlotInstances<'a>, current: ObservedInstance<'a>) {
         let held = current.instance;
         if held.desired == Desired::Hold {
@@ -282,8 +265,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Whether the slot's instance has to end before the next one starts. Not if they own different directories,
-    /// as after a rebuild.
+    /// Returns whether the old instance must stop before the new one starts. It need not if they
+    /// own different directories, as after a rebuild.
     fn stops_first(&self, slot: &SlotInstances<'_>) -> bool {
         let JobView { job, .. } = self.view;
         let has_other_directory =
@@ -291,11 +274,11 @@ impl<'a> Planner<'a> {
         job.spec.stops_first() && !slot.old.is_some_and(has_other_directory)
     }
 
-    /// Has the one that served before rest while the new one has yet to last, and else serve. After a failure both
-    /// serve: nobody has to wait for a version that fails again and again.
+    /// Keeps the old instance on standby until the new one is stable, and in service otherwise.
+    /// After a failure both serve, so that requests do not depend on a version that keeps crashing.
     fn update_standby(&mut self, slot: &SlotInstances<'_>) {
         if let Some(current) = slot.current.filter(|current| current.instance.on_standby) {
-            // The change was taken back, so the one that rests is the one that is wanted.
+            // The update was reverted, so the standby instance is current again.
             self.plan.actions.push(ReconcileAction::SetStandby {
                 id: current.instance.id.clone(),
                 on_standby: false,
@@ -312,12 +295,13 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Until when the slot's new instance, though it is ready, has yet to last before the one that served may end:
-    /// many programs take connections before they notice that they can't start.
+    /// Returns the time until which the new instance must stay ready before the old one stops, if
+    /// that is in the future. Many programs accept connections before they find that they cannot
+    /// start.
     fn stable_at_ms(&self, slot: &SlotInstances<'_>) -> Option<u64> {
         let job = self.view.job;
         let old = slot.old.filter(|_| !self.stops_first(slot))?.instance;
-        // Two directories never take turns.
+        // Never switch back and forth between two data directories.
         let allows_standby =
             !job.spec.stops_first() && old.restart_nonce >= job.manual_restart_nonce;
         let must_stabilize = |current: &ObservedInstance<'_>| {
@@ -334,8 +318,8 @@ impl<'a> Planner<'a> {
         self.plan.wake_at_ms = Some(self.plan.wake_at_ms.unwrap_or(u64::MAX).min(at_ms));
     }
 
-    /// What keeps the slot's next instance from starting, nodes aside. If that is only the one
-    /// before it, that one is ended.
+    /// Returns the reasons, other than placement, why the slot's next instance cannot start. Stops
+    /// its predecessor if that is the only blocker.
     fn check_blockers(&mut self, slot: &SlotInstances<'a>, instance: &Instance) -> Vec<String> {
         let has_run = slot.current_attempted || instance.restarts > 0;
         let mut wait_reasons = self.own_blockers(instance, has_run);
@@ -345,16 +329,16 @@ impl<'a> Planner<'a> {
         }
         if self.view.job.spec.kind == Kind::Task && slot.old.is_some() {
             // Half a migration is worse than a late one.
-            let restart = format!("`synod restart {}` ends it", self.view.job.spec.name);
-            wait_reasons.push(format!("the run before the change has not ended; {restart}"));
+            let restart = format!("`synod restart {}` stops it", self.view.job.spec.name);
+            wait_reasons.push(format!("the previous run has not finished; {restart}"));
             return wait_reasons;
         }
         slot.old.into_iter().for_each(|old| self.stop_or_remove(old));
-        wait_reasons.push("the instance before it has not ended".to_owned());
+        wait_reasons.push("the previous instance has not exited".to_owned());
         wait_reasons
     }
 
-    /// What keeps the instance from starting, whatever else is in its slot.
+    /// Returns the wait reasons that do not depend on other instances in the slot.
     fn own_blockers(&mut self, instance: &Instance, has_run: bool) -> Vec<String> {
         let JobView { job, needs, .. } = self.view;
         let mut wait_reasons = Vec::new();
@@ -363,7 +347,7 @@ impl<'a> Planner<'a> {
                 .push(format!("{}; `synod up` tries again", given_up_message(instance.failures)));
         } else if is_backing_off(&job.spec.restart, instance.not_before_ms, self.now_ms) {
             self.wake_at(instance.not_before_ms);
-            // A good exit of a service is no failure, and waits the least.
+            // A successful exit of a service gets the minimum backoff.
             let succeeded = instance.previous_exit.as_ref().is_some_and(|exit| !exit.failure);
             let failures = if succeeded { 1 } else { instance.failures };
             let wait = format_delay(backoff(&job.spec.restart, failures));
@@ -376,8 +360,9 @@ impl<'a> Planner<'a> {
         let requirement =
             if has_run { VersionRequirement::Any } else { VersionRequirement::Current };
         let unmet = |need| unmet_reason(need, needs.get(&need.service), requirement);
-        // A service that has crashed ran after its tasks had been done once, and a later run of one may never
-        // succeed. With `data`, that run may have left the directory half prepared.
+        // A crashed service does not wait for a failed task: the task succeeded once, and its later
+        // run may never succeed. A service with `data` does wait, because that run may have left
+        // the directory half prepared.
         let skips_failed_tasks =
             job.spec.kind == Kind::Service && instance.restarts > 0 && job.spec.data.is_none();
         let has_failed =
@@ -390,7 +375,7 @@ impl<'a> Planner<'a> {
         wait_reasons
     }
 
-    /// Places all that may run, as one batch.
+    /// Places all pending starts as one batch.
     fn place_pending(&mut self) {
         let job = self.view.job;
         let request = PlacementRequest {
@@ -422,7 +407,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Stops all, dependents first, and in the end removes a job that should vanish.
+    /// Stops all instances once the dependents have stopped, then removes the job if desired.
     fn plan_shutdown(&mut self) {
         let is_needed = !self.view.dependents.is_empty();
         let mut any_remaining = is_needed;
@@ -439,7 +424,6 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// One step nearer to the instance's end: stops what runs, removes what does not.
     fn stop_or_remove(&mut self, observed: ObservedInstance<'_>) {
         match run_state(self.view, observed) {
             RunState::Dead | RunState::Held => self.remove(observed.instance),
@@ -461,8 +445,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// How many instances of the job's version will have ended by themselves in the slot of this one, which is the
-/// last, once it is replaced.
+/// Returns the restart count for the successor of `last`.
 fn next_restart_count(last: ObservedInstance<'_>, job: &Job) -> u32 {
     if !last.is_current(job) {
         return 0;

@@ -1,51 +1,49 @@
-//! How a service stands: the one state machine behind every view and every start gate.
+//! Computes a service's status, for display and for dependency checks.
 
 use synod_spec::Kind;
 
 use crate::backoff::{NEVER_MS, backoff, format_delay, given_up_message};
 use crate::{Desired, Instance, Job, JobState, ObservedInstance, Phase};
 
-/// How a service stands.
+/// The status of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobSummary {
     pub app: String,
     pub service: String,
-    /// Whether it runs on or to completion.
     pub kind: Kind,
-    /// The short answer.
     pub state: ServiceState,
-    /// How many slots should be filled.
+    /// The desired number of instances.
     pub desired: u32,
-    /// In how many slots an instance runs.
+    /// The number of slots with a running instance.
     pub running: u32,
-    /// In how many slots an instance takes requests; for a task, in how many it is done.
+    /// The number of slots with a ready instance or a finished task.
     pub ready: u32,
-    /// Why it is not further, in one line.
+    /// A one-line reason why the service is not ready or done.
     pub reason: Option<String>,
 }
 
-/// How a service stands, in one word.
+/// The overall state of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ServiceState {
     /// Some instances are ready, and some fail.
     Degraded,
-    /// The task ended well.
+    /// The task finished successfully.
     Done,
-    /// None is ready, and some fail. It is retried.
+    /// No instance is ready, and some have failed. They are retried.
     Failed,
-    /// None was started yet.
+    /// No instance has started yet.
     Pending,
-    /// Every wanted instance takes requests.
+    /// All desired instances are ready.
     Ready,
     Running,
     Starting,
-    /// It should not run and does not.
+    /// The service was stopped, and no instance is left.
     Stopped,
-    /// It should not run and still does.
+    /// The service was stopped, and instances are still running.
     Stopping,
-    /// All run, and some do not take requests.
+    /// All instances are running, but some are not ready.
     Unready,
-    /// Every wanted instance takes requests, and an instance of an earlier version may do so, too.
+    /// All slots are serving, but requests may still reach an older version.
     Updating,
 }
 
@@ -67,11 +65,12 @@ impl std::fmt::Display for ServiceState {
     }
 }
 
-/// How the job stands, from its instances.
+/// Computes the job's status from its instances.
 #[must_use]
 pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
     let desired = if job.state == JobState::Run { job.spec.instances } else { 0 };
-    // A rebuild changes nothing about how the service stands. All have to end where none is wanted.
+    // A rebuilding instance does not affect the status, except that it must also exit when the
+    // service stops.
     let serving = instances.iter().filter(|observed| desired == 0 || !observed.is_rebuilding(job));
     let instances: &[_] = &serving.copied().collect::<Vec<_>>();
     let mut summary = JobSummary {
@@ -100,21 +99,22 @@ pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
     summary.running = count(|slot| slot.running);
     summary.ready = count(|slot| slot.progress == SlotProgress::Ready);
     let outdated = instances.iter().any(|i| !i.is_current(job) && i.may_serve());
-    summary.state = match slots.iter().map(|slot| slot.progress).min().expect("wanted is not 0") {
-        SlotProgress::Ready if job.spec.kind == Kind::Task => ServiceState::Done,
-        SlotProgress::Ready if slots.iter().all(|slot| slot.current) && !outdated => {
-            ServiceState::Ready
-        }
-        SlotProgress::Ready => ServiceState::Updating,
-        SlotProgress::Failed if summary.ready == 0 => ServiceState::Failed,
-        SlotProgress::Failed => ServiceState::Degraded,
-        SlotProgress::Running if job.spec.kind == Kind::Task => ServiceState::Running,
-        SlotProgress::Running => ServiceState::Unready,
-        SlotProgress::Held if slots.iter().all(|slot| slot.progress == SlotProgress::Held) => {
-            ServiceState::Pending
-        }
-        SlotProgress::Held | SlotProgress::Starting => ServiceState::Starting,
-    };
+    summary.state =
+        match slots.iter().map(|slot| slot.progress).min().expect("at least one slot is desired") {
+            SlotProgress::Ready if job.spec.kind == Kind::Task => ServiceState::Done,
+            SlotProgress::Ready if slots.iter().all(|slot| slot.current) && !outdated => {
+                ServiceState::Ready
+            }
+            SlotProgress::Ready => ServiceState::Updating,
+            SlotProgress::Failed if summary.ready == 0 => ServiceState::Failed,
+            SlotProgress::Failed => ServiceState::Degraded,
+            SlotProgress::Running if job.spec.kind == Kind::Task => ServiceState::Running,
+            SlotProgress::Running => ServiceState::Unready,
+            SlotProgress::Held if slots.iter().all(|slot| slot.progress == SlotProgress::Held) => {
+                ServiceState::Pending
+            }
+            SlotProgress::Held | SlotProgress::Starting => ServiceState::Starting,
+        };
     let worst = slots.into_iter().filter(|slot| slot.reason.is_some());
     summary.reason = worst.min_by_key(|slot| slot.progress).and_then(|slot| slot.reason);
     if summary.state == ServiceState::Updating {
@@ -123,7 +123,7 @@ pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
     summary
 }
 
-/// The instance of an earlier version that takes requests, and until when.
+/// Describes an outdated instance that is still serving, if there is one.
 fn update_reason(job: &Job, instances: &[ObservedInstance<'_>]) -> Option<String> {
     let mut old = instances.iter().filter(|i| !i.is_current(job) && i.may_serve());
     let old = old.next()?.instance;
@@ -131,13 +131,13 @@ fn update_reason(job: &Job, instances: &[ObservedInstance<'_>]) -> Option<String
     let has_next = slot.filter(|i| i.is_current(job)).any(ObservedInstance::is_ready);
     let id = &old.id;
     Some(if has_next || old.desired == Desired::Stop {
-        format!("{id} is ending")
+        format!("{id} is stopping")
     } else {
         format!("{id} serves until the new one is ready")
     })
 }
 
-/// How far a slot is; the service is as far as the least of its slots.
+/// The progress of a slot. A service's progress is the minimum over its slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SlotProgress {
     Failed,
@@ -150,7 +150,7 @@ enum SlotProgress {
 struct SlotSummary {
     progress: SlotProgress,
     running: bool,
-    /// What is ready is of the version that is wanted.
+    /// Whether an instance of the current version is ready.
     current: bool,
     reason: Option<String>,
 }
@@ -174,7 +174,7 @@ impl SlotSummary {
     }
 }
 
-/// How far the newest instance of a slot is, and why not further.
+/// Returns the progress of a slot's newest instance, and the reason it is not ready.
 fn progress(job: &Job, newest: ObservedInstance<'_>) -> (SlotProgress, Option<String>) {
     let ObservedInstance { instance, status } = newest;
     if newest.is_exited() {
@@ -193,11 +193,11 @@ fn progress(job: &Job, newest: ObservedInstance<'_>) -> (SlotProgress, Option<St
     }
     let reason = status.and_then(|status| status.reason.clone()).or_else(|| {
         let previous = instance.previous_exit.as_ref().filter(|exit| exit.failure)?;
-        (instance.failures > 0).then(|| format!("the run before {}", previous.cause))
+        (instance.failures > 0).then(|| format!("the previous run {}", previous.cause))
     });
     match status.map(|status| status.phase) {
         None | Some(Phase::Starting) => (SlotProgress::Starting, reason),
-        // It runs and has yet to say that it takes requests.
+        // Running, but never ready so far.
         Some(Phase::Running) if job.spec.kind == Kind::Service && !newest.has_served() => {
             (SlotProgress::Starting, reason)
         }
@@ -205,7 +205,7 @@ fn progress(job: &Job, newest: ObservedInstance<'_>) -> (SlotProgress, Option<St
     }
 }
 
-/// What failed in the slot and when it is tried again, in words that stay true while time passes.
+/// Describes the slot's last failure and its retry delay. The text does not change over time.
 pub(crate) fn retry_message(job: &Job, held: &Instance) -> Option<String> {
     let exit = held.previous_exit.as_ref().filter(|exit| exit.failure && held.not_before_ms > 0)?;
     if held.not_before_ms == NEVER_MS {

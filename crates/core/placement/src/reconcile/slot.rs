@@ -1,20 +1,20 @@
-//! One slot, read: who is in it, and in which part.
+//! Classifies the instances of a slot.
 
 use synod_spec::Kind;
 
 use super::JobView;
 use crate::{Desired, ObservedInstance};
 
-/// Where an instance stands between made and gone.
+/// The planner's view of an instance's lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RunState {
-    /// It ended, or nobody runs it: its node is gone, or it never had one.
+    /// The instance exited, or its node is gone or was never assigned.
     Dead,
-    /// It was never started.
+    /// The instance was never started.
     Held,
-    /// It runs, or its agent is about to start it.
+    /// The instance is running, or its agent is about to start it.
     Live,
-    /// It was asked to end and has not yet.
+    /// A stop was requested, and the instance has not exited yet.
     Stopping,
 }
 
@@ -33,27 +33,27 @@ pub(super) fn run_state(view: &JobView<'_>, observed: ObservedInstance<'_>) -> R
     if instance.desired == Desired::Stop { RunState::Stopping } else { RunState::Live }
 }
 
-/// The instances of a slot by the part that they play.
+/// The instances of a slot, by role.
 #[derive(Debug)]
 pub(super) struct SlotInstances<'a> {
     pub(super) number: u32,
-    /// A task's good end.
+    /// The task instance that finished successfully.
     pub(super) done: Option<ObservedInstance<'a>>,
-    /// The one that runs, or is held to run, what the job asks for now.
+    /// The running or held instance of the current version.
     pub(super) current: Option<ObservedInstance<'a>>,
-    /// One of an earlier version that has its work until it is replaced.
+    /// An instance of an older version that keeps working until it is replaced.
     pub(super) old: Option<ObservedInstance<'a>>,
-    /// What must go whatever happens: doubles, and all of earlier versions that never served.
+    /// Instances to remove in any case: duplicates, and outdated instances that never served.
     pub(super) surplus: Vec<ObservedInstance<'a>>,
-    /// What is on its way out and works on the same directory.
+    /// The number of stopping instances that use the current data directory.
     stopping: usize,
-    /// What has ended, oldest first.
+    /// Exited or lost instances, oldest first.
     pub(super) dead: Vec<ObservedInstance<'a>>,
     /// Whether it is this slot's turn to be replaced.
     pub(super) should_replace: bool,
-    /// Whether the version that is wanted was tried here beside the earlier one, and failed.
+    /// Whether an instance of the current version has already run in this slot and exited.
     pub(super) current_attempted: bool,
-    /// Whether no other slot has one of an earlier version.
+    /// Whether no other slot has an instance of an older version.
     pub(super) is_last: bool,
 }
 
@@ -80,11 +80,11 @@ impl<'a> SlotInstances<'a> {
         slot
     }
 
-    /// Takes in the next instance; later ones win over earlier ones of the same part.
+    /// Classifies an instance. Of two equal candidates for a role, the later one wins.
     fn add(&mut self, view: &JobView<'a>, observed: ObservedInstance<'a>) {
         let is_current = observed.is_current(view.job);
         let state = run_state(view, observed);
-        // Held, and yet somebody runs it: nothing that this control plane did.
+        // Held but running: this control plane never produces that state.
         let is_inconsistent = state == RunState::Live && observed.instance.desired == Desired::Hold;
         match state {
             RunState::Dead => {
@@ -120,40 +120,39 @@ impl<'a> SlotInstances<'a> {
         self.surplus.push(loser);
     }
 
-    /// How many are on their way out, those included that are told so now.
+    /// Returns the number of stopping instances, including those that this plan stops.
     pub(super) fn stopping(&self) -> usize {
         self.stopping
     }
 
-    /// The last one that has ended, on the directory that the next one is to own.
+    /// Returns the newest dead instance that used the current data directory.
     pub(super) fn last_dead(&self, view: &JobView<'_>) -> Option<ObservedInstance<'a>> {
         self.dead.iter().rfind(|dead| uses_current_directory(view, **dead)).copied()
     }
 
-    /// Whether the slot serves and nothing about it is under way.
+    /// Returns whether the slot is serving and no replacement is in progress.
     pub(super) fn is_stable(&self) -> bool {
         let current_is_ready = self.current.is_some_and(|current| current.is_ready());
         self.done.is_some() || current_is_ready || self.is_outdated()
     }
 
-    /// Whether the slot serves with an earlier version, and its replacing has not begun.
+    /// Returns whether the slot serves an older version and its replacement has not started.
     pub(super) fn is_outdated(&self) -> bool {
         self.old.is_some() && self.current.is_none() && !self.current_attempted
     }
 
-    /// Whether the slot serves with an earlier version, and its replacing has begun.
+    /// Returns whether the slot serves an older version and its replacement has started.
     pub(super) fn is_rolling(&self) -> bool {
         self.old.is_some() && !self.is_outdated()
     }
 }
 
-/// Whether the slot's next instance is to own the directory of this one, if it owns any.
 fn uses_current_directory(view: &JobView<'_>, observed: ObservedInstance<'_>) -> bool {
     observed.instance.directory == view.job.directories.current
 }
 
-/// Whether an instance of an earlier version does something that its end would cut off: a service that took
-/// requests, and may again, or a task that is under way.
+/// Returns whether stopping an outdated instance would interrupt work: it is a service that has
+/// been ready and may be again, or a running task.
 fn has_work(view: &JobView<'_>, observed: ObservedInstance<'_>) -> bool {
     let ObservedInstance { instance, status } = observed;
     let is_claimed = |port: &u16| view.ports_to_release.contains(port);
@@ -162,14 +161,14 @@ fn has_work(view: &JobView<'_>, observed: ObservedInstance<'_>) -> bool {
     }
     match view.job.spec.kind {
         Kind::Service => observed.is_ready() || observed.is_running() && observed.has_served(),
-        // A restart is asked for by somebody who means the one that runs.
+        // A manual restart is meant to interrupt the running task.
         Kind::Task => {
             observed.is_running() && instance.restart_nonce >= view.job.manual_restart_nonce
         }
     }
 }
 
-/// Of two current instances of a slot the one to keep has the greater rank.
+/// Ranks the current instances of a slot. The highest is kept.
 fn rank(view: &JobView<'_>, observed: ObservedInstance<'_>) -> (bool, bool) {
     (observed.is_ready(), run_state(view, observed) == RunState::Live)
 }

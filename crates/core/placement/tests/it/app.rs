@@ -1,5 +1,5 @@
-//! An app of several jobs, each in a [`JobModel`] of its own: they need each other, and fixed ports move
-//! between them. Each plan is checked against `promises`.
+//! A model of an app with one [`JobModel`] per job. Jobs depend on each other, and fixed ports move
+//! between them. Each plan is checked against `invariants`.
 
 mod invariants;
 
@@ -20,7 +20,7 @@ pub(crate) const SERVICES: [(&str, Kind); 4] = [
 
 const PORTS: [u16; 2] = [8080, 9090];
 
-/// What an `up` asks for. Services go by their index in [`SERVICES`].
+/// The input of `synod up`. Services are identified by their index in [`SERVICES`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ModelManifest {
     pub(crate) services: [Option<ModelService>; 4],
@@ -39,14 +39,14 @@ pub(crate) struct ModelService {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppModel {
     pub(crate) jobs: BTreeMap<&'static str, JobModel>,
-    /// A service whose wanted version fails at each start.
+    /// A service whose current version fails on every start.
     pub(crate) broken: Option<&'static str>,
     versions: u64,
     /// The fixed ports that the instances of each version listen on.
     ports_by_version: BTreeMap<String, Vec<u16>>,
-    /// Version, restart nonce and slot of all that was ever told to run.
+    /// The version, restart nonce and slot of every instance ever started.
     has_run: BTreeSet<(String, u64, u32)>,
-    /// The services whose needs held when they were last reconciled.
+    /// The services whose needs were met when they were last reconciled.
     unblocked: BTreeSet<&'static str>,
 }
 
@@ -94,7 +94,7 @@ impl AppModel {
 
     /// Gives the service a new version.
     pub(crate) fn edit(&mut self, name: &str) {
-        let job = &mut self.jobs.get_mut(name).expect("the app has it").job;
+        let job = &mut self.jobs.get_mut(name).expect("service exists").job;
         self.versions += 1;
         job.version = format!("v{}", self.versions);
         self.ports_by_version.insert(job.version.clone(), fixed_ports(job));
@@ -150,7 +150,7 @@ impl AppModel {
         claims.collect()
     }
 
-    /// The services that need this one, directly or not, and that are to stop and have instances.
+    /// Returns the direct and indirect dependents that are stopping and still have instances.
     fn stopping_dependents(&self, name: &str) -> Vec<String> {
         let mut reached = vec![name];
         let mut stopping = Vec::new();
@@ -165,12 +165,12 @@ impl AppModel {
         stopping
     }
 
-    /// Whether a process listens on the port.
+    /// Returns whether a process listens on the port.
     fn is_taken(&self, number: u16) -> bool {
         self.jobs.values().any(|model| listens(model, number))
     }
 
-    /// Lets the agent take one step with an instance. It starts none whose port is taken.
+    /// Advances an instance by one agent step. An instance whose port is in use does not start.
     pub(crate) fn step_agent(&mut self, name: &str, id: &str, end: Option<SimulatedExit>) {
         let model = &self.jobs[name];
         let instance = &model.instances[id];
@@ -180,15 +180,15 @@ impl AppModel {
         if ports.iter().any(|number| self.is_taken(*number)) {
             return;
         }
-        let model = self.jobs.get_mut(name).expect("the app has it");
+        let model = self.jobs.get_mut(name).expect("service exists");
         model.step_agent(id, end);
         if let Some(status) = model.statuses.get_mut(id) {
             status.ports.extend(ports.into_iter().map(|number| (number.to_string(), number)));
         }
     }
 
-    /// Reconciles each job, and lets the agent take a step with each instance. Returns whether
-    /// something changed.
+    /// Reconciles each job and advances each instance by one step. Returns whether anything
+    /// changed.
     pub(crate) fn round(&mut self) -> bool {
         let mut has_changed = false;
         for (name, kind) in SERVICES {
@@ -205,7 +205,7 @@ impl AppModel {
         has_changed
     }
 
-    /// Goes on in rounds until `is_over` holds, or until nothing more happens.
+    /// Runs rounds until `is_done` holds or nothing changes.
     pub(crate) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
         for _ in 0..300 {
             if is_done(self) {
@@ -218,10 +218,10 @@ impl AppModel {
             let Some(wait_ms) = waits.min() else { return };
             self.advance_time(wait_ms);
         }
-        panic!("it does not come to rest: {self:#?}");
+        panic!("app did not converge: {self:#?}");
     }
 
-    /// Checks that the app becomes what the last manifest asks for.
+    /// Asserts that the app converges to the last manifest.
     pub(crate) fn assert_converges(&mut self) {
         self.run_until(|_| false);
         self.jobs.values().for_each(JobModel::assert_converged);

@@ -1,4 +1,4 @@
-//! Through any manifests and mishaps, to the app that the last manifest asks for.
+//! An app converges to its last manifest after any sequence of manifests and failures.
 
 use proptest::prelude::*;
 use proptest::{array, collection, option};
@@ -6,16 +6,17 @@ use proptest::{array, collection, option};
 use crate::app::{AppModel, ModelManifest, ModelService, SERVICES};
 use crate::model::SimulatedExit;
 
-/// Services go by their index in [`SERVICES`], instances by any number.
+/// Services are identified by their index in [`SERVICES`], and instances by an index modulo their
+/// count.
 #[derive(Clone, Copy, Debug)]
 enum AppModelEvent {
-    /// The agent takes a step with the instance; with an end, the instance ends instead.
+    /// The agent advances the instance by one step, or the instance exits as given.
     Agent(usize, usize, Option<SimulatedExit>),
     Apply(ModelManifest),
     MissedProbe(usize, usize),
     Reconcile(usize),
     Restart(usize),
-    /// All goes well for so many rounds.
+    /// Runs this many rounds without failures.
     Rounds(u8),
     Time(u64),
 }
@@ -57,7 +58,7 @@ fn apply_event(app: &mut AppModel, event: AppModelEvent) {
         AppModelEvent::Apply(manifest) => app.apply(&manifest),
         AppModelEvent::MissedProbe(service, index) => {
             let Some((name, id)) = instance(app, service, index) else { return };
-            let model = app.jobs.get_mut(name).expect("it has an instance");
+            let model = app.jobs.get_mut(name).expect("service exists");
             model.statuses.entry(id).and_modify(|status| status.ready = false);
         }
         AppModelEvent::Reconcile(service) => drop(app.reconcile(SERVICES[service].0)),
@@ -110,9 +111,9 @@ proptest! {
             |app: &AppModel| app.jobs[name].instances.values().any(|instance| instance.failures >= 3);
         app.run_until(keeps_failing);
         let summary = app.jobs[name].summary();
-        prop_assert!(keeps_failing(&app), "it is not tried: {summary:?}");
+        prop_assert!(keeps_failing(&app), "the new version was not retried: {summary:?}");
         let reason = summary.reason.unwrap_or_default();
-        prop_assert!(reason.starts_with("exited with code 3"), "its failure is not named: {reason}");
+        prop_assert!(reason.starts_with("exited with code 3"), "the failure was not reported: {reason}");
 
         app.broken = None;
         app.edit(name);

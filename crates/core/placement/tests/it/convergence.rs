@@ -1,4 +1,4 @@
-//! From any state, through any mishaps, to what the job asks for; and then silence.
+//! From any state and after any failures, instances converge to their job and then stop changing.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::model::{JobModel, SimulatedExit, job};
 
 #[derive(Clone, Copy, Debug)]
 enum JobModelEvent {
-    /// The agent takes a step with the instance of that number; with an end, it ends instead.
+    /// The agent advances the instance at this index by one step, or the instance exits as given.
     Agent(usize, Option<SimulatedExit>),
     NewVersion,
     NodeGone,
@@ -25,7 +25,6 @@ enum JobModelEvent {
     Time(u64),
 }
 
-/// A step of a rebuild.
 #[derive(Clone, Copy, Debug)]
 enum RebuildStep {
     Start,
@@ -60,7 +59,7 @@ fn any_job() -> impl Strategy<Value = Job> {
     ]
 }
 
-/// A service that owns a directory.
+/// Returns a service with a data directory.
 pub(crate) fn read_model() -> Job {
     let mut model = job(Kind::Service, 1, None);
     model.spec.data = Some(Template { segments: vec![TemplateSegment::Literal("/data".into())] });
@@ -210,7 +209,7 @@ proptest! {
         for event in events {
             apply_event(&mut model, event);
             if !model.step().actions.is_empty() {
-                // What fills a directory waits until what serves is seen to.
+                // The rebuilding instance is planned one step after the serving ones.
                 if model.job.directories.next.is_some() {
                     model.step();
                 }

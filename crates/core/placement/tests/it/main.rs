@@ -1,4 +1,4 @@
-//! Reconcile beside a slow, obvious model of jobs, agents and time.
+//! Tests `reconcile` against a simple model of jobs, agents and time.
 
 mod app;
 mod app_convergence;

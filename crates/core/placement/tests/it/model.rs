@@ -1,5 +1,5 @@
-//! A small world around `reconcile`: a store that applies its plans and checks each of them, and
-//! an agent that does what it is told, well or badly.
+//! A model of one job: a store that checks and applies the plans of `reconcile`, and a simulated
+//! agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -16,17 +16,16 @@ use synod_spec::{Health, Kind, Port, Protocol, Restart, Service, Stop};
 pub(crate) const BACKOFF_MIN_MS: u64 = 1_000;
 pub(crate) const BACKOFF_MAX_MS: u64 = 8_000;
 pub(crate) const RESET_MS: u64 = 20_000;
-/// A machine that takes longer than this to come back is no part of a circle of crashes.
+/// The longest machine downtime that still counts as part of a crash loop.
 pub(crate) const MAX_DOWNTIME_MS: u64 = 600_000;
 
-/// How the simulated agent ends an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SimulatedExit {
     Failed,
     Success,
-    /// Its shim was killed, as in a power cut.
+    /// The shim was killed, as in a power cut.
     Lost,
-    /// It ended with the machine, and left word of that.
+    /// The machine shut down, and the shim recorded the exit.
     Unobserved,
 }
 
@@ -44,22 +43,22 @@ pub(crate) struct JobModel {
     pub(crate) now_ms: u64,
     pub(crate) serial: u64,
     pub(crate) job_removed: bool,
-    /// Whether every state was reached by steps; leftovers may break bounds until they are gone.
+    /// Whether to check instance bounds and backoff. An arbitrary initial state may violate them
+    /// until it has converged.
     pub(crate) strict_checks: bool,
     pub(crate) wake_at_ms: Option<u64>,
     backoffs: BTreeMap<(u32, VersionKey), ExpectedBackoff>,
 }
 
-/// What an instance was made to run, and on which directory.
+/// An instance's version, restart nonce and directory.
 type VersionKey = (String, u64, u32);
 
-/// The back-off, told again in the plainest way: per slot and version, how often in a row it
-/// failed, and until when it must not start again.
+/// An independent model of the backoff of one slot and version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ExpectedBackoff {
     failures: u32,
     until_ms: u64,
-    /// Whether the last one was lost with its shim.
+    /// Whether the last instance was lost with its shim.
     lost: bool,
 }
 
@@ -146,7 +145,7 @@ impl JobModel {
         summary(&self.job, &self.observed())
     }
 
-    /// Whether it takes up room: the agent was told to run it, and it has not ended.
+    /// Returns whether the instance was started on a live node and has not exited.
     pub(crate) fn uses_capacity(&self, instance: &Instance) -> bool {
         let exited = self.status(instance).is_some_and(|status| status.phase == Phase::Exited);
         let on_node = instance.node.as_ref().is_some_and(|node| self.nodes.contains_key(node));
@@ -159,7 +158,7 @@ impl JobModel {
         for instance in self.instances.values().filter(|instance| self.uses_capacity(instance)) {
             let load =
                 loads.iter_mut().find(|load| Some(&load.node.name) == instance.node.as_ref());
-            load.expect("it is on a node").add(&instance.app, &instance.service);
+            load.expect("instance has a node").add(&instance.app, &instance.service);
         }
         loads
     }
@@ -186,7 +185,7 @@ impl JobModel {
         self.prune_backoffs();
         self.wake_at_ms = plan.wake_at_ms;
         if let Some(wake) = plan.wake_at_ms {
-            assert!(wake > self.now_ms, "a wake lies ahead");
+            assert!(wake > self.now_ms, "the wake time must be in the future");
         }
         plan
     }
@@ -216,21 +215,21 @@ impl JobModel {
                     assert_eq!(old, None, "ids are used once");
                 }
                 ReconcileAction::Hold { id, wait_reasons } => {
-                    let instance = self.instances.get_mut(&id).expect("it is there");
+                    let instance = self.instances.get_mut(&id).expect("instance exists");
                     assert_eq!(instance.desired, Desired::Hold);
                     assert!(
                         !wait_reasons.is_empty() && instance.wait_reasons != wait_reasons,
-                        "it says something new"
+                        "wait reasons must change"
                     );
                     instance.wait_reasons = wait_reasons;
                 }
                 ReconcileAction::Remove { id } => {
-                    let instance = self.instances.remove(&id).expect("it is there");
+                    let instance = self.instances.remove(&id).expect("instance exists");
                     assert!(!self.uses_capacity(&instance), "{id} still runs");
                     self.statuses.remove(&id);
                 }
                 ReconcileAction::SetStandby { id, on_standby } => {
-                    let instance = self.instances.get_mut(&id).expect("it is there");
+                    let instance = self.instances.get_mut(&id).expect("instance exists");
                     assert_eq!(
                         (instance.desired, instance.on_standby),
                         (Desired::Run, !on_standby)
@@ -243,7 +242,7 @@ impl JobModel {
                     self.job_removed = true;
                 }
                 ReconcileAction::Run { id, node } => {
-                    let instance = self.instances.get_mut(&id).expect("it is there");
+                    let instance = self.instances.get_mut(&id).expect("instance exists");
                     assert_eq!(instance.desired, Desired::Hold);
                     instance.desired = Desired::Run;
                     instance.node = Some(node);
@@ -252,16 +251,16 @@ impl JobModel {
                     self.assert_may_start(&instance);
                 }
                 ReconcileAction::Stop { id } => {
-                    let instance = self.instances.get_mut(&id).expect("it is there");
-                    assert_ne!(instance.desired, Desired::Stop, "told once");
+                    let instance = self.instances.get_mut(&id).expect("instance exists");
+                    assert_ne!(instance.desired, Desired::Stop, "instance was stopped twice");
                     instance.desired = Desired::Stop;
                     let instance = self.instances[&id].clone();
-                    assert!(self.uses_capacity(&instance), "only what runs is told to stop");
+                    assert!(self.uses_capacity(&instance), "only running instances may be stopped");
                 }
             }
         }
         if self.job_removed {
-            assert!(self.instances.is_empty(), "a job goes last");
+            assert!(self.instances.is_empty(), "a job must be removed after its instances");
         }
         self.check_bounds(plan);
     }
@@ -287,8 +286,8 @@ impl JobModel {
                 || instance.desired == Desired::Run && self.uses_capacity(instance)
         };
         let staying = self.instances.values().filter(stays).count();
-        // Whoever needs the service keeps it beyond what is wanted of it. One more may run, or be
-        // held until the one before it has ended. What fills a directory has the same right.
+        // Dependents keep a service running beyond its desired count. Otherwise one extra instance
+        // may run or be held during a replacement, and the same goes for a rebuild.
         let surge = usize::from(!self.stops_first());
         let bound = desired as usize + 1 + 2 * usize::from(self.job.directories.next.is_some());
         assert!(!self.dependents.is_empty() || staying <= bound, "{staying} > {bound}");
@@ -300,7 +299,10 @@ impl JobModel {
                 *per_directory.entry(instance.directory).or_default() += 1;
             }
             let max = per_directory.into_values().max().unwrap_or(0);
-            assert!(max <= 1 + surge, "slot {slot} is crowded, or a directory has two owners");
+            assert!(
+                max <= 1 + surge,
+                "slot {slot} has too many instances, or a directory has two owners"
+            );
         }
     }
 
@@ -320,7 +322,7 @@ impl JobModel {
         }
     }
 
-    /// Lets the agent take one step with an instance, if there is one to take.
+    /// Advances an instance by one agent step, or makes it exit if `end` is given.
     pub(crate) fn step_agent(&mut self, id: &str, end: Option<SimulatedExit>) {
         let Some(instance) = self.instances.get(id).filter(|i| self.uses_capacity(i)) else {
             return;
@@ -394,7 +396,7 @@ impl JobModel {
         self.backoffs.insert((slot, version), ExpectedBackoff { failures, until_ms, lost });
     }
 
-    /// The history of a slot that nobody wants is of no account any more.
+    /// Drops the backoff of slots that are no longer desired.
     fn prune_backoffs(&mut self) {
         let desired = if self.job.state == JobState::Run { self.job.spec.instances } else { 0 };
         self.backoffs.retain(|(slot, _), _| *slot < desired);
@@ -404,7 +406,7 @@ impl JobModel {
         self.observed().iter().filter(|observed| observed.is_ready()).count()
     }
 
-    /// Lets all agents do well until nothing more happens.
+    /// Runs without failures until nothing changes.
     pub(crate) fn settle(&mut self) {
         for _ in 0..300 {
             let plan = self.step();
@@ -426,17 +428,21 @@ impl JobModel {
                 None => return,
             }
         }
-        panic!("it does not come to rest: {self:#?}");
+        panic!("job did not converge: {self:#?}");
     }
 
-    /// Checks that the world is as the job asks, said in the plainest way.
+    /// Asserts that the instances match the job.
     pub(crate) fn assert_converged(&self) {
         let desired = if self.job.state == JobState::Run { self.job.spec.instances } else { 0 };
         let next = self.job.directories.next.filter(|_| self.job.state == JobState::Run);
         let all = self.observed();
         let (rebuilding, serving): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|observed| next == Some(observed.instance.directory));
-        assert_eq!(rebuilding.len(), usize::from(next.is_some()), "one instance fills: {self:#?}");
+        assert_eq!(
+            rebuilding.len(),
+            usize::from(next.is_some()),
+            "one instance per rebuild: {self:#?}"
+        );
         assert!(
             rebuilding
                 .iter()
@@ -445,15 +451,19 @@ impl JobModel {
         let slots: Vec<_> = serving.iter().map(|observed| observed.instance.slot).collect();
         let mut sorted = slots.clone();
         sorted.sort_unstable();
-        assert_eq!(sorted, (0..desired).collect::<Vec<_>>(), "one instance a slot: {self:#?}");
+        assert_eq!(sorted, (0..desired).collect::<Vec<_>>(), "one instance per slot: {self:#?}");
         for observed in serving {
-            assert!(observed.is_current(&self.job), "of the version that is wanted");
+            assert!(observed.is_current(&self.job), "instance is outdated");
             match self.job.spec.kind {
                 Kind::Service => assert!(observed.is_ready(), "ready"),
                 Kind::Task => assert!(observed.is_done(), "done"),
             }
         }
-        assert_eq!(self.job_removed, self.job.state == JobState::Remove, "the job goes when asked");
+        assert_eq!(
+            self.job_removed,
+            self.job.state == JobState::Remove,
+            "the job is removed only if desired"
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! What stops in which order, and what goes away when.
+//! The order in which instances stop and jobs are removed.
 
 use synod_placement::{JobState, ReconcileAction, ServiceState};
 use synod_spec::Kind;

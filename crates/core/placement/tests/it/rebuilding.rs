@@ -1,4 +1,4 @@
-//! A second instance fills another directory, and the first one serves until the other can.
+//! Rebuilds: the old instance serves until a second one has filled a new directory.
 
 use proptest::prelude::*;
 use synod_placement::{Desired, JobState, ServiceState};
@@ -13,10 +13,10 @@ fn rebuilding() -> JobModel {
     model
 }
 
-/// The id of the instance that owns this directory.
+/// Returns the id of the instance that owns `directory`.
 fn owner(model: &JobModel, directory: u32) -> String {
     let mut owners = model.instances.values().filter(|instance| instance.directory == directory);
-    owners.next().expect("somebody owns it").id.clone()
+    owners.next().expect("directory has an owner").id.clone()
 }
 
 proptest! {
@@ -36,7 +36,7 @@ proptest! {
             prop_assert!(model.ready_count() >= 1, "{model:#?}");
             model.now_ms += 300;
             let id = model.instances.keys().nth(index % model.instances.len()).cloned().unwrap();
-            // What serves stays well; the other one may fail at any time before it serves.
+            // Only an instance that is not serving yet may fail.
             let serves = model.statuses.get(&id).is_some_and(|status| status.ready);
             model.step_agent(&id, (fails && !serves).then_some(SimulatedExit::Failed));
         }
@@ -50,18 +50,18 @@ fn new_directory_takes_over_when_ready() {
     let mut model = rebuilding();
     model.settle();
     model.assert_converged();
-    assert_eq!(model.summary().state, ServiceState::Ready, "the rebuild is nobody's business");
+    assert_eq!(model.summary().state, ServiceState::Ready, "a rebuild does not affect the state");
     let (old, new) = (owner(&model, 0), owner(&model, 1));
 
     model.job.directories.finish_rebuild(1);
-    assert!(model.step().actions.is_empty(), "it does not take requests yet");
+    assert!(model.step().actions.is_empty(), "the new instance is not ready yet");
     assert_eq!(model.summary().state, ServiceState::Updating);
     model.step_agent(&new, None);
     model.step();
     assert_eq!(model.instances[&old].desired, Desired::Stop);
     model.settle();
     model.assert_converged();
-    assert_eq!(owner(&model, 1), new, "it goes on as it is");
+    assert_eq!(owner(&model, 1), new, "the new instance is not restarted");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A new version takes over slot by slot, and never at the cost of what serves.
+//! Rolling updates replace one slot at a time and keep the service available.
 
 use proptest::prelude::*;
 use synod_placement::{Desired, JobSummary, Phase, ServiceState};
@@ -6,7 +6,7 @@ use synod_spec::{Kind, Need, NeedCondition};
 
 use crate::model::{JobModel, SimulatedExit, job};
 
-/// How the new version behaves at each step of its agent.
+/// Generates agent steps: an instance index, and whether the instance fails.
 fn agent_steps() -> impl Strategy<Value = Vec<(usize, Option<SimulatedExit>)>> {
     let end = prop_oneof![3 => Just(None), 1 => Just(Some(SimulatedExit::Failed))];
     proptest::collection::vec((0_usize..8, end), 0..150)
@@ -28,7 +28,7 @@ proptest! {
             prop_assert!(model.ready_count() >= desired as usize, "{model:#?}");
             model.now_ms += 300;
             let id = model.instances.keys().nth(index % model.instances.len()).cloned().unwrap();
-            // What serves stays well; what is new may fail before it serves.
+            // Only an instance that is not serving yet may fail.
             let serves = model.statuses.get(&id).is_some_and(|status| status.ready);
             model.step_agent(&id, end.filter(|_| !serves));
         }
@@ -91,21 +91,34 @@ fn update_finishes_when_old_version_is_drained() {
     }
     assert_eq!(model.summary().state, ServiceState::Updating, "both serve");
     model.step();
-    assert_eq!(model.summary().state, ServiceState::Updating, "the gateway may use it yet");
+    assert_eq!(
+        model.summary().state,
+        ServiceState::Updating,
+        "the gateway may still use the old instance"
+    );
     model.step_agent(&old, None);
-    assert_eq!(model.summary().state, ServiceState::Ready, "nobody waits for one that rests");
+    assert_eq!(
+        model.summary().state,
+        ServiceState::Ready,
+        "a standby instance does not delay the update"
+    );
     model.now_ms = model.wake_at_ms.unwrap();
     model.step();
     model.step_agent(&old, None);
     assert_eq!(model.statuses[&old].phase, Phase::Draining);
-    assert_eq!(model.summary().state, ServiceState::Updating, "the gateway may use it yet");
-    assert_eq!(model.summary().reason, Some(format!("{old} is ending")));
+    assert_eq!(
+        model.summary().state,
+        ServiceState::Updating,
+        "the gateway may still use the old instance"
+    );
+    assert_eq!(model.summary().reason, Some(format!("{old} is stopping")));
     model.step_agent(&old, None);
     assert_eq!(model.statuses[&old].phase, Phase::Stopping);
     assert_eq!(model.summary().state, ServiceState::Ready);
 }
 
-/// An update whose new instance has just become ready. Names the old one, which rests, and the new one.
+/// Runs an update until the old instance is on standby. Returns the model and the ids of the old
+/// and new instances.
 fn update_until_standby() -> (JobModel, String, String) {
     let mut model = JobModel::new(job(Kind::Service, 1, None));
     model.settle();
@@ -182,7 +195,7 @@ fn failed_version_must_stabilize_before_old_one_stops() {
         model.step_agent(&next, None);
     }
     model.step();
-    assert_eq!(model.instances[&old].desired, Desired::Run, "it may fail as the one before did");
+    assert_eq!(model.instances[&old].desired, Desired::Run, "the new version may fail again");
     model.now_ms = model.wake_at_ms.unwrap();
     model.step();
     assert_eq!(model.instances[&old].desired, Desired::Stop);
@@ -215,7 +228,7 @@ fn stop_first_serves_until_successor_is_unblocked() {
     model.needs.insert("migrate".into(), running);
     model.job.version = "v2".into();
     model.settle();
-    assert_eq!(model.ready_count(), 2, "nobody has ended");
+    assert_eq!(model.ready_count(), 2, "no instance was stopped");
     assert_eq!(model.summary().state, ServiceState::Updating);
     assert_eq!(model.summary().reason.unwrap(), "task migrate is not done");
     model.needs.insert("migrate".into(), done);
@@ -275,9 +288,12 @@ fn running_task_finishes_before_update() {
     model.step();
     assert_eq!(model.instances[&old].desired, Desired::Run);
     let reason = model.summary().reason.unwrap();
-    assert!(reason.contains("has not ended") && reason.contains("synod restart order"), "{reason}");
+    assert!(
+        reason.contains("has not finished") && reason.contains("synod restart order"),
+        "{reason}"
+    );
 
-    // Whoever asks for a restart means the run that is under way.
+    // A manual restart does interrupt the task.
     let mut restarted = model.clone();
     restarted.job.restart_nonce += 1;
     restarted.job.manual_restart_nonce = restarted.job.restart_nonce;
@@ -307,7 +323,7 @@ fn only_new_version_waits_for_dependency_update() {
     let first = model.instances.keys().next().unwrap().clone();
     model.step_agent(&first, Some(SimulatedExit::Failed));
     model.settle();
-    assert_eq!(model.ready_count(), 1, "a crash is mended during an update elsewhere");
+    assert_eq!(model.ready_count(), 1, "a crashed instance restarts while its dependency updates");
 
     model.job.version = "v2".into();
     model.settle();
@@ -324,7 +340,7 @@ fn unready_old_instance_stays_until_replaced() {
     model.settle();
     let old: Vec<_> = model.instances.keys().cloned().collect();
     model.job.version = "v2".into();
-    // The one that has stopped answering is replaced first.
+    // The unready instance is replaced first.
     model.statuses.get_mut(&old[1]).unwrap().ready = false;
     model.step();
     let new = model.instances.values().find(|instance| instance.version == "v2").unwrap();

@@ -1,4 +1,4 @@
-//! What people see: waits, back-off, summaries.
+//! User-visible behaviour: wait reasons, backoff and summaries.
 
 use synod_placement::{Desired, JobSummary, Phase, ServiceState};
 use synod_spec::{Kind, Need, NeedCondition};
@@ -10,7 +10,7 @@ fn only_instance(model: &JobModel) -> String {
     model.instances.keys().next().unwrap().clone()
 }
 
-/// Fails the only instance after it ran that long; returns what waits in its place.
+/// Fails the only instance after `ran_ms`, and returns its successor's id.
 fn fail(model: &mut JobModel, ran_ms: u64) -> String {
     exit_after(model, ran_ms, SimulatedExit::Failed)
 }
@@ -47,7 +47,8 @@ fn backoff_doubles_and_reports_cause() {
 fn machine_crash_causes_backoff_only_if_repeated() {
     let mut model = JobModel::new(job(Kind::Service, 1, None));
     model.step();
-    // Milliseconds from the start until somebody finds it gone, and seconds that the next one waits.
+    // Each case has the milliseconds until the loss is detected, its kind, and the expected backoff
+    // in seconds.
     let day = 86_400_000;
     for (gone_ms, kind, wait) in [
         (day, SimulatedExit::Lost, 0_u32),
@@ -193,7 +194,7 @@ fn waits_for_needs_with_reason() {
     model.needs.insert("stock".into(), ready);
     model.step();
     assert_eq!(model.instances[&id].desired, Desired::Run);
-    // A gate is for starting only.
+    // Needs only gate the start.
     model.needs.insert("stock".into(), stock);
     assert!(model.step().actions.is_empty());
 }

@@ -1,4 +1,4 @@
-//! What each plan for a job of an app has to respect, told without the planner's own terms.
+//! Invariants of every plan, stated independently of the planner.
 
 use synod_placement::{
     Desired, Instance, Job, JobState, ObservedInstance, ReconcileAction, ReconcilePlan,
@@ -9,7 +9,7 @@ use synod_spec::Kind;
 use super::{AppModel, fixed_ports, listens};
 use crate::model::JobModel;
 
-/// Checks a plan against the app and the job's world as they were before it.
+/// Checks a plan against the state before it was applied.
 pub(super) fn check_plan(app: &AppModel, model: &JobModel, plan: &ReconcilePlan) {
     for action in &plan.actions {
         match action {
@@ -28,27 +28,27 @@ fn check_start(app: &AppModel, model: &JobModel, instance: &Instance) {
     let is_new = is_new(app, &model.job, *slot);
     let mut job = model.job.clone();
     if job.spec.kind == Kind::Service && instance.restarts > 0 {
-        // What has crashed does not wait for a task that fails.
+        // A crashed service does not wait for a failed task.
         job.spec.needs.retain(|need| {
             let needed = app.jobs.get(need.service.as_str()).map(JobModel::summary);
             !needed
                 .is_some_and(|task| (task.kind, task.state) == (Kind::Task, ServiceState::Failed))
         });
     }
-    assert!(needs_met(app, &job, is_new), "{id} starts without what it needs");
+    assert!(needs_met(app, &job, is_new), "{id} starts with unmet needs");
     let is_taken = fixed_ports(&model.job).into_iter().any(|number| app.is_taken(number));
     assert!(!is_taken, "{id} starts while its port is taken");
 }
 
 fn check_stop(app: &AppModel, model: &JobModel, plan: &ReconcilePlan, id: &str) {
     let (job, all) = (&model.job, model.observed());
-    let stopped = all.iter().find(|observed| observed.instance.id == id).expect("it is there");
+    let stopped = all.iter().find(|observed| observed.instance.id == id).expect("instance exists");
     let Instance { slot, restart_nonce, .. } = *stopped.instance;
     if job.state != JobState::Run || slot >= job.spec.instances || !stopped.is_running() {
         return;
     }
     if job.spec.kind == Kind::Task {
-        return assert_ne!(restart_nonce, job.restart_nonce, "{id} is cut off by a change");
+        return assert_ne!(restart_nonce, job.restart_nonce, "{id} was interrupted by an update");
     }
     let stays = |other: &&ObservedInstance<'_>| {
         let stop = ReconcileAction::Stop { id: other.instance.id.clone() };
@@ -57,10 +57,10 @@ fn check_stop(app: &AppModel, model: &JobModel, plan: &ReconcilePlan, id: &str) 
     let is_last =
         stopped.has_served() && !all.iter().filter(stays).any(ObservedInstance::has_served);
     let must_stop = blocks_successor(app, model, slot) || must_release_port(app, *stopped);
-    assert!(!is_last || must_stop, "{id} is the last that served, and ends without need");
+    assert!(!is_last || must_stop, "{id} is the last serving instance and was stopped needlessly");
 }
 
-/// Whether the slot's next instance lacks nothing but the end of the one before it.
+/// Returns whether the slot's next instance is blocked only by its predecessor.
 fn blocks_successor(app: &AppModel, model: &JobModel, slot: u32) -> bool {
     let job = &model.job;
     let mut others = app.jobs.values().filter(|other| other.job.spec.name != job.spec.name);
@@ -69,7 +69,7 @@ fn blocks_successor(app: &AppModel, model: &JobModel, slot: u32) -> bool {
     model.stops_first() && needs_met(app, job, is_new(app, job, slot)) && !lacks_a_port
 }
 
-/// Whether another service lacks nothing but ports, and the instance has one of those.
+/// Returns whether `holder` has a port of another service that is blocked only by ports.
 fn must_release_port(app: &AppModel, holder: ObservedInstance<'_>) -> bool {
     let ports = &app.ports_by_version[&holder.instance.version];
     let others = app.unblocked.iter().filter(|name| **name != holder.instance.service);
@@ -81,8 +81,8 @@ fn is_new(app: &AppModel, job: &Job, slot: u32) -> bool {
     !app.has_run.contains(&(job.version.clone(), job.restart_nonce, slot))
 }
 
-/// Whether each slot of all that the job needs is ready or done. For what is new, only the wanted
-/// version of a service counts.
+/// Returns whether every slot of every dependency is ready or done. If `is_new`, only the
+/// dependency's current version counts.
 pub(super) fn needs_met(app: &AppModel, job: &Job, is_new: bool) -> bool {
     job.spec.needs.iter().all(|need| {
         let Some(needed) = app.jobs.get(need.service.as_str()) else { return false };
@@ -97,12 +97,15 @@ pub(super) fn needs_met(app: &AppModel, job: &Job, is_new: bool) -> bool {
     })
 }
 
-/// A service is called ready only for its wanted version, however well an earlier one serves.
+/// Checks that a service is reported ready only if its current version is.
 pub(super) fn check_summary(model: &JobModel) {
     let all = model.observed();
     let serving =
         all.iter().filter(|instance| instance.is_ready() && instance.is_current(&model.job));
     let summary = model.summary();
     let enough_ready = serving.count() >= summary.desired as usize;
-    assert!(enough_ready || summary.state != ServiceState::Ready, "an earlier version is judged");
+    assert!(
+        enough_ready || summary.state != ServiceState::Ready,
+        "an outdated instance was counted as ready"
+    );
 }
