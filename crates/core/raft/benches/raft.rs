@@ -1,8 +1,8 @@
-//! How many inputs a leader of three members takes per second when commands come in batches.
+//! Measures the inputs per second that the leader of three members handles with batched commands.
 //!
-//! An iteration is one batch: commands, the flush that writes and sends them, the disk's report,
-//! both followers' answers, the flush that applies them, and the state machine's report. The
-//! followers are played by the loop, so that only the leader is measured.
+//! One iteration is one batch: the commands, the flush that writes and sends them, the disk
+//! completion, both followers' replies, the flush that applies them, and the apply completion. The
+//! followers are mocked, so that only the leader is measured.
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
@@ -52,7 +52,7 @@ fn leader() -> Raft {
         lost_up_to: LogPosition::ZERO,
     };
     let (mut raft, _) = Raft::open(Time::ZERO, RaftOptions::default(), 1, restored);
-    let _ = raft.step(raft.next_timeout().expect("it waits for a leader"), RaftInput::Timeout);
+    let _ = raft.step(raft.next_timeout().expect("election timer is set"), RaftInput::Timeout);
     receive(&mut raft, 2, MessageBody::PreVoteResponse { granted: true });
     receive(&mut raft, 2, MessageBody::VoteResponse { granted: true });
     let outputs = raft.flush(Time::ZERO);
@@ -61,7 +61,7 @@ fn leader() -> Raft {
     raft
 }
 
-/// Everyone has everything, and it is applied. Returns how many inputs that took.
+/// Persists, replicates and applies all entries. Returns the number of inputs used.
 fn commit_all(raft: &mut Raft, outputs: &RaftOutputs) -> usize {
     let last = raft.status().last.index;
     let ticket = persist_ticket(outputs).expect("there are new entries");
@@ -75,7 +75,8 @@ fn commit_all(raft: &mut Raft, outputs: &RaftOutputs) -> usize {
     4
 }
 
-/// A batch of commands, and now and then a snapshot so that memory stays bounded.
+/// Commits a batch of commands, with an occasional snapshot to bound memory. Returns the number of
+/// inputs used.
 fn run_batch(raft: &mut Raft, command: &Bytes, size: usize) -> usize {
     for number in 0..size {
         let token = RaftToken::new(number as u64);

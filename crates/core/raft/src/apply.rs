@@ -1,7 +1,7 @@
-//! Committed entries on their way to the state machine.
+//! Passes committed entries to the state machine.
 //!
-//! Only entries that are committed *and* durable here are handed over. Agreement would not need the
-//! second, but so the state never runs ahead of the member's own log.
+//! Entries must be both committed *and* locally durable. Consensus does not require the latter, but
+//! it keeps the state from running ahead of the member's own log.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -11,12 +11,12 @@ use synod_base::{LogIndex, mark};
 use crate::log::MemoryLog;
 use crate::{LogEntry, RaftOptions};
 
-/// How far the state machine is, and what is under way to it.
+/// Tracks the applied index and the batches in flight to the state machine.
 #[derive(Debug)]
 pub(crate) struct ApplyWindow {
     applied: LogIndex,
     sent: LogIndex,
-    /// Last entry and bytes of each batch under way.
+    /// The last index and byte size of each batch in flight.
     batches: VecDeque<(LogIndex, usize)>,
     bytes: usize,
 }
@@ -30,15 +30,16 @@ impl ApplyWindow {
         self.applied
     }
 
-    /// A snapshot takes the place of everything under way.
+    /// Resets to a snapshot at `index`, which supersedes all batches in flight.
     pub(crate) fn on_snapshot(&mut self, index: LogIndex) {
         *self = Self::new(index);
     }
 
-    /// Returns whether that is news. A snapshot may have overtaken the entries.
+    /// Returns whether the applied index advanced. It does not if a snapshot has superseded the
+    /// entries.
     #[must_use]
     pub(crate) fn on_applied(&mut self, index: LogIndex) -> bool {
-        assert!(index <= self.sent, "only what was handed over is applied");
+        assert!(index <= self.sent, "applied index must not exceed the last entry sent");
         if index <= self.applied {
             mark!(RaftAppliedBeforeSnapshot);
             return false;
@@ -51,7 +52,7 @@ impl ApplyWindow {
         true
     }
 
-    /// The next entries up to `until`, unless too much is under way.
+    /// Returns the next entries up to `until`, unless too many bytes are in flight.
     pub(crate) fn next_batch(
         &mut self,
         until: LogIndex,

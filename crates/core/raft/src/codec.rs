@@ -1,7 +1,8 @@
-//! The bytes of messages between members.
+//! The wire format of Raft messages.
 //!
-//! A message is a version, a kind, the term and the body. Entries are their position and their
-//! payload with its length. The encoding is canonical, as all in `synod_base`'s codec.
+//! A message consists of a version, a kind, the term and the body. An entry is its position
+//! followed by its length-prefixed payload. The encoding is canonical, like the rest of
+//! `synod_base`'s codec.
 
 use alloc::vec::Vec;
 
@@ -13,13 +14,12 @@ use crate::{
     AppendOutcome, EntryPayload, LogEntry, MessageBody, RaftCommand, RaftMessage, RaftToken,
 };
 
-/// The version of these formats.
 const VERSION: u8 = 1;
 
-/// The least bytes that an entry takes: position, length, and the kind of its payload.
+/// Minimum encoded size of an entry: position, length and payload kind.
 const ENTRY_BYTES_MIN: usize = 16 + 4 + 1;
 
-/// The least bytes that a command takes: token and length.
+/// Minimum encoded size of a command: token and length.
 const COMMAND_BYTES_MIN: usize = 8 + 4;
 
 impl Encode for LogEntry {
@@ -84,7 +84,7 @@ impl Decode for AppendOutcome {
                 hint: Decode::decode(input)?,
                 has_lost_entries: Decode::decode(input)?,
             }),
-            _ => Err(start.error("what became of entries (0 or 1)")),
+            _ => Err(start.error("an append outcome (0 or 1)")),
         }
     }
 }
@@ -261,8 +261,8 @@ const fn kind(body: &MessageBody) -> u8 {
     }
 }
 
-/// Entries and commands are larger in memory than in a message, so a claimed count reserves no more
-/// than the message can hold.
+/// Decodes a list whose items take at least `bytes_min` bytes each. Items are larger in memory than
+/// encoded, so this preallocates no more of them than the message can hold.
 fn decode_list<T: Decode>(input: &mut Reader<'_>, bytes_min: usize) -> Result<Vec<T>, DecodeError> {
     let count = u32::decode(input)? as usize;
     let mut items = Vec::with_capacity(count.min(input.remaining() / bytes_min));

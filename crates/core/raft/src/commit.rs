@@ -1,8 +1,8 @@
-//! How a leader finds out what is committed (Raft §5.3, §5.4.2).
+//! Advances the leader's commit index (Raft §5.3, §5.4.2).
 //!
-//! An entry is committed when a quorum has it on disk. The leader is one voter among the others, and
-//! counts when its own write is durable. Only entries of its own term are committed by counting; those
-//! before them go along.
+//! An entry is committed once a quorum has it on disk. The leader counts like any other voter, once
+//! its own write is durable. Only entries of the current term are committed by counting replicas;
+//! earlier entries are committed with them.
 
 use synod_base::{LogIndex, MemberId};
 
@@ -10,7 +10,8 @@ use crate::journal::RaftJournal;
 use crate::quorum;
 use crate::role::LeaderState;
 
-/// Commits what a quorum has, on the leader `id`. Returns whether that is more than before.
+/// Commits the entries that a quorum has stored. `id` is the leader. Returns whether the commit
+/// index advanced.
 #[must_use]
 pub(crate) fn advance(
     id: MemberId,
@@ -39,7 +40,7 @@ pub(crate) fn advance(
     true
 }
 
-/// The bytes of the present term's entries that are not committed yet, up to `last`.
+/// Returns the size of the current term's uncommitted entries up to `last`.
 fn uncommitted_bytes_up_to(journal: &RaftJournal, last: LogIndex) -> usize {
     let entries = journal.log().iter_from(journal.commit().next());
     let entries = entries.take_while(|entry| entry.index() <= last);

@@ -1,26 +1,27 @@
-//! Noticing a leader that lacks committed entries.
+//! Detects a leader that lacks committed entries.
 //!
-//! No leader that was elected by Raft's rules does (§5.4). But the rules trust disks: voters that got an old copy
-//! of theirs back elect one. A member that still has the entries must keep them, since it may be the only one.
+//! Raft's election rules prevent this (§5.4), but they assume that disks keep their data. Voters
+//! restored from an old copy of their disks can elect such a leader. A member that still has the
+//! entries must keep them, since it may hold the only copy.
 
 use synod_base::{LogIndex, LogPosition, MemberId};
 
 use crate::journal::RaftJournal;
 
-/// A leader has other entries where this member knows what is committed.
+/// A conflict between the leader's log and entries that this member knows to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommitConflict {
     pub leader: MemberId,
-    /// The first entry that the leader is seen to lack.
+    /// The first entry that the leader is known to lack.
     pub first: LogIndex,
-    /// Whether the leader is seen to have all entries before `first`.
+    /// Whether the leader is known to have all entries before `first`.
     pub has_earlier: bool,
     /// The last entry that this member knows to be committed.
     pub last: LogIndex,
 }
 
 impl CommitConflict {
-    /// Compares positions of the leader's log, which follow each other, with what is committed.
+    /// Checks consecutive `positions` of the leader's log against the committed entries.
     pub(crate) fn find(
         journal: &RaftJournal,
         leader: MemberId,
@@ -29,7 +30,8 @@ impl CommitConflict {
         let committed = journal.known_committed();
         let mut has_earlier = false;
         for position in position {
-            // Terms never fall along a log, so entries that have left memory can be denied too.
+            // Terms never decrease along a log, so conflicts are detectable even for compacted
+            // entries.
             if position.index > committed.index {
                 let (first, last) = (committed.index, committed.index);
                 let conflict = Self { leader, first, has_earlier, last };

@@ -1,4 +1,4 @@
-//! What every sub-protocol works with: who the member is, the time, and where its outputs go.
+//! State shared by all sub-protocols: the member's id, options, time, timers and outputs.
 
 use core::time::Duration;
 
@@ -13,10 +13,10 @@ pub(crate) struct RaftContext {
     pub(crate) id: MemberId,
     pub(crate) options: RaftOptions,
     pub(crate) rng: Xoshiro256,
-    /// The latest time that was given.
+    /// The latest time passed in by the caller.
     pub(crate) now: Time,
     pub(crate) timers: RaftTimers,
-    /// What was decided since the last flush.
+    /// Outputs queued since the last flush.
     pub(crate) outputs: RaftOutputs,
 }
 
@@ -26,12 +26,12 @@ impl RaftContext {
         Self { id, options, rng, now, timers: RaftTimers::default(), outputs: RaftOutputs::new() }
     }
 
-    /// Sends in the present term, when the disk knows that term.
+    /// Queues a message in the current term, to be sent once that term is durable.
     pub(crate) fn send(&mut self, journal: &RaftJournal, to: MemberId, body: MessageBody) {
         self.send_after(journal, to, body, None);
     }
 
-    /// Sends in the present term, when the disk knows that term and has kept `after`.
+    /// Like `send`, but the message also waits until `after` is durable.
     pub(crate) fn send_after(
         &mut self,
         journal: &RaftJournal,
@@ -52,12 +52,12 @@ impl RaftContext {
         self.timers.set(timer, self.now + wait);
     }
 
-    /// How long a message may go unanswered before its loss is looked into.
+    /// Returns how long to wait for a reply before suspecting that a message was lost.
     pub(crate) fn reply_timeout(&self) -> Duration {
         self.options.heartbeat_interval * 2
     }
 
-    /// Whether less than an election timeout has passed since then.
+    /// Returns whether less than an election timeout has passed since `time`.
     pub(crate) fn is_recent(&self, time: Time) -> bool {
         self.now.since(time) < self.options.election_timeout
     }

@@ -1,23 +1,24 @@
-//! How long requests wait for a leader, and when it is asked again.
+//! Request deadlines and retries.
 //!
-//! Writes and linearizable reads are taken by every member. While there is no leader they wait, and
-//! what a leader was asked and did not answer is asked again, of that one or the next. So a change of
-//! leaders is a pause for clients, and no failure. The pause has an end: after
-//! [`wait_max`](crate::RaftOptions::request_timeout) whoever waits is told how it stands.
+//! Every member accepts writes and linearizable reads. Requests wait while there is no leader, and
+//! those without a reply are resent to the same leader or the next. Clients therefore see a leader
+//! change as a delay, not a failure. A request fails only after
+//! [`request_timeout`](crate::RaftOptions::request_timeout).
 
 use synod_base::Time;
 
 use crate::context::RaftContext;
 use crate::timers::RaftTimer;
 
-/// A deadline that never comes.
+/// A deadline that never expires.
 pub(crate) const NEVER: Time = Time::from_nanos(u64::MAX);
 
-/// Looking through everything that waits takes time, so it is done so often per wait at most.
+/// The maximum number of expiry scans per request timeout, since each scan visits all pending
+/// requests.
 const SCANS_PER_TIMEOUT: u32 = 16;
 
 impl RaftContext {
-    /// A request begins to wait. Answers until when.
+    /// Returns the deadline for a new request, and starts the deadline timer if needed.
     pub(crate) fn new_deadline(&mut self) -> Time {
         let deadline = self.now + self.options.request_timeout;
         if !self.timers.is_set(RaftTimer::Deadline) {
@@ -26,7 +27,7 @@ impl RaftContext {
         deadline
     }
 
-    /// Those that waited too long are answered, and `next` is the earliest deadline of the others.
+    /// Schedules the next expiry scan. `next` is the earliest deadline of the remaining requests.
     pub(crate) fn schedule_expiry(&mut self, next: Time) {
         if next != NEVER {
             let earliest_scan = self.now + self.options.request_timeout / SCANS_PER_TIMEOUT;
@@ -34,7 +35,7 @@ impl RaftContext {
         }
     }
 
-    /// The leader was asked for something.
+    /// Starts the retry timer, unless it is already running.
     pub(crate) fn schedule_retry(&mut self) {
         if !self.timers.is_set(RaftTimer::Retry) {
             self.start_timer(RaftTimer::Retry, self.reply_timeout());

@@ -1,12 +1,12 @@
-//! What the disk has kept, and what waits for it.
+//! Tracks which state is durable and which disk writes are pending.
 //!
-//! Everything that changes durably between two flushes leaves as one [`PersistRequest`] with one ticket.
-//! A message that relies on it carries that ticket; so the ticket must be known before the
-//! `PersistRequest` is made: it is always the next.
+//! All persistent changes between two flushes go into one [`PersistRequest`] with one ticket. A
+//! message that depends on them carries that ticket, so it must be known before the request is
+//! built: it is always the next ticket.
 //!
-//! Completions name tickets, never positions. The same position can be written, truncated and
-//! written again with other bytes; a late completion of the first write says nothing about the
-//! last. An entry is durable when no write that touched its index or one before it is under way.
+//! Completions refer to tickets, never to positions. A position can be written, truncated and
+//! rewritten with other bytes, and a late completion of the first write proves nothing about the
+//! last. An entry is durable once no pending write touches its index or an earlier one.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -16,28 +16,26 @@ use synod_base::{HardState, LogIndex, Ticket};
 use crate::PersistRequest;
 use crate::log::MemoryLog;
 
-/// A write under way.
 #[derive(Debug)]
 struct PendingWrite {
     ticket: Ticket,
-    /// The first index that it changes.
+    /// The first index that the write changes.
     from: LogIndex,
 }
 
-/// No index: the write touches no entries.
+/// Sentinel for a write that touches no entries.
 const NO_INDEX: LogIndex = LogIndex::new(u64::MAX);
 
-/// Tickets, and the changes since the last flush.
+/// Tracks pending writes and the changes since the last flush.
 #[derive(Debug)]
 pub(crate) struct DurabilityTracker {
-    /// The ticket of the next `PersistRequest`.
     next_ticket: Ticket,
-    /// The newest durable one.
+    /// The latest durable ticket.
     durable_ticket: Ticket,
-    /// The one of the newest term or vote.
+    /// The ticket of the latest change to the term or vote.
     hard_state_ticket: Ticket,
     writes: VecDeque<PendingWrite>,
-    /// The last index that the disk has been told of.
+    /// The last log index submitted to the disk.
     last_submitted: LogIndex,
     is_hard_state_dirty: bool,
     is_newly_repaired: bool,
@@ -47,7 +45,7 @@ pub(crate) struct DurabilityTracker {
 }
 
 impl DurabilityTracker {
-    /// Everything in the log so far is durable.
+    /// Creates a tracker for a log that is durable up to `last`.
     pub(crate) fn new(last: LogIndex) -> Self {
         Self {
             next_ticket: Ticket::new(1),
@@ -62,34 +60,33 @@ impl DurabilityTracker {
         }
     }
 
-    /// Term or vote changed.
     pub(crate) const fn on_hard_state_changed(&mut self) {
         self.is_hard_state_dirty = true;
         self.hard_state_ticket = self.next_ticket;
     }
 
-    /// The claim on unknown entries is settled.
+    /// Records that the log has caught up with the entries lost to corruption.
     pub(crate) const fn on_repaired(&mut self) {
         self.is_newly_repaired = true;
     }
 
-    /// The log changed from this index on.
+    /// Records that the log changed at and after `from`.
     pub(crate) fn on_entries_changed(&mut self, from: LogIndex) {
         self.dirty_from = self.dirty_from.min(from);
     }
 
-    /// The log restarted behind a snapshot at this index.
+    /// Records that the log was cleared and continues after the index `snapshot`.
     pub(crate) const fn on_reset(&mut self, snapshot: LogIndex) {
         self.is_reset = true;
         self.dirty_from = snapshot.next();
     }
 
-    /// What must be durable before anything is said in the present term.
+    /// Returns the ticket that must be durable before any message is sent in the current term.
     pub(crate) fn term_ticket(&self) -> Option<Ticket> {
         (self.hard_state_ticket > self.durable_ticket).then_some(self.hard_state_ticket)
     }
 
-    /// What must be durable before the entry at this index is.
+    /// Returns the ticket that makes the entry at `index` durable, or `None` if it already is.
     pub(crate) fn entry_ticket(&self, index: LogIndex) -> Option<Ticket> {
         if self.is_reset || self.dirty_from <= index {
             return Some(self.next_ticket);
@@ -97,7 +94,7 @@ impl DurabilityTracker {
         self.writes.iter().rev().find(|write| write.from <= index).map(|write| write.ticket)
     }
 
-    /// The last index up to which a log that ends at `last` is durable.
+    /// Returns the last durable index of a log that ends at `last`.
     pub(crate) fn durable(&self, last: LogIndex) -> LogIndex {
         let mut from = if self.is_reset { LogIndex::ZERO } else { self.dirty_from };
         for write in &self.writes {
@@ -106,19 +103,19 @@ impl DurabilityTracker {
         last.min(LogIndex::new(from.get().saturating_sub(1)))
     }
 
-    /// These, and all before, are durable.
+    /// Marks all writes up to `ticket` as durable.
     ///
     /// # Panics
-    /// When the ticket was never given out.
+    /// Panics if the ticket was never issued.
     pub(crate) fn on_durable(&mut self, ticket: Ticket) {
-        assert!(ticket < self.next_ticket, "only a persist that was asked for completes");
+        assert!(ticket < self.next_ticket, "durable ticket was never issued");
         self.durable_ticket = self.durable_ticket.max(ticket);
         while self.writes.front().is_some_and(|write| write.ticket <= ticket) {
             self.writes.pop_front();
         }
     }
 
-    /// The changes since the last time, if any.
+    /// Returns the changes since the last call, if any.
     pub(crate) fn take_persist(
         &mut self,
         hard_state: HardState,
@@ -134,7 +131,7 @@ impl DurabilityTracker {
             ticket: self.next_ticket,
             hard_state: self.is_hard_state_dirty.then_some(hard_state),
             truncate_to: truncates
-                .then(|| log.position_of(before).expect("a cut is at or behind the front")),
+                .then(|| log.position_of(before).expect("truncation never precedes the log base")),
             entries: if has_entries {
                 log.iter_from(self.dirty_from).cloned().collect()
             } else {
@@ -227,7 +224,7 @@ mod tests {
         let reset = |durability: &mut DurabilityTracker, log: &mut MemoryLog, index| {
             log.reset(LogPosition::new(Term::new(1), LogIndex::new(index)));
             durability.on_reset(LogIndex::new(index));
-            durability.take_persist(HardState::default(), log).expect("the log restarts").ticket
+            durability.take_persist(HardState::default(), log).expect("the log was reset").ticket
         };
         let first = reset(&mut durability, &mut log, 5);
         let second = reset(&mut durability, &mut log, 9);

@@ -1,11 +1,10 @@
-//! Elections (Raft §5.2, §5.4.1), with the pre-vote and the check of a quorum of the thesis
-//! (§9.6, §6.2).
+//! Leader election (Raft §5.2, §5.4.1), with pre-vote and check-quorum (thesis §9.6, §6.2).
 //!
-//! A member that hears no leader first asks whether a campaign could succeed, in a term that it
-//! does not enter: so a member that is cut off comes back without a higher term to disrupt the
-//! others with. A voter that hears a leader refuses both questions, unless that leader itself has
-//! handed over. And a leader that reaches no quorum for an election timeout steps down, so that
-//! one-way links can't keep a leader in office whom nobody can answer.
+//! A member that loses contact with the leader first runs a pre-vote for the next term without
+//! entering it. A partitioned member therefore cannot return with a higher term and disrupt the
+//! cluster. A voter with a live leader grants neither pre-votes nor votes, except during a
+//! leadership transfer. A leader that reaches no quorum for an election timeout steps down, so that
+//! one-way links cannot sustain a leader that receives no replies.
 
 use core::time::Duration;
 
@@ -18,12 +17,12 @@ use crate::role::{FollowerState, LeaderState, RoleState, VoteTally};
 use crate::timers::RaftTimer;
 use crate::{EntryPayload, MessageBody, RaftMessage, RaftOutput};
 
-/// Changes the member's role. No other handler does.
+/// Runs elections. This is the only handler that changes the member's role.
 pub(crate) struct ElectionHandler<'a> {
     pub(crate) role: &'a mut RoleState,
-    /// How long the member waits for a leader: between one and two election timeouts.
+    /// The time to wait for a leader: between one and two election timeouts.
     pub(crate) randomized_timeout: &'a mut Duration,
-    /// A leader that steps down hands its reads back.
+    /// Pending reads, which a leader requeues when it steps down.
     pub(crate) reads: &'a mut ReadQueue,
     pub(crate) journal: &'a mut RaftJournal,
     pub(crate) context: &'a mut RaftContext,
@@ -37,7 +36,7 @@ pub(crate) enum ElectionOutcome {
     NotElected,
 }
 
-/// What the member makes of a peer that speaks as the leader of the present term.
+/// The result of checking a peer's claim to lead the current term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum LeaderClaim {
@@ -50,7 +49,7 @@ pub(crate) enum LeaderClaim {
 }
 
 impl ElectionHandler<'_> {
-    /// The only voter of a cluster waits for nobody.
+    /// Starts the election timer. A sole voter campaigns immediately.
     pub(crate) fn start(&mut self) -> ElectionOutcome {
         self.reset_election_timer();
         if self.journal.membership().is_only_voter(self.context.id) && self.can_campaign() {
@@ -96,7 +95,8 @@ impl ElectionHandler<'_> {
         ElectionOutcome::NotElected
     }
 
-    /// A refusal in the present term. (In a newer one, the term alone ended the campaign.)
+    /// Handles a rejection in the current term. One from a newer term has already ended the
+    /// campaign.
     pub(crate) fn on_pre_vote_rejected(&mut self, from: MemberId) {
         if let RoleState::PreCandidate(votes) = self.role {
             votes.reject(from);
@@ -109,8 +109,7 @@ impl ElectionHandler<'_> {
             Some(vote) => vote == from,
             None => self.role.leader(self.context.id).is_none(),
         };
-        // Not asked: whether this member believes to have a vote. One that was just made a voter
-        // may not know it yet.
+        // Do not check that this member is a voter: it may not have learned of its promotion yet.
         if !(can_vote && self.is_up_to_date(last)) {
             mark!(RaftVoteRefused);
             return self.context.send(
@@ -143,11 +142,11 @@ impl ElectionHandler<'_> {
         ElectionOutcome::NotElected
     }
 
-    /// The leader hands over to this member.
+    /// Handles a leadership transfer to this member.
     pub(crate) fn on_timeout_now(&mut self, from: MemberId) -> ElectionOutcome {
         match self.role {
             RoleState::Follower(follower_state) if follower_state.leader == Some(from) => {
-                // The leader repeats this with each heartbeat. When it has stopped, it has given up.
+                // The leader repeats `TimeoutNow` with each heartbeat until it aborts the transfer.
                 follower_state.transfer_deadline =
                     Some(self.context.now + self.context.reply_timeout());
                 self.campaign_if_durable()
@@ -159,14 +158,15 @@ impl ElectionHandler<'_> {
         }
     }
 
-    /// A member that was handed leadership may have waited for this write.
+    /// Starts a transfer's campaign if it was waiting for the log to become durable.
     pub(crate) fn on_durable(&mut self) -> ElectionOutcome {
         let is_transfer_target = matches!(self.role, RoleState::Follower(follower_state)
             if follower_state.transfer_deadline.is_some_and(|until| self.context.now < until));
         if is_transfer_target { self.campaign_if_durable() } else { ElectionOutcome::NotElected }
     }
 
-    /// A peer speaks as the leader of the present term.
+    /// Follows `leader` and restarts the election timer, unless the current term has another
+    /// leader.
     pub(crate) fn follow(&mut self, leader: MemberId) -> LeaderClaim {
         let claim = match self.role {
             RoleState::Follower(follower_state) if follower_state.leader == Some(leader) => {
@@ -190,18 +190,19 @@ impl ElectionHandler<'_> {
         claim
     }
 
-    /// A newer term: whoever led or campaigned before does not any more.
+    /// Enters a newer term as a follower.
     pub(crate) fn enter_term(&mut self, term: Term) {
         self.journal.enter_term(term);
         let was_follower = matches!(self.role, RoleState::Follower(_));
         self.step_down();
-        // A follower's wait goes on: a rival's term alone is no sign of a leader.
+        // A follower's timer keeps running: a higher term alone does not mean that there is a
+        // leader.
         if !was_follower || !self.context.timers.is_set(RaftTimer::Election) {
             self.reset_election_timer();
         }
     }
 
-    /// A leader that has reached no quorum for an election timeout is none any more.
+    /// Resigns if the leader has not reached a quorum within an election timeout.
     pub(crate) fn check_quorum(&mut self) {
         if !self.role.is_confirmed_leader(self.journal, self.context) {
             mark!(RaftAuthorityLost);
@@ -215,7 +216,7 @@ impl ElectionHandler<'_> {
         self.reset_election_timer();
     }
 
-    /// Whether it hears a leader, itself included: then no other is needed.
+    /// Returns whether this member is the leader or has had recent contact with the leader.
     pub(crate) fn has_live_leader(&self) -> bool {
         match &*self.role {
             RoleState::Follower(follower_state) => {
@@ -231,23 +232,23 @@ impl ElectionHandler<'_> {
         term > self.journal.term() && !self.has_live_leader() && self.is_up_to_date(last)
     }
 
-    /// Whether a candidate's log has everything that this member may have acknowledged.
+    /// Returns whether the candidate's log has every entry that this member may have acknowledged.
     fn is_up_to_date(&self, candidate: LogPosition) -> bool {
         let own = self.journal.last().max(self.journal.lost_up_to());
         candidate >= own
     }
 
-    /// Whether this member may ask for votes: it has one itself, by its own view, and its log does
-    /// not lack what it may have acknowledged.
+    /// Returns whether this member considers itself a voter and has every entry that it may have
+    /// acknowledged.
     fn can_campaign(&self) -> bool {
-        // A removal that is not known to be committed may need this member's log to be (thesis
-        // §4.2.2): nobody else may have the entry.
+        // A member may campaign until its removal is known to be committed (thesis §4.2.2), since
+        // it may hold the only copy of that entry.
         let memberships = [self.journal.membership(), self.journal.committed_membership()];
         let is_voter = memberships.iter().any(|membership| membership.is_voter(self.context.id));
         is_voter && self.journal.last() >= self.journal.lost_up_to()
     }
 
-    /// Asks whether a campaign would succeed.
+    /// Starts a pre-vote.
     fn pre_campaign(&mut self) -> ElectionOutcome {
         self.step_down();
         let votes = VoteTally::new(self.context.id);
@@ -261,7 +262,8 @@ impl ElectionHandler<'_> {
         ElectionOutcome::NotElected
     }
 
-    /// The target of a transfer has acknowledged what is durable; what is not, it may still lose.
+    /// Campaigns as the target of a transfer, but only once the whole log is durable and can no
+    /// longer be lost.
     fn campaign_if_durable(&mut self) -> ElectionOutcome {
         if self.journal.durable() == self.journal.last().index && self.can_campaign() {
             mark!(RaftTransferCampaign);
@@ -270,13 +272,13 @@ impl ElectionHandler<'_> {
         ElectionOutcome::NotElected
     }
 
-    /// Enters a new term and asks for votes.
+    /// Enters the next term and requests votes.
     fn campaign(&mut self, is_transfer: bool) -> ElectionOutcome {
         self.resign();
         self.journal.enter_term(self.journal.term().next());
         self.journal.vote_for(self.context.id);
-        // Its own vote counts at once: nothing that it says in this term leaves before the disk
-        // has kept the vote.
+        // The candidate's own vote counts immediately, because no message of this term is sent
+        // before the vote is durable.
         let votes = VoteTally::new(self.context.id);
         if votes.is_won(self.journal.membership()) {
             return self.become_leader();
@@ -316,7 +318,7 @@ impl ElectionHandler<'_> {
         }
     }
 
-    /// Draws a new wait, and waits.
+    /// Restarts the election timer with a new random timeout.
     fn reset_election_timer(&mut self) {
         let timeout = self.context.options.election_timeout;
         let nanos = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX / 4).max(1);

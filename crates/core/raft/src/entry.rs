@@ -8,7 +8,6 @@ use crate::{Membership, RaftToken};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Its place, and the term that made it.
     pub position: LogPosition,
     pub payload: EntryPayload,
 }
@@ -16,19 +15,19 @@ pub struct LogEntry {
 /// A command for the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftCommand {
-    /// By it the member that proposed the command knows it again; zero when nobody waits for it.
+    /// Lets the proposing member recognize the command. Zero if no caller waits for it.
     pub token: RaftToken,
     pub bytes: Bytes,
 }
 
-/// What an entry says. The canonical bytes are those of the log and of peer messages.
+/// The content of a log entry. The log and peer messages use the same encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryPayload {
     /// A command for the state machine.
     Command(RaftCommand),
-    /// Who belongs to the cluster from here on, effective as soon as it is appended (Raft §6).
+    /// A new membership, effective as soon as it is appended (Raft §6).
     Membership(Membership),
-    /// Nothing: a new leader's first entry (Raft §8).
+    /// The empty first entry of a new leader (Raft §8).
     Noop,
 }
 
@@ -38,7 +37,6 @@ impl LogEntry {
         self.position.index
     }
 
-    /// The term that made it.
     #[must_use]
     pub const fn term(&self) -> Term {
         self.position.term
@@ -46,7 +44,7 @@ impl LogEntry {
 }
 
 impl EntryPayload {
-    /// Bytes that it takes in the log and on the wire, roughly.
+    /// Returns the approximate encoded size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
@@ -74,7 +72,7 @@ impl Encode for EntryPayload {
     }
 }
 
-/// A payload fills its input: a command has no length of its own.
+/// A command has no length prefix, so it consumes the rest of the input.
 impl Decode for EntryPayload {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let start = input.clone();

@@ -1,8 +1,8 @@
 //! The follower's side of log replication (Raft §5.3).
 //!
-//! Entries that are there already are skipped, never rewritten: a late message must not take back
-//! what newer ones brought. Only an entry that contradicts the leader's is cut off with everything
-//! behind it, and that is never a committed one.
+//! Entries that are already in the log are skipped, never rewritten, so that a delayed message
+//! cannot undo newer ones. The log is truncated only at an entry that conflicts with the leader's,
+//! and never at a committed one.
 
 use alloc::vec::Vec;
 
@@ -13,11 +13,12 @@ use crate::journal::{RaftJournal, is_plausible};
 use crate::membership_change::ChangeTracker;
 use crate::{AppendOutcome, LogEntry, MessageBody};
 
-/// Takes what the leader of the present term sends, once it is known to be [sound](is_sound) and no
-/// [denial](crate::Denial).
+/// Handles messages from the current leader. The caller has checked that they are
+/// [valid](is_valid_append) and cause no [commit conflict](crate::CommitConflict).
 pub(crate) struct FollowerHandler<'a> {
     pub(crate) leader: MemberId,
-    /// A change that this member began as a leader ends with the fate of its entries.
+    /// A change that this member started as leader finishes when its entries are committed or
+    /// truncated.
     pub(crate) changes: &'a mut ChangeTracker,
     pub(crate) journal: &'a mut RaftJournal,
     pub(crate) context: &'a mut RaftContext,
@@ -37,8 +38,8 @@ impl FollowerHandler<'_> {
         let end = LogIndex::new(prev.index.get() + entries.len() as u64);
         self.append_new_entries(entries);
         self.journal.advance_fully_replicated(fully_replicated.min(self.journal.last().index));
-        // What is committed was the leader's to begin with; saying so needs no disk as long as it
-        // is durable.
+        // Committed entries always match the leader's, so the durable ones can be acknowledged
+        // without waiting for the disk.
         let verified = end.max(self.journal.commit().min(self.journal.durable()));
         let new_commit = commit.min(verified);
         if new_commit > self.journal.commit() {
@@ -52,7 +53,8 @@ impl FollowerHandler<'_> {
         self.context.send_after(self.journal, self.leader, body, after);
     }
 
-    /// Most who hear it have the entry, so only a loss is worth an answer. It confirms no round.
+    /// Handles a commit notification. Followers usually have the entry, so only a mismatch gets a
+    /// reply. That reply confirms no round.
     pub(crate) fn on_committed(&mut self, last: LogPosition) {
         if last.index <= self.journal.commit() {
             return;
@@ -68,7 +70,7 @@ impl FollowerHandler<'_> {
         self.journal.log().position_of(position.index) == Some(position)
     }
 
-    /// Appends what is not in the log yet. The logs meet before the first entry.
+    /// Appends the entries that are not in the log yet. The logs must match before the first entry.
     fn append_new_entries(&mut self, entries: Vec<LogEntry>) {
         let is_known = |entry: &&LogEntry| {
             entry.index() <= self.journal.commit() || self.log_contains(entry.position)
@@ -95,7 +97,8 @@ impl FollowerHandler<'_> {
         let log = self.journal.log();
         let until = LogPosition::new(prev.term, prev.index.min(log.last().index));
         let index = log.last_possible_match(until).max(self.journal.commit());
-        let hint = log.position_of(index).expect("what is behind the commit is in memory");
+        let hint =
+            log.position_of(index).expect("positions from the commit index on are in memory");
         let has_lost_entries = self.journal.lost_up_to() != LogPosition::ZERO;
         let outcome = AppendOutcome::Mismatch { prev: prev.index, hint, has_lost_entries };
         self.context.send(
@@ -106,7 +109,8 @@ impl FollowerHandler<'_> {
     }
 }
 
-/// Whether entries follow each other and nothing is of a term that the sender can't know.
+/// Returns whether the entries follow `prev` without gaps, with terms that neither decrease nor
+/// exceed the sender's `term`.
 pub(crate) fn is_valid_append(prev: LogPosition, entries: &[LogEntry], term: Term) -> bool {
     let mut before = prev;
     is_plausible(prev.index, entries.len())

@@ -1,18 +1,18 @@
-//! Proposals: from whichever member they are given to, to an entry of the log, once.
+//! Appends each proposal to the log at most once, whichever member receives it.
 //!
-//! A leader appends what it is given. Any other member hands its proposals on to the leader: all
-//! that gathered until a flush, with numbers that have no gap. The leader takes them in the order of
-//! their numbers only, so that a message that comes twice, late or not at all does no harm; told of
-//! a gap, the member goes back to it. Nobody answers that a proposal is done. Its token stands in its
-//! entry, and the member sees it there among the entries that it applies.
+//! A leader appends proposals directly. Other members forward them to the leader at each flush,
+//! with consecutive sequence numbers. The leader accepts them only in sequence, so duplicated,
+//! delayed and lost messages are harmless. If the leader reports a gap, the member resends from
+//! there. Proposals are not acknowledged: the member finds the proposal's token in an entry that it
+//! applies.
 //!
-//! What was handed to a leader becomes an entry of that leader's term, or none at all. Terms never
-//! fall along the log. So once an entry of a later term is committed, and the token was not before
-//! it, the proposal was not done and never will be: it is safe to propose it again, and only then.
-//! That holds for a leader's own proposals as well, when it is deposed.
+//! A proposal submitted to a leader becomes an entry of that leader's term, or no entry at all.
+//! Terms never decrease along the log. So if an entry of a later term is committed and the token
+//! has not appeared before it, the proposal will never be committed. Only then is it safe to
+//! propose it again. The same holds for a deposed leader's own proposals.
 //!
-//! The one exception is a snapshot that takes the place of entries that were never looked at. What
-//! may be in there has an unknown outcome.
+//! The exception is a snapshot that replaces entries which this member never applied. Proposals
+//! that it may cover have an unknown outcome.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -26,13 +26,13 @@ use crate::pacer::Pacer;
 use crate::role::RoleState;
 use crate::{EntryPayload, LogEntry, MessageBody, RaftCommand, RaftError, RaftOptions, RaftToken};
 
-/// What this member was given to propose, and has not seen in the log yet.
+/// This member's proposals that have not been applied yet.
 #[derive(Debug)]
 pub(crate) struct ProposalQueue {
-    /// Handed to a leader, which may be this member. They come back in this order: terms never
-    /// fall, and each leader keeps the order.
+    /// Proposals submitted to a leader, which may be this member. They are applied in this order,
+    /// since terms never decrease and each leader preserves the order.
     submitted: VecDeque<QueuedProposal>,
-    /// Handed to nobody who could still do them.
+    /// Proposals that still need to be submitted, or resubmitted, to a leader.
     waiting: VecDeque<QueuedProposal>,
     submitted_bytes: usize,
     waiting_bytes: usize,
@@ -42,31 +42,31 @@ pub(crate) struct ProposalQueue {
 #[derive(Debug)]
 struct QueuedProposal {
     command: RaftCommand,
-    /// The term in which it was handed to the leader.
+    /// The term in which the proposal was submitted to the leader.
     term: Term,
-    /// When whoever waits is answered in any case; [`NEVER`] once that has happened.
+    /// The time at which the request times out; [`NEVER`] once it has.
     deadline: Time,
 }
 
-/// Commands on their way from here to the leader of one term, by number.
+/// The sequence of commands forwarded to the leader of one term.
 #[derive(Debug)]
 struct ForwardStream {
-    /// Nobody else's, nor that of an earlier life.
+    /// Unique across members and restarts.
     id: u64,
     term: Term,
-    /// How many commands have a number.
+    /// The number of sequence numbers assigned so far.
     count: u64,
-    /// The next to send.
+    /// The next sequence number to send.
     next: u64,
-    /// What was missing when the member last went back, and when that was.
+    /// The first sequence number and the time of the last resend.
     last_resend: (u64, Time),
-    /// The first that had not been seen in the log when that was last looked at.
+    /// The first unapplied sequence number at the last check for loss.
     last_checked: u64,
-    /// What the link to the leader bears. Commands are timed until they are seen in the log.
+    /// Limits the bytes in flight to the leader. A command's round trip ends when it is applied.
     pacer: Pacer,
 }
 
-/// Gives proposals a place in the log, here or at the leader.
+/// Appends proposals to the log, or forwards them to the leader.
 pub(crate) struct ProposalForwarder<'a> {
     pub(crate) proposals: &'a mut ProposalQueue,
     pub(crate) role: &'a mut RoleState,
@@ -101,7 +101,7 @@ impl ProposalQueue {
         Some(proposal)
     }
 
-    /// The state machine is given this entry, the next in the log.
+    /// Resolves proposals against `entry`, the next entry passed to the state machine.
     pub(crate) fn on_entry(&mut self, entry: &LogEntry) {
         let Some(first) = self.submitted.front() else { return };
         if first.term < entry.term() {
@@ -115,7 +115,7 @@ impl ProposalQueue {
         }
     }
 
-    /// What was handed to leaders before this term was not done and will not be.
+    /// Requeues the proposals submitted before `term`, which can no longer be committed.
     fn requeue_before(&mut self, term: Term) {
         let count = self.submitted.partition_point(|proposal| proposal.term < term);
         for proposal in self.submitted.drain(..count).rev() {
@@ -129,12 +129,13 @@ impl ProposalQueue {
         }
     }
 
-    /// Where those begin that have numbers in the stream, and the number of the first.
+    /// Returns the offset in `submitted` and the sequence number of the stream's first unapplied
+    /// proposal.
     fn first_unapplied(&self) -> (usize, u64) {
         let ForwardStream { term, count, .. } = self.stream;
         let older = self.submitted.partition_point(|proposal| proposal.term < term);
-        // More of this term there are only if a peer claims to lead in a term that was this
-        // member's: its own come first, and have no numbers.
+        // `in_term` exceeds `count` only if a peer claims to lead a term that this member led. The
+        // proposals appended as leader then come first and have no sequence numbers.
         let in_term = self.submitted.len() - older;
         let numbered = usize::try_from(count).map_or(in_term, |count| count.min(in_term));
         (self.submitted.len() - numbered, count - numbered as u64)
@@ -175,14 +176,15 @@ impl ProposalForwarder<'_> {
         self.proposals.waiting.push_back(proposal);
     }
 
-    /// A command that nobody but this leader may propose.
+    /// Appends a command that is never forwarded or retried. Drops it if this member cannot append
+    /// now.
     pub(crate) fn on_propose_local(&mut self, bytes: Bytes) {
         if self.can_append(&bytes) {
             self.append(RaftCommand { token: RaftToken::new(0), bytes });
         }
     }
 
-    /// Gives what waits a place in the log, or to the leader.
+    /// Appends the waiting proposals, or forwards them to the leader.
     pub(crate) fn flush(&mut self) {
         let (_, first_unapplied) = self.proposals.first_unapplied();
         self.proposals.stream.pacer.on_acked(
@@ -199,7 +201,7 @@ impl ProposalForwarder<'_> {
                 while let Some(first) = self.proposals.waiting.front()
                     && self.can_append(&first.command.bytes)
                 {
-                    let proposal = self.proposals.pop_waiting().expect("there is a first");
+                    let proposal = self.proposals.pop_waiting().expect("queue is not empty");
                     self.append_proposal(proposal);
                 }
             }
@@ -212,7 +214,7 @@ impl ProposalForwarder<'_> {
         }
     }
 
-    /// A member hands its proposals on.
+    /// Handles proposals that another member has forwarded.
     pub(crate) fn on_forward(
         &mut self,
         from: MemberId,
@@ -240,7 +242,7 @@ impl ProposalForwarder<'_> {
         let duplicates = usize::try_from(next - first).unwrap_or(usize::MAX);
         for command in commands.into_iter().skip(duplicates) {
             if !self.can_append(&command.bytes) {
-                // It is asked for again, when there may be room.
+                // The sender's next probe reveals the gap, and the command is resent.
                 mark!(RaftForwardBusy);
                 break;
             }
@@ -252,7 +254,7 @@ impl ProposalForwarder<'_> {
         }
     }
 
-    /// The leader lacks what was sent from this number on.
+    /// Rewinds the stream to `next`, the first sequence number that the leader is missing.
     pub(crate) fn on_forward_missing(&mut self, stream: u64, next: u64) {
         let now = self.context.now;
         let own_stream = &mut self.proposals.stream;
@@ -270,7 +272,7 @@ impl ProposalForwarder<'_> {
         own_stream.next = next;
     }
 
-    /// Asks the leader whether it has everything, if nothing came back since the last time.
+    /// Probes the leader for lost commands if none was applied since the last call.
     pub(crate) fn check_for_loss(&mut self) {
         if self.proposals.stream.term != self.journal.term() {
             return;
@@ -290,25 +292,28 @@ impl ProposalForwarder<'_> {
         self.context.schedule_retry();
     }
 
-    /// A snapshot up to an entry of this term takes the place of entries that nobody looked at.
+    /// Fails the proposals submitted up to `term` with an unknown outcome, since a snapshot that
+    /// ends in that term may cover them.
     pub(crate) fn on_snapshot_installed(&mut self, term: Term) {
         let proposals = &mut *self.proposals;
         let count = proposals.submitted.partition_point(|proposal| proposal.term <= term);
         if count > 0 && proposals.stream.term == term {
-            // Its numbers went by what comes back.
+            // Sequence numbers are derived from `submitted`, so draining it invalidates the stream.
             proposals.stream = ForwardStream::new(&mut self.context.rng);
         }
         for QueuedProposal { command, deadline, .. } in proposals.submitted.drain(..count) {
             proposals.submitted_bytes -= command.bytes.len();
             if deadline != NEVER {
                 mark!(RaftProposalOvertaken);
-                self.context
-                    .reject(command.token, RaftError::Unknown("a snapshot has overtaken it"));
+                self.context.reject(
+                    command.token,
+                    RaftError::Unknown("a snapshot replaced the log entries"),
+                );
             }
         }
     }
 
-    /// Answers for what was proposed too long ago. Returns the next deadline.
+    /// Fails the proposals whose deadline has passed. Returns the next deadline.
     pub(crate) fn expire(&mut self) -> Time {
         let now = self.context.now;
         let mut next = NEVER;
@@ -333,7 +338,7 @@ impl ProposalForwarder<'_> {
             mark!(RaftProposalNotSeen);
             let unknown = RaftError::Unknown("it was not committed in time");
             self.context.reject(proposal.command.token, unknown);
-            // It keeps its place: what comes back is compared in order.
+            // Keep the proposal queued, because applied entries are matched in order.
             proposal.deadline = NEVER;
         }
         next
@@ -348,7 +353,7 @@ impl ProposalForwarder<'_> {
     }
 
     fn append(&mut self, command: RaftCommand) {
-        let leader_state = self.role.as_leader_mut().expect("only a leader has room");
+        let leader_state = self.role.as_leader_mut().expect("only a leader can append");
         leader_state.append(self.journal, EntryPayload::Command(command));
     }
 
@@ -358,7 +363,7 @@ impl ProposalForwarder<'_> {
         self.proposals.push_submitted(proposal);
     }
 
-    /// Gives numbers in the present term's stream to as many proposals as may be on their way.
+    /// Moves waiting proposals into the current term's stream, up to the in-flight limits.
     fn assign_sequence_numbers(&mut self) {
         let (term, proposals) = (self.journal.term(), &mut *self.proposals);
         if proposals.stream.term != term {
@@ -374,14 +379,14 @@ impl ProposalForwarder<'_> {
         }
     }
 
-    /// Sends what has a number and was not sent, or is to be sent again.
+    /// Sends the stream's commands that are unsent or must be resent.
     fn send_stream(&mut self, leader: MemberId) {
         let (offset, first_unapplied) = self.proposals.first_unapplied();
         let ProposalQueue { submitted, submitted_bytes, stream, .. } = &mut *self.proposals;
         let bytes_max = stream.pacer.message_bytes(0, self.context.options.append_bytes_max);
         stream.next = stream.next.max(first_unapplied);
         let skipped =
-            usize::try_from(stream.next - first_unapplied).expect("no more than there are");
+            usize::try_from(stream.next - first_unapplied).expect("bounded by the queue length");
         let mut rest = submitted.range(offset + skipped..).peekable();
         if rest.peek().is_some() {
             stream.pacer.start_sample(stream.count, *submitted_bytes, self.context.now);
@@ -404,7 +409,7 @@ impl ProposalForwarder<'_> {
     }
 }
 
-/// Whether a command of this length would get a place in the log at once.
+/// Returns whether a command of `len` bytes can be appended to the log immediately.
 pub(crate) fn can_append(
     role: &RoleState,
     is_transferring: bool,

@@ -1,80 +1,72 @@
-//! What can happen to a Raft member.
+//! Inputs of the Raft state machine.
 
 use synod_base::{Bytes, LogIndex, LogPosition, MemberId, Ticket, Time};
 
 use crate::{MembershipChange, RaftMessage, RaftToken, SnapshotMeta};
 
-/// Something that happened.
+/// A request, message, timeout or I/O completion.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RaftInput {
-    /// The state machine has applied everything up to here. More committed entries may follow.
-    Applied {
-        /// The last entry applied.
-        index: LogIndex,
-    },
-    /// Change who belongs to the cluster (Raft §6). Answered with
-    /// [`Changed`](crate::RaftOutput::Changed) when the last step of the change is committed.
+    /// The state machine has applied all entries up to `index` and can accept more.
+    Applied { index: LogIndex },
+    /// Changes the membership (Raft §6). Yields [`Changed`](crate::RaftOutput::Changed) when the
+    /// last step of the change is committed.
     ChangeMembership { token: RaftToken, change: MembershipChange },
-    /// A [`PersistRequest`](crate::RaftOutput::Persist), and all before it, are durable.
-    Durable {
-        /// The newest such ticket.
-        ticket: Ticket,
-    },
-    /// Append a command, through whoever leads. Done once it comes with
-    /// [`Apply`](crate::RaftOutput::Apply), under the same token, and then done once only; otherwise
-    /// answered with [`Refused`](crate::RaftOutput::Rejected).
+    /// All [`PersistRequest`](crate::RaftOutput::Persist) requests up to `ticket` are durable.
+    Durable { ticket: Ticket },
+    /// Appends a command through the leader, at most once. On success it appears in an
+    /// [`Apply`](crate::RaftOutput::Apply) with the same token. Otherwise yields
+    /// [`Rejected`](crate::RaftOutput::Rejected).
     Propose {
-        /// Names the request. Since it is written into the log, it must be like no other member's,
-        /// and like none before a restart: count from a random number.
+        /// Identifies the request. The token is written to the log, so it must be unique across
+        /// members and restarts: count up from a random number.
         token: RaftToken,
         command: Bytes,
     },
-    /// Append a command that only this leader may propose, in this term. Nothing is heard of it but
-    /// its entry, and nothing is done unless there [is room](crate::Raft::has_room).
+    /// Appends a command on this leader in the current term, without forwarding or retries. There
+    /// is no reply, and the command is dropped unless the leader [can
+    /// append](crate::Raft::can_append) it.
     ProposeLocal { command: Bytes },
-    /// Find out what a linearizable read must have applied (ReadIndex, Raft §6.4), from whoever
-    /// leads. Answered with
-    /// [`ReadReady`](crate::RaftOutput::ReadReady) or [`Refused`](crate::RaftOutput::Rejected).
+    /// Gets the index that a linearizable read must wait for from the leader (ReadIndex, Raft
+    /// §6.4). Yields [`ReadReady`](crate::RaftOutput::ReadReady) or
+    /// [`Rejected`](crate::RaftOutput::Rejected).
     Read { token: RaftToken },
-    /// A message of an authenticated member of the same cluster and group.
+    /// A message from an authenticated member of the same cluster and group.
     Receive { from: MemberId, message: RaftMessage },
-    /// The answer to [`ReadSnapshot`](crate::RaftOutput::ReadSnapshot).
+    /// The result of [`ReadSnapshot`](crate::RaftOutput::ReadSnapshot).
     SnapshotChunk {
-        /// For whom it was read.
+        /// The follower that the chunk is for.
         to: MemberId,
         snapshot: LogPosition,
-        /// Where in the file the bytes begin.
+        /// Byte offset in the file.
         offset: u64,
-        /// The bytes, of whole frames; `None` when the file is gone or can't be read.
+        /// Whole frames, or `None` if the file is missing or unreadable.
         bytes: Option<Bytes>,
     },
-    /// A snapshot of the own state is durable; the log up to it may go.
+    /// A local snapshot is durable, so the log up to it may be compacted.
     SnapshotCreated { snapshot: SnapshotMeta },
-    /// More of the snapshot being received is there than was sent.
+    /// This member already has more of the incoming snapshot than the leader has sent.
     SnapshotProgress {
         snapshot: LogPosition,
-        /// The bytes from its beginning that are there.
+        /// The length of the prefix that is stored.
         stored_bytes: u64,
     },
-    /// The answer to the last [`WriteSnapshot`](crate::RaftOutput::WriteSnapshot) of a snapshot.
+    /// The result of a snapshot's last [`WriteSnapshot`](crate::RaftOutput::WriteSnapshot).
     SnapshotReceived {
         snapshot: LogPosition,
-        /// Whether it is whole, matches its digest, and is durable under its final name.
+        /// Whether the file is complete, matches its digest, and is durable under its final name.
         is_intact: bool,
     },
-    /// The snapshot being received can't be stored. What came of it is forgotten, and none is taken
-    /// before this time.
-    SnapshotWriteFailed {
-        /// When to try again.
-        until: Time,
-    },
+    /// The incoming snapshot cannot be stored. Raft discards its progress and accepts no snapshot
+    /// before `until`.
+    SnapshotWriteFailed { until: Time },
     /// Time has reached [`next_timeout`](crate::Raft::next_timeout).
     Timeout,
-    /// Hand leadership over (Raft §3.10 of the thesis). Answered with
-    /// [`Transferred`](crate::RaftOutput::Transferred) or [`Refused`](crate::RaftOutput::Rejected).
+    /// Transfers leadership (thesis §3.10). Yields [`Transferred`](crate::RaftOutput::Transferred)
+    /// or [`Rejected`](crate::RaftOutput::Rejected).
     TransferLeadership {
         token: RaftToken,
-        /// To whom; `None` for the voter that is furthest.
+        /// The target, or `None` for the most up-to-date voter.
         to: Option<MemberId>,
     },
 }

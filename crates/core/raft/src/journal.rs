@@ -1,7 +1,7 @@
-//! What a member keeps: term and vote, the log with its memberships, and the newest snapshot.
+//! A member's persistent state: term, vote, the log with its memberships, and the latest snapshot.
 //!
-//! Every change goes through here, so the log, its memberships and the writes that the disk is asked
-//! for always agree.
+//! Every change goes through `RaftJournal`, which keeps the log, the memberships and the pending
+//! disk writes consistent.
 
 use synod_base::{HardState, LogIndex, LogPosition, MemberId, Term, Ticket, mark};
 
@@ -10,7 +10,7 @@ use crate::log::MemoryLog;
 use crate::membership_history::MembershipHistory;
 use crate::{LogEntry, Membership, PersistRequest, RaftOptions, RestoredState, SnapshotMeta};
 
-/// No honest cluster gets this far; what claims to is not believed.
+/// The largest term or index accepted from a peer. No real cluster reaches it.
 pub(crate) const COUNTER_MAX: u64 = u64::MAX / 2;
 
 #[derive(Debug)]
@@ -21,14 +21,14 @@ pub(crate) struct RaftJournal {
     durability: DurabilityTracker,
     snapshot: Option<SnapshotMeta>,
     commit: LogIndex,
-    /// An entry of the log that an earlier life knew to be committed; zero for none.
+    /// An entry that was known to be committed before the last restart, or zero.
     restored_commit: LogPosition,
     fully_replicated: LogIndex,
     lost_up_to: LogPosition,
 }
 
 impl RaftJournal {
-    /// What the disk remembers behind `base`, a committed entry.
+    /// Restores the journal. Its log starts after `base`, a committed entry.
     pub(crate) fn open(restored: RestoredState, base: LogPosition) -> Self {
         let mut memberships = MembershipHistory::new(base.index, restored.membership);
         for entry in &restored.entries {
@@ -36,7 +36,10 @@ impl RaftJournal {
         }
         let log = MemoryLog::new(base, restored.entries);
         let last = log.last();
-        assert!(last.term <= restored.hard_state.term, "the term was durable before {last} was");
+        assert!(
+            last.term <= restored.hard_state.term,
+            "entry {last} is newer than the persisted term"
+        );
         let mut journal = Self {
             hard_state: restored.hard_state,
             log,
@@ -68,7 +71,7 @@ impl RaftJournal {
         self.log.last()
     }
 
-    /// The membership that counts, committed or not.
+    /// Returns the effective membership, which may be uncommitted.
     pub(crate) fn membership(&self) -> &Membership {
         self.memberships.current()
     }
@@ -85,7 +88,7 @@ impl RaftJournal {
         self.snapshot.as_ref()
     }
 
-    /// Zero when there is no snapshot.
+    /// Returns the latest snapshot's position, or zero if there is none.
     pub(crate) fn snapshot_position(&self) -> LogPosition {
         self.snapshot.as_ref().map_or(LogPosition::ZERO, |meta| meta.position)
     }
@@ -94,7 +97,7 @@ impl RaftJournal {
         self.commit
     }
 
-    /// The last entry that this life or an earlier one has known to be committed.
+    /// Returns the last entry known to be committed, now or before a restart.
     pub(crate) fn known_committed(&self) -> LogPosition {
         if self.restored_commit.index > self.commit {
             return self.restored_commit;
@@ -102,41 +105,42 @@ impl RaftJournal {
         self.log.position_of(self.commit).expect("the last committed entry is known")
     }
 
-    /// An entry that damage has taken needs no guarding: it comes back from the leader.
+    /// Records an entry that was committed before a restart. An entry lost to corruption needs no
+    /// protection and is ignored, since the leader resends it.
     pub(crate) fn restore_commit(&mut self, committed: LogPosition) {
         if self.log.position_of(committed.index) == Some(committed) {
             self.restored_commit = self.restored_commit.max(committed);
         }
     }
 
-    /// Everybody who was a member then had the log up to here, durably.
+    /// Returns the highest index that was durable on all members at some point.
     pub(crate) const fn fully_replicated(&self) -> LogIndex {
         self.fully_replicated
     }
 
-    /// Up to here this member may have acknowledged entries that its disk has lost; zero when it knows
-    /// of none.
+    /// Returns the position up to which the disk may have lost acknowledged entries, or zero if no
+    /// loss is known.
     pub(crate) const fn lost_up_to(&self) -> LogPosition {
         self.lost_up_to
     }
 
-    /// The last index up to which the log is on disk.
+    /// Returns the last durable index.
     pub(crate) fn durable(&self) -> LogIndex {
         self.durability.durable(self.log.last().index)
     }
 
-    /// What must be durable before anything is said in the present term.
+    /// Returns the ticket that must be durable before any message is sent in the current term.
     pub(crate) fn term_ticket(&self) -> Option<Ticket> {
         self.durability.term_ticket()
     }
 
-    /// What must be durable before the entry at this index is.
+    /// Returns the ticket that makes the entry at `index` durable, or `None` if it already is.
     pub(crate) fn entry_ticket(&self, index: LogIndex) -> Option<Ticket> {
         self.durability.entry_ticket(index)
     }
 
     pub(crate) fn enter_term(&mut self, term: Term) {
-        assert!(term > self.hard_state.term, "terms rise");
+        assert!(term > self.hard_state.term, "term must increase");
         self.hard_state = HardState { term, vote: None };
         self.durability.on_hard_state_changed();
     }
@@ -160,18 +164,19 @@ impl RaftJournal {
     }
 
     pub(crate) fn commit_up_to(&mut self, commit: LogIndex) {
-        assert!(commit >= self.commit, "what is committed stays committed");
-        assert!(commit <= self.log.last().index, "what is committed is in the log");
+        assert!(commit >= self.commit, "commit index must not decrease");
+        assert!(commit <= self.log.last().index, "commit index must be within the log");
         self.commit = commit;
         self.memberships.on_commit(commit);
     }
 
-    /// A member that loses what it had gets a snapshot, so what was shared once stays so.
+    /// Raises the fully replicated index. It never decreases, since a member that loses entries
+    /// gets a snapshot.
     pub(crate) fn advance_fully_replicated(&mut self, fully_replicated: LogIndex) {
         self.fully_replicated = self.fully_replicated.max(fully_replicated);
     }
 
-    /// Takes a snapshot of the member's own state. Returns whether it is the newest.
+    /// Records a local snapshot. Returns whether it is the newest one.
     pub(crate) fn on_snapshot_created(&mut self, meta: SnapshotMeta) -> bool {
         let is_newest = meta.position > self.snapshot_position();
         if is_newest {
@@ -180,8 +185,8 @@ impl RaftJournal {
         is_newest
     }
 
-    /// A leader's snapshot takes the place of the log up to its position. Returns whether the entries
-    /// behind it are kept.
+    /// Replaces the log up to the position of the leader's snapshot. Returns whether later entries
+    /// are kept.
     pub(crate) fn install_snapshot(&mut self, meta: SnapshotMeta) -> bool {
         let position = meta.position;
         let is_log_kept = self.log.position_of(position.index) == Some(position);
@@ -198,7 +203,7 @@ impl RaftJournal {
         is_log_kept
     }
 
-    /// The changes since the last time, if any.
+    /// Returns the changes since the last call, if any.
     pub(crate) fn take_persist(&mut self) -> Option<PersistRequest> {
         self.durability.take_persist(self.hard_state, &self.log)
     }
@@ -208,8 +213,8 @@ impl RaftJournal {
         self.check_repaired();
     }
 
-    /// Drops entries from memory that nobody will ask for. Members that catch up wait for the entries
-    /// behind `awaited_from`.
+    /// Drops entries that are no longer needed from memory. Members that are catching up still need
+    /// the entries after `retain_after`.
     pub(crate) fn compact(
         &mut self,
         applied: LogIndex,
@@ -218,7 +223,8 @@ impl RaftJournal {
     ) {
         let until = applied.min(self.durable());
         let droppable = until.min(retain_after.unwrap_or(until));
-        // Who does not know the members yet can't cut a snapshot for one that needs these entries.
+        // Until this member knows the membership, it cannot create a snapshot to replace these
+        // entries.
         let has_members = !self.memberships.committed().voters().is_empty();
         let fully_replicated = if has_members { self.fully_replicated } else { LogIndex::ZERO };
         let in_snapshot = self.snapshot_position().index;
@@ -229,7 +235,7 @@ impl RaftJournal {
         self.log.compact(until.min(in_snapshot), catch_up_bytes_max);
     }
 
-    /// The claim on lost entries ends when the log, on disk, is as new as they were.
+    /// Clears `lost_up_to` once the durable log has reached that position.
     fn check_repaired(&mut self) {
         if self.lost_up_to == LogPosition::ZERO {
             return;
@@ -243,7 +249,7 @@ impl RaftJournal {
     }
 }
 
-/// Whether numbers of a peer leave room to count on from.
+/// Returns whether an index and a count from a peer are small enough to add without overflow.
 pub(crate) fn is_plausible(index: LogIndex, count: usize) -> bool {
     index.get() <= COUNTER_MAX && count as u64 <= COUNTER_MAX
 }

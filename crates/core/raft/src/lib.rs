@@ -1,12 +1,14 @@
-//! Raft as a value (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm",
-//! 2014; section numbers in this crate are of the extended version, or of Ongaro's thesis where it
-//! says so).
+//! Raft as a deterministic state machine (Ongaro and Ousterhout, "In Search of an Understandable
+//! Consensus Algorithm", 2014). Section numbers in this crate refer to the extended paper, or to
+//! Ongaro's thesis where stated.
 //!
-//! [`Raft`] is given time, requests, messages and completions as [`RaftInput`]s and answers with
-//! [`RaftOutput`]s in order. It owns no clock, disk or network; randomness comes from a seed.
+//! [`Raft`] takes timeouts, requests, messages and I/O completions as [`RaftInput`]s and returns
+//! ordered [`RaftOutput`]s. It has no access to a clock, disk or network, and its randomness comes
+//! from a seed.
 //!
-//! Each sub-protocol has a file, its own state, and a handler that borrows what else it needs. All
-//! share the `RaftJournal` (what the member keeps) and the `RaftContext` (time, timers and outputs).
+//! Each sub-protocol has a module with its own state and a short-lived handler that borrows any
+//! other state it needs. All of them share the `RaftJournal` (term, vote, log and snapshot) and the
+//! `RaftContext` (time, timers and outputs).
 
 #![no_std]
 

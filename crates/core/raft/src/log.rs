@@ -1,8 +1,8 @@
-//! The part of the log that is in memory.
+//! The in-memory part of the log.
 //!
-//! It begins behind a *front*: a position whose term is still known although its entry is gone,
-//! because it is applied and durable, and a snapshot covers it or nobody else needs it. Truncation
-//! never reaches back to it.
+//! It starts after its *base*, the position of the last dropped entry. An entry is dropped once it
+//! is applied and durable, and either a snapshot covers it or no other member needs it. Truncation
+//! never reaches the base.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -11,10 +11,10 @@ use synod_base::{LogIndex, LogPosition};
 
 use crate::LogEntry;
 
-/// Entries for which there is always room once there was.
+/// The buffer never shrinks below this many entries.
 const CAPACITY_MIN: usize = 16 << 10;
 
-/// Entries without gaps behind a known position.
+/// Consecutive entries that follow `base`.
 #[derive(Debug)]
 pub(crate) struct MemoryLog {
     base: LogPosition,
@@ -23,10 +23,10 @@ pub(crate) struct MemoryLog {
 }
 
 impl MemoryLog {
-    /// A log of these entries.
+    /// Creates a log from restored entries.
     ///
     /// # Panics
-    /// When there is a gap, or a term that falls: whoever restored the log has lost something.
+    /// Panics on a gap or a decreasing term, which means that recovery lost data.
     pub(crate) fn new(base: LogPosition, entries: Vec<LogEntry>) -> Self {
         let mut log = Self { base, entries: VecDeque::new(), bytes: 0 };
         for entry in entries {
@@ -35,23 +35,23 @@ impl MemoryLog {
         log
     }
 
-    /// The position before the first entry in memory.
+    /// Returns the position before the first entry in memory.
     pub(crate) const fn base(&self) -> LogPosition {
         self.base
     }
 
-    /// The position of the last entry.
+    /// Returns the position of the last entry.
     pub(crate) fn last(&self) -> LogPosition {
         self.entries.back().map_or(self.base, |entry| entry.position)
     }
 
-    /// An entry that is in memory.
+    /// Returns the entry at `index` if it is in memory.
     pub(crate) fn entry(&self, index: LogIndex) -> Option<&LogEntry> {
         let offset = index.get().checked_sub(self.base.index.get() + 1)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// The position at an index, if it is known.
+    /// Returns the position at `index` if it is in memory or is the base.
     pub(crate) fn position_of(&self, index: LogIndex) -> Option<LogPosition> {
         if index == self.base.index {
             return Some(self.base);
@@ -62,10 +62,14 @@ impl MemoryLog {
     /// Appends an entry.
     ///
     /// # Panics
-    /// When it does not follow the last.
+    /// Panics if the entry does not follow the last one.
     pub(crate) fn push(&mut self, entry: LogEntry) {
         let last = self.last();
-        assert!(entry.index() == last.index.next(), "{} follows {last}", entry.position);
+        assert!(
+            entry.index() == last.index.next(),
+            "gap in the log: {} follows {last}",
+            entry.position
+        );
         assert!(entry.term() >= last.term, "terms never fall: {} behind {last}", entry.position);
         self.bytes += entry.payload.size();
         self.entries.push_back(entry);
@@ -73,19 +77,19 @@ impl MemoryLog {
 
     /// Removes all entries from this index on.
     pub(crate) fn truncate_from(&mut self, index: LogIndex) {
-        assert!(index > self.base.index, "what is dropped from memory is committed");
+        assert!(index > self.base.index, "cannot truncate compacted entries");
         while self.entries.back().is_some_and(|entry| entry.index() >= index) {
             let entry = self.entries.pop_back().expect("there is a last entry");
             self.bytes -= entry.payload.size();
         }
     }
 
-    /// Forgets everything and goes on behind a snapshot.
+    /// Drops all entries and continues after a snapshot at `base`.
     pub(crate) fn reset(&mut self, base: LogPosition) {
         *self = Self { base, entries: VecDeque::new(), bytes: 0 };
     }
 
-    /// Drops the oldest entries up to this index while there are more bytes than these.
+    /// Drops the oldest entries, up to `index`, while the log exceeds `bytes_max`.
     pub(crate) fn compact(&mut self, index: LogIndex, bytes_max: usize) {
         while self.bytes > bytes_max
             && self.entries.front().is_some_and(|entry| entry.index() <= index)
@@ -95,7 +99,8 @@ impl MemoryLog {
         self.shrink();
     }
 
-    /// After a start the log is as long as it will ever be. Its room would stay taken for good.
+    /// Frees unused capacity. The log is longest at startup and would otherwise keep that memory
+    /// forever.
     fn shrink(&mut self) {
         let needed = self.entries.len().max(CAPACITY_MIN);
         if self.entries.capacity() > 4 * needed {
@@ -103,8 +108,8 @@ impl MemoryLog {
         }
     }
 
-    /// Copies entries from `from` to `until`, both inclusive, up to these bytes but at least one.
-    /// Returns them and their bytes.
+    /// Clones the entries in `from..=until`, limited to `bytes_max` but at least one. Returns them
+    /// with their size in bytes.
     pub(crate) fn copy(
         &self,
         from: LogIndex,
@@ -130,14 +135,13 @@ impl MemoryLog {
         self.entries.range(skipped..)
     }
 
-    /// The largest index at or before the given position whose entry's term is not above the
-    /// position's. Where memory ends before one is found, the index lies before the front and
-    /// nothing is known about it.
+    /// Returns the index of the last entry whose index and term do not exceed those of `position`.
+    /// If no such position is in memory, returns an unverified index before the base.
     pub(crate) fn last_possible_match(&self, position: LogPosition) -> LogIndex {
         if position.index < self.base.index {
             return position.index;
         }
-        // Terms never fall along the log, so those not above come first.
+        // Terms never decrease along the log, so the candidates form a prefix.
         let count = self.entries.partition_point(|entry| {
             entry.index() <= position.index && entry.term() <= position.term
         });

@@ -1,12 +1,13 @@
-//! Changes of the membership (Raft §6).
+//! Membership changes (Raft §6).
 //!
-//! A change of voters goes through a joint membership, in which both the old and the new voters
-//! must agree to everything; when that is committed, the leader appends the final one by itself. A
-//! membership counts from the moment it is appended. Learners come and go in a single step, since
-//! they are in no quorum.
+//! A change of voters goes through a joint membership, in which decisions need a majority of both
+//! the old and the new voters. Once that is committed, the leader appends the final membership. A
+//! membership takes effect as soon as it is appended. Learners are added and removed in a single
+//! step, since they are not part of any quorum.
 //!
-//! One change at a time, and only by a leader that has committed an entry of its own term:
-//! otherwise two leaders could each start from a membership that the other has moved away from.
+//! Only one change runs at a time, and only on a leader that has committed an entry in its own
+//! term. Otherwise two leaders could each start from a membership that the other has already
+//! replaced.
 
 use synod_base::{LogIndex, LogPosition, MemberId, mark};
 
@@ -18,7 +19,7 @@ use crate::{
     EntryPayload, Membership, MembershipChange, MessageBody, RaftError, RaftOutput, RaftToken,
 };
 
-/// The change that was started here and not answered, if any. It outlives the leadership.
+/// Tracks the unfinished change that this member started, if any, even after the member steps down.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeTracker {
     pending: Option<PendingChange>,
@@ -27,13 +28,13 @@ pub(crate) struct ChangeTracker {
 #[derive(Debug)]
 struct PendingChange {
     token: RaftToken,
-    /// The first of its entries.
+    /// The position of the change's first entry.
     position: LogPosition,
-    /// What the last of its entries says.
+    /// The final membership.
     target: Membership,
 }
 
-/// Makes a leader's changes.
+/// Runs membership changes on the leader.
 pub(crate) struct ChangeHandler<'a> {
     pub(crate) changes: &'a mut ChangeTracker,
     pub(crate) leader_state: &'a mut LeaderState,
@@ -43,7 +44,7 @@ pub(crate) struct ChangeHandler<'a> {
 }
 
 impl ChangeTracker {
-    /// Something was committed: the change may be complete.
+    /// Reports the pending change as complete if its last step is committed.
     pub(crate) fn on_committed(&mut self, journal: &RaftJournal, context: &mut RaftContext) {
         let is_complete = |change: &mut PendingChange| {
             change.position.index <= journal.commit() && !journal.committed_membership().is_joint()
@@ -53,17 +54,20 @@ impl ChangeTracker {
         }
     }
 
-    /// Entries from this index on are gone.
+    /// Fails the pending change if truncating the log from `index` removed it.
     pub(crate) fn on_truncated(&mut self, index: LogIndex, context: &mut RaftContext) {
         if let Some(change) = self.pending.take_if(|change| change.position.index >= index) {
             mark!(RaftChangeTruncated);
-            // Whoever has them still may lead one day, and commit them.
-            context.reject(change.token, RaftError::Unknown("another leader has replaced it here"));
+            // A member that still has the entries may become leader and commit them.
+            context.reject(
+                change.token,
+                RaftError::Unknown("another leader overwrote the entry on this member"),
+            );
         }
     }
 
-    /// The journal's snapshot has replaced the whole log, and the change's entries with it. If it
-    /// reaches them, what it says tells how the change ended.
+    /// Resolves the pending change after a snapshot has replaced the whole log. If the snapshot
+    /// covers the change, its membership determines the result.
     pub(crate) fn on_log_replaced(&mut self, journal: &RaftJournal, context: &mut RaftContext) {
         self.on_truncated(journal.snapshot_position().index.next(), context);
         let Some(change) = self.pending.take() else { return };
@@ -71,8 +75,8 @@ impl ChangeTracker {
         if journal.committed_membership() == &change.target {
             context.outputs.push(RaftOutput::Changed { token: change.token });
         } else {
-            // It may have been made, and another one after it.
-            context.reject(change.token, RaftError::Unknown("a snapshot has overtaken it"));
+            // The change may have succeeded and been followed by another.
+            context.reject(change.token, RaftError::Unknown("a snapshot replaced the log entries"));
         }
     }
 }
@@ -92,7 +96,7 @@ impl ChangeHandler<'_> {
         }
     }
 
-    /// The joint phase ends as soon as it is committed.
+    /// Appends the final membership as soon as the joint one is committed.
     pub(crate) fn on_committed(&mut self) {
         self.changes.on_committed(self.journal, self.context);
         if self.journal.membership().is_joint() && self.can_change_membership() {
@@ -101,8 +105,8 @@ impl ChangeHandler<'_> {
         }
     }
 
-    /// A leader that the committed membership has no place for names an heir. Returns whether it has
-    /// to resign.
+    /// Returns whether the leader must resign because its removal is committed. If so, triggers an
+    /// election on an up-to-date voter.
     #[must_use]
     pub(crate) fn retire_if_removed(&mut self) -> bool {
         let current = self.journal.membership();
@@ -122,7 +126,7 @@ impl ChangeHandler<'_> {
 
     fn append(&mut self, membership: Membership) -> LogPosition {
         let id = self.context.id;
-        // Up to here it needed nobody else to be sure of its place.
+        // A sole voter needs no confirmation, so its leadership is certain up to now.
         if self.journal.membership().is_only_voter(id) {
             self.leader_state.confirmed_at = self.context.now;
         }
@@ -150,13 +154,14 @@ impl ChangeHandler<'_> {
         current.with_change(change).map_err(RaftError::InvalidChange)
     }
 
-    /// Whether the leader may move on from the present membership.
+    /// Returns whether the leader has committed both the current membership and an entry of its own
+    /// term.
     fn can_change_membership(&self) -> bool {
         self.leader_state.has_committed_in_term(self.journal)
             && self.journal.is_membership_committed()
     }
 
-    /// Whether a member lacks no more than a window of entries.
+    /// Returns whether `member` lags by at most one replication window.
     fn has_caught_up(&self, member: MemberId) -> bool {
         let Some(progress) = self.leader_state.progress.get(member) else { return false };
         let missing = self.journal.log().iter_from(progress.matched.next());

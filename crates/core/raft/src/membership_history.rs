@@ -1,7 +1,8 @@
-//! The memberships along the log.
+//! Tracks the memberships in the log.
 //!
-//! A membership counts as soon as its entry is appended (Raft §6), so it goes when its entry is
-//! truncated: the ones that may still go are kept in a stack above the newest committed one.
+//! A membership takes effect as soon as its entry is appended (Raft §6), so truncating the entry
+//! must revert it. Uncommitted memberships are therefore kept in a stack on top of the latest
+//! committed one.
 
 use alloc::vec::Vec;
 
@@ -9,7 +10,7 @@ use synod_base::LogIndex;
 
 use crate::{EntryPayload, LogEntry, Membership};
 
-/// The committed membership, and those appended behind it.
+/// The latest committed membership and the ones appended after it.
 #[derive(Debug)]
 pub(crate) struct MembershipHistory {
     committed: (LogIndex, Membership),
@@ -21,17 +22,17 @@ impl MembershipHistory {
         Self { committed: (index, membership), uncommitted: Vec::new() }
     }
 
-    /// The membership that counts.
+    /// Returns the effective membership, which may be uncommitted.
     pub(crate) fn current(&self) -> &Membership {
         &self.newest().1
     }
 
-    /// Where the membership that counts was appended.
+    /// Returns the log index of the effective membership.
     pub(crate) fn current_index(&self) -> LogIndex {
         self.newest().0
     }
 
-    /// The newest membership that is known to be committed.
+    /// Returns the latest membership known to be committed.
     pub(crate) const fn committed(&self) -> &Membership {
         &self.committed.1
     }
@@ -42,14 +43,14 @@ impl MembershipHistory {
         }
     }
 
-    /// The log was truncated from this index on.
+    /// Reverts the memberships at or after `from`.
     pub(crate) fn on_truncate(&mut self, from: LogIndex) {
         while self.uncommitted.last().is_some_and(|(index, _)| *index >= from) {
             self.uncommitted.pop();
         }
     }
 
-    /// Entries up to this index are committed.
+    /// Commits the memberships up to `commit`.
     pub(crate) fn on_commit(&mut self, commit: LogIndex) {
         let count = self.uncommitted.partition_point(|(index, _)| *index <= commit);
         if let Some(newest) = self.uncommitted.drain(..count).next_back() {
@@ -57,7 +58,8 @@ impl MembershipHistory {
         }
     }
 
-    /// A snapshot replaces everything up to its index, and the log behind it unless it is kept.
+    /// Replaces the memberships up to `index` with the snapshot's. Later ones remain only if
+    /// `is_log_kept`.
     pub(crate) fn on_snapshot(
         &mut self,
         index: LogIndex,

@@ -1,4 +1,4 @@
-//! What Raft members tell each other.
+//! Messages between Raft members.
 
 use alloc::vec::Vec;
 
@@ -6,152 +6,135 @@ use synod_base::{Bytes, KeyspaceId, LogIndex, LogPosition, Position, SnapshotMet
 
 use crate::{LogEntry, RaftCommand};
 
-/// A message: the sender's term, and what it says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftMessage {
-    /// The sender's term. For [`PreVote`](MessageBody::PreVote), and a granted
-    /// [`PreVoteResponse`](MessageBody::PreVoteResponse), the term that would be campaigned in.
+    /// The sender's term. For [`PreVote`](MessageBody::PreVote) and a granted
+    /// [`PreVoteResponse`](MessageBody::PreVoteResponse), the term of the proposed campaign.
     pub term: Term,
     pub body: MessageBody,
 }
 
-/// What a message says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageBody {
     /// Entries to append; without any, a heartbeat or a probe (Raft §5.3).
     AppendEntries {
-        /// The entry before the first.
+        /// The position that precedes `entries`.
         prev: LogPosition,
         entries: Vec<LogEntry>,
         /// The leader's commit index.
         commit: LogIndex,
-        /// Everybody who was a member then had the log up to here, durably. One that came later, or
-        /// has lost it, gets a snapshot.
+        /// The highest index that was durable on all members at some point. A member that joined
+        /// later or lost these entries gets a snapshot.
         fully_replicated: LogIndex,
-        /// The leader's newest round of confirmation. Answered with the response; it never goes
-        /// back within a term, and so confirms every read queued at or before it.
+        /// The leader's latest heartbeat round, which the reply echoes. It never decreases within a
+        /// term, so a reply counts for every read queued at or before its round.
         round: u64,
     },
-    /// The answer to `AppendEntries`.
+    /// The reply to `AppendEntries`.
     AppendResponse {
-        /// What became of the entries.
         outcome: AppendOutcome,
-        /// The round answered.
+        /// The round of the request.
         round: u64,
     },
-    /// The leader's whole log is committed, and ends here. Whoever has the entry learns from it and
-    /// says nothing; whoever lacks it answers with a mismatch, for something was lost.
-    Committed {
-        /// The last entry.
-        last: LogPosition,
-    },
-    /// Commands that a follower was given to propose. Without any, the question whether something is
-    /// missing.
+    /// The leader's whole log, which ends at `last`, is committed. A follower that has the entry
+    /// does not reply. One that lacks it has missed a message and replies with a mismatch.
+    Committed { last: LogPosition },
+    /// Proposals that a follower forwards to the leader. Without commands, a probe for lost ones.
     Forward {
-        /// Names the numbers that follow: a member counts anew after a restart.
+        /// The scope of the sequence numbers. A member starts a new stream after a restart.
         stream: u64,
-        /// The number of the first command. They are counted from zero in each term.
+        /// The sequence number of the first command. Numbers start at zero in each term.
         first: u64,
         commands: Vec<RaftCommand>,
     },
-    /// Commands of a stream did not come. There is no answer when all did.
+    /// The reply to a `Forward` that reveals a gap in the stream. Other `Forward`s get no reply.
     ForwardMissing {
         stream: u64,
-        /// The number of the first that is missing.
+        /// The first missing sequence number.
         next: u64,
     },
-    /// Would you vote for me in this term (Raft thesis §9.6)? Changes nothing.
+    /// Checks whether the receiver would grant a vote in this term (thesis §9.6). Changes no state.
     PreVote {
         /// The candidate's last entry.
         last: LogPosition,
     },
-    /// The answer to `PreVote`.
-    PreVoteResponse {
-        /// Whether it would.
-        granted: bool,
-    },
-    /// Which index must a linearizable read have applied (Raft §6.4)? Asked by a follower.
+    /// The reply to `PreVote`.
+    PreVoteResponse { granted: bool },
+    /// A follower's request for the index that a linearizable read must wait for (Raft §6.4).
     ReadIndex {
-        /// The asker's number for the question, never used twice, not even after a restart.
+        /// The request id. It is never reused, even after a restart.
         id: u64,
     },
-    /// The answer to `ReadIndexHandler`.
+    /// The reply to `ReadIndex`.
     ReadIndexResponse {
-        /// The number of the question.
+        /// The request id.
         id: u64,
         index: LogIndex,
     },
-    /// A part of a file of records. This and the question for it are between the members' state machines; the protocol
-    /// has no part in it.
+    /// A chunk of a record file. The members' state machines exchange this and `RecordsWanted`;
+    /// Raft ignores both.
     Records {
-        /// The keyspace that has the records.
         keyspace: KeyspaceId,
         /// The first record of the file.
         first: Position,
-        /// Where in the file the bytes begin.
+        /// Byte offset in the file.
         offset: u64,
         bytes: Bytes,
     },
-    /// The sender's disk has lost a file of records: what is in it from here on?
+    /// Requests the content of a record file that the sender's disk has lost.
     RecordsWanted {
-        /// The keyspace that has the records.
         keyspace: KeyspaceId,
         /// The first record of the file.
         first: Position,
-        /// Where in the file to begin.
+        /// Byte offset to start from.
         offset: u64,
     },
-    /// Vote for me (Raft §5.2).
+    /// A candidate's request for a vote (Raft §5.2).
     RequestVote {
         /// The candidate's last entry.
         last: LogPosition,
-        /// The leader has asked it to campaign: hearing from that leader is no reason to refuse.
+        /// Whether the campaign is part of a leadership transfer. If so, voters may grant it
+        /// despite a live leader.
         is_transfer: bool,
     },
     /// A part of a snapshot file (Raft §7).
     SnapshotChunk {
         snapshot: SnapshotMeta,
-        /// Where in the file the bytes begin.
+        /// Byte offset in the file.
         offset: u64,
         /// Checksum of the bytes, seeded with the offset.
         digest: u64,
-        /// The bytes: whole frames.
+        /// Whole frames.
         bytes: Bytes,
     },
-    /// The answer to `SnapshotChunk`.
+    /// The reply to `SnapshotChunk`.
     SnapshotResponse {
         snapshot: LogPosition,
-        /// Where to go on: bytes held so far. A transfer can resume from here.
+        /// The number of bytes received so far. The transfer can resume at this offset.
         next: u64,
-        /// The receiver's log stands at or behind the snapshot: nothing more is needed.
+        /// Whether the receiver's log has reached the snapshot, which ends the transfer.
         is_done: bool,
     },
-    /// Campaign at once: leadership is yours (Raft thesis §3.10).
+    /// Makes the target of a leadership transfer campaign immediately (thesis §3.10).
     TimeoutNow,
-    /// The answer to `RequestVote`.
-    VoteResponse {
-        /// Whether the vote was given.
-        granted: bool,
-    },
+    /// The reply to `RequestVote`.
+    VoteResponse { granted: bool },
 }
 
-/// What became of entries that were sent.
+/// The result of an `AppendEntries` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// The log holds the leader's entries up to this one, durably.
-    Matched {
-        /// The last entry known to match.
-        last: LogIndex,
-    },
-    /// The entry before the first is not in the log.
+    /// The follower has durably stored the leader's entries up to `last`.
+    Matched { last: LogIndex },
+    /// The follower's log does not contain the request's `prev` entry.
     Mismatch {
-        /// The index that was asked for.
+        /// The index of the request's `prev` entry.
         prev: LogIndex,
-        /// The largest position of the receiver's log that may still match: its last entry, or the
-        /// last one of a term not above the leader's at that place.
+        /// The follower's last position that may still match: its last entry whose index and term
+        /// do not exceed those of the request's `prev`.
         hint: LogPosition,
-        /// The receiver lost entries that it may have acknowledged: what the leader believes of it
-        /// is to be forgotten.
+        /// Whether the follower lost entries that it may have acknowledged. If so, the leader must
+        /// reset the follower's progress.
         has_lost_entries: bool,
     },
 }

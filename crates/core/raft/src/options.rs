@@ -1,4 +1,4 @@
-//! What a Raft member is made with.
+//! Configuration and initial state of a Raft member.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -7,45 +7,45 @@ use synod_base::{HardState, LogPosition, MemberId};
 
 use crate::{LogEntry, Membership, SnapshotMeta};
 
-/// Bounds and times.
+/// Timeouts and limits.
 #[derive(Clone, Copy, Debug)]
 pub struct RaftOptions {
-    /// A follower that hears nothing for this long asks for votes; the wait is drawn anew between
-    /// once and twice this. A leader that reaches no quorum for this long steps down.
+    /// A follower starts an election after a random time without a leader, between one and two
+    /// times this value. A leader that reaches no quorum for this long steps down.
     pub election_timeout: Duration,
-    /// How often a leader speaks when there is nothing to say. Well below the election timeout.
+    /// Must be well below the election timeout.
     pub heartbeat_interval: Duration,
-    /// Bytes of entries per message, but at least one entry. A slow link gets fewer.
+    /// Maximum bytes of entries per message, though one entry is always allowed. A slow link gets
+    /// fewer.
     pub append_bytes_max: usize,
-    /// Bytes of entries on their way to one follower. A slow link gets fewer.
+    /// Maximum bytes of entries in flight to one follower. A slow link gets fewer.
     pub in_flight_bytes_max: usize,
-    /// Messages with entries on their way to one follower.
+    /// Maximum number of messages with entries in flight to one follower.
     pub in_flight_max: usize,
-    /// How long a write or a linearizable read may wait: for a leader, and until it is done. Two
-    /// elections should fit in.
+    /// The timeout for a write or linearizable read, including the wait for a leader. It should
+    /// allow for two elections.
     pub request_timeout: Duration,
-    /// Bytes appended by this leader and not committed; past it proposals wait, and when as many
-    /// wait, they are refused as busy.
+    /// Maximum uncommitted bytes appended by this leader. Further proposals are queued up to the
+    /// same size, and then rejected as busy.
     pub uncommitted_bytes_max: usize,
-    /// Bytes of committed entries on their way to the state machine.
+    /// Maximum bytes of committed entries in flight to the state machine.
     pub apply_bytes_max: usize,
-    /// Bytes of applied entries kept in memory for followers that are behind, beyond which they
-    /// get a snapshot. For one that was sent a snapshot and catches up from there,
-    /// [`CATCH_UP_FACTOR`](Self::CATCH_UP_FACTOR) times as many.
+    /// Maximum bytes of applied entries kept in memory for lagging followers. A follower that lags
+    /// further gets a snapshot, and while it catches up the limit is
+    /// [`CATCH_UP_FACTOR`](Self::CATCH_UP_FACTOR) times as high.
     pub retained_bytes_max: usize,
-    /// Bytes of the log in memory below which applied entries stay although every member has them:
-    /// one that joins a young cluster gets these, and no snapshot.
+    /// The in-memory log size below which even fully replicated entries are kept, so that a member
+    /// that joins a new cluster needs no snapshot.
     pub replicated_bytes_max: usize,
-    /// Bytes per chunk of a snapshot.
     pub snapshot_chunk_bytes: u32,
-    /// Chunks of a snapshot on their way to one follower in the beginning. Then it follows the link,
-    /// up to `in_flight_bytes_max`.
+    /// The initial number of snapshot chunks in flight to one follower. The window then adapts to
+    /// the link, up to `in_flight_bytes_max`.
     pub snapshot_window: u32,
 }
 
 impl RaftOptions {
-    /// How many times [`kept_bytes_max`](Self::retained_bytes_max) the log may be in memory for a follower
-    /// that catches up from a snapshot. When more is written meanwhile, it gets another one.
+    /// Multiplies [`retained_bytes_max`](Self::retained_bytes_max) while a follower catches up from
+    /// a snapshot. If the log outgrows that limit, the follower gets another snapshot.
     pub const CATCH_UP_FACTOR: usize = 16;
 }
 
@@ -68,7 +68,7 @@ impl Default for RaftOptions {
     }
 }
 
-/// What a member starts from: what its disk remembers.
+/// The state that a member recovers from its disk at startup.
 #[derive(Clone, Debug)]
 pub struct RestoredState {
     pub id: MemberId,
@@ -76,13 +76,13 @@ pub struct RestoredState {
     pub hard_state: HardState,
     /// The newest durable snapshot, from which the state machine starts; `None` for the empty state.
     pub snapshot: Option<SnapshotMeta>,
-    /// The membership at the snapshot, or at the very beginning. Empty for a member that is yet to
-    /// be told.
+    /// The membership at the snapshot, or the initial one. Empty for a joining member that has not
+    /// received it yet.
     pub membership: Membership,
-    /// The log behind the snapshot, without gaps.
+    /// The log after the snapshot, without gaps.
     pub entries: Vec<LogEntry>,
-    /// The member may have acknowledged entries up to this position that its disk has lost; zero
-    /// for none. Until its log reaches it, it neither campaigns nor votes for a log that is behind
-    /// it: what is unknown is not denied.
+    /// The position up to which the disk may have lost acknowledged entries, or zero. Those entries
+    /// may be committed, so until its log reaches this position the member neither campaigns nor
+    /// votes for a candidate with an older log.
     pub lost_up_to: LogPosition,
 }

@@ -1,4 +1,4 @@
-//! What a Raft member wants done.
+//! Outputs of the Raft state machine.
 
 use alloc::vec::Vec;
 
@@ -7,103 +7,101 @@ use thiserror::Error as ThisError;
 
 use crate::{LogEntry, RaftMessage, RaftToken, SnapshotMeta};
 
-/// What a step wants done, in order.
+/// The outputs of one step, in execution order.
 pub type RaftOutputs = Vec<RaftOutput>;
 
-/// Something to do.
+/// An action for the caller to perform, or the result of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RaftOutput {
-    /// Hand committed entries to the state machine, in order, and report with
-    /// [`Applied`](crate::RaftInput::Applied). At most
-    /// [`apply_bytes_max`](crate::RaftOptions::apply_bytes_max) are under way.
+    /// Apply committed entries in order, and report with [`Applied`](crate::RaftInput::Applied). At
+    /// most [`apply_bytes_max`](crate::RaftOptions::apply_bytes_max) bytes are in flight.
     Apply {
-        /// The entries; never empty.
+        /// Never empty.
         entries: Vec<LogEntry>,
     },
     /// A membership change is complete.
     Changed { token: RaftToken },
-    /// Replace the state machine by a snapshot that was received and reported intact. The
-    /// `PersistRequest` before it, if any, makes the log go on from there.
+    /// Replace the state machine's state with a received snapshot that was reported intact. The
+    /// preceding `Persist`, if any, resets the log to the snapshot's position.
     InstallSnapshot { snapshot: SnapshotMeta },
-    /// Make durable, in this order: term and vote, the new end of the log, the entries. Report with
+    /// Persist the term and vote, the truncation and the entries, in that order. Report with
     /// [`Durable`](crate::RaftInput::Durable).
     Persist(PersistRequest),
-    /// A read may be answered once the state machine has applied this entry.
+    /// The read may be served once the state machine has applied `index`.
     ReadReady { token: RaftToken, index: LogIndex },
-    /// Read the next chunk of a snapshot file and report with
+    /// Read the next chunk of a snapshot file, and report with
     /// [`SnapshotChunk`](crate::RaftInput::SnapshotChunk).
     ReadSnapshot {
         to: MemberId,
         snapshot: LogPosition,
-        /// Where to begin.
+        /// Byte offset in the file.
         offset: u64,
-        /// About how many bytes; at least one whole frame.
+        /// Approximate size in bytes. Read at least one whole frame.
         len: u32,
     },
-    /// A request was not served. Nothing was done, unless the refusal says otherwise.
+    /// A request failed. It had no effect, unless `error` reports an unknown outcome.
     Rejected { token: RaftToken, error: RaftError },
-    /// Send a message, not before the disk has kept `after`. Messages may be lost, reordered and
-    /// duplicated.
+    /// Send a message once `after` is durable. Messages may be lost, reordered and duplicated.
     Send {
         to: MemberId,
         message: RaftMessage,
         /// The [`PersistRequest`] that must be durable first.
         after: Option<Ticket>,
     },
-    /// Leadership went to another member.
+    /// A leadership transfer is complete.
     Transferred { token: RaftToken, to: MemberId },
-    /// Append bytes to the snapshot being received. After the last, report with
+    /// Append a chunk to the incoming snapshot. After the last chunk, report with
     /// [`SnapshotReceived`](crate::RaftInput::SnapshotReceived).
     WriteSnapshot {
-        /// The snapshot. Another one than before replaces what was received so far.
+        /// If this differs from the previous chunk's snapshot, discard the data received so far.
         snapshot: SnapshotMeta,
-        /// Where in the file the bytes begin: where the chunk before ended, or at zero, where the
-        /// file begins anew even if it is the same snapshot.
+        /// The end of the previous chunk, or zero. Zero restarts the file, even for the same
+        /// snapshot.
         offset: u64,
-        /// The bytes; their digest was checked.
+        /// The chunk, whose digest is already verified.
         bytes: Bytes,
     },
 }
 
-/// What must become durable.
+/// Changes to write to the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PersistRequest {
-    /// Names it. Tickets rise.
+    /// Identifies the request. Tickets increase.
     pub ticket: Ticket,
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// The new last entry before `entries`, if the log is cut or restarted behind a snapshot.
+    /// The position that precedes `entries`, if the log is truncated or reset to a snapshot.
     pub truncate_to: Option<LogPosition>,
     pub entries: Vec<LogEntry>,
-    /// The claim on entries whose loss is unknown is settled (see
-    /// [`RestoredState::lost_up_to`](crate::RestoredState::lost_up_to)).
+    /// Whether the log has just caught up with its lost entries, which clears
+    /// [`RestoredState::lost_up_to`](crate::RestoredState::lost_up_to).
     pub is_repaired: bool,
 }
 
-/// Why a request was not served.
+/// The reason that a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 pub enum RaftError {
-    /// Too many bytes wait to be committed, or leadership has been handed over for too long.
+    /// Too many bytes are uncommitted, or a leadership transfer blocks the request.
     #[error("the leader is busy")]
     Busy,
-    /// Another membership change is under way, or this leader has not committed an entry of its own
-    /// term yet.
+    /// Another membership change is in progress, or the leader has not committed an entry of its
+    /// own term yet.
     #[error("a membership change can't start now: one is under way, or the leader is too new")]
     ChangeInProgress,
     /// The change would leave the cluster without a voter, or changes nothing.
-    #[error("the membership change makes no sense: {0}")]
+    #[error("invalid membership change: {0}")]
     InvalidChange(&'static str),
-    /// Another member is the leader, as far as is known. Writes and reads are told so only when none
-    /// was found in time.
+    /// The request needs the leader. Writes and reads fail with this only if no leader was found
+    /// before their deadline.
     #[error("this member is not the leader")]
     NotLeader {
         /// The leader, if known.
         leader: Option<MemberId>,
     },
     /// The target did not take over in time.
-    #[error("leadership was not taken over in time")]
+    #[error("leadership transfer timed out")]
     TransferTimedOut,
-    /// The command may be in the log, or come there later; why nobody can tell.
+    /// The command may already be in the log, or may be appended later. Holds the reason.
     #[error("the outcome is unknown: {0}")]
     Unknown(&'static str),
 }

@@ -1,10 +1,12 @@
-//! How many bytes may be on their way to one member.
+//! Congestion control: limits the bytes in flight to one member.
 //!
-//! Heartbeats and their answers share a connection with entries, chunks and proposals. If those take longer than
-//! an election timeout to get through, the leader falls. So a sender begins with a small budget, raises it while
-//! the link keeps up, and lowers it when messages queue. The bounds of [`RaftOptions`] hold besides.
+//! Heartbeats and their replies share a connection with entries, snapshot chunks and proposals. If
+//! that traffic delays them by an election timeout, the leader is deposed. A sender therefore
+//! starts with a small budget, raises it while the link keeps up, and lowers it when messages
+//! queue. The limits in [`RaftOptions`] also apply.
 //!
-//! One message at a time is timed. What it takes beyond the fastest one, it has spent in a queue.
+//! The round-trip time (RTT) is sampled for one message at a time. Any excess over the minimum RTT
+//! counts as queueing delay.
 
 use core::time::Duration;
 
@@ -12,11 +14,11 @@ use synod_base::Time;
 
 use crate::RaftOptions;
 
-/// A link of 1 Mbit/s carries this in half of the usual election timeout.
+/// A 1 Mbit/s link transfers this many bytes in half the default election timeout.
 const INITIAL_BUDGET: usize = 64 << 10;
 const BUDGET_MIN: usize = 32 << 10;
 
-/// So many heartbeat intervals in a queue lower the budget.
+/// The queueing delay, in heartbeat intervals, above which the budget is lowered.
 const QUEUE_DELAY_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -26,12 +28,12 @@ pub(crate) struct Pacer {
     sample: Option<RttSample>,
 }
 
-/// A message whose answer is awaited.
+/// A message whose round trip is being timed.
 #[derive(Clone, Copy, Debug)]
 struct RttSample {
     sequence: u64,
     sent_at: Time,
-    /// Bytes that were on their way then.
+    /// Bytes in flight when the message was sent.
     in_flight: usize,
 }
 
@@ -39,23 +41,23 @@ impl Pacer {
     pub(crate) const NEW: Self =
         Self { budget: INITIAL_BUDGET, min_rtt: Duration::MAX, sample: None };
 
-    /// Whether another message may follow so many bytes that are on their way.
+    /// Returns whether the budget allows another message on top of `in_flight` bytes.
     pub(crate) const fn can_send(&self, in_flight: usize) -> bool {
         in_flight < self.budget
     }
 
-    /// The bytes that this message may have, but no more than `most`. Two messages fit the budget, so that the
-    /// link works while one is answered.
+    /// Returns the maximum size of the next message, capped at `limit`. Two messages fit in the
+    /// budget, so the link stays busy while one awaits its reply.
     pub(crate) fn message_bytes(&self, in_flight: usize, limit: usize) -> usize {
         limit.min(self.budget / 2).min(self.budget.saturating_sub(in_flight))
     }
 
-    /// Times a message that is sent behind `load` bytes, unless another is being timed. Numbers rise.
+    /// Starts timing a message, unless another one is being timed. Sequence numbers must increase.
     pub(crate) fn start_sample(&mut self, sequence: u64, in_flight: usize, now: Time) {
         self.sample.get_or_insert(RttSample { sequence, sent_at: now, in_flight });
     }
 
-    /// The messages up to this number have got through.
+    /// Adjusts the budget after the messages up to `sequence` were acknowledged.
     pub(crate) fn on_acked(&mut self, sequence: u64, now: Time, options: &RaftOptions) {
         let Some(RttSample { sent_at, in_flight, .. }) =
             self.sample.take_if(|sample| sample.sequence <= sequence)
@@ -65,7 +67,7 @@ impl Pacer {
         let rtt = now.since(sent_at);
         self.min_rtt = self.min_rtt.min(rtt);
         let queue_delay = rtt - self.min_rtt;
-        // A delay behind next to nothing is a loss or a pause, and says nothing about the link.
+        // With few bytes in flight, a delay indicates a loss or a paused process, not congestion.
         if queue_delay > options.heartbeat_interval * QUEUE_DELAY_MAX && in_flight >= BUDGET_MIN {
             self.budget = (self.budget.min(in_flight) / 2).max(BUDGET_MIN);
         } else if queue_delay < options.heartbeat_interval && in_flight >= self.budget / 2 {
@@ -73,8 +75,9 @@ impl Pacer {
         }
     }
 
-    /// So many bytes were answered after this time. The budget grows by them if, at that rate, all of it takes less
-    /// than a heartbeat interval: a fast link does not wait for heartbeats to be timed.
+    /// Records that `bytes` were acknowledged after `rtt`. Grows the budget by `bytes` if, at that
+    /// rate, the whole budget takes less than a heartbeat interval. This lets a fast link ramp up
+    /// without waiting for heartbeat samples.
     pub(crate) fn on_delivered(&mut self, bytes: usize, rtt: Duration, options: &RaftOptions) {
         let interval = options.heartbeat_interval.as_micros();
         if bytes as u128 * interval > self.budget as u128 * rtt.as_micros() {
@@ -84,7 +87,7 @@ impl Pacer {
 
     fn raise(&mut self, bytes: usize, options: &RaftOptions) {
         let largest = options.append_bytes_max.max(options.snapshot_chunk_bytes as usize);
-        // So large that only the options bind.
+        // Large enough that only the limits in the options apply.
         let limit = options.in_flight_bytes_max.saturating_add(largest).saturating_mul(2);
         self.budget = self.budget.saturating_add(bytes).min(limit.max(INITIAL_BUDGET));
     }

@@ -1,4 +1,5 @@
-//! What a leader sends to one follower, by what it knows of that follower's log.
+//! Sends entries, heartbeats and snapshots from the leader to one follower, based on the follower's
+//! progress.
 
 use alloc::vec::Vec;
 
@@ -13,14 +14,14 @@ use crate::{LogEntry, MessageBody, SnapshotMeta};
 pub(crate) struct PeerSender<'a> {
     pub(crate) to: MemberId,
     pub(crate) progress: &'a mut FollowerProgress,
-    /// The leader's newest round.
+    /// The leader's latest heartbeat round.
     pub(crate) round: u64,
     pub(crate) journal: &'a RaftJournal,
     pub(crate) context: &'a mut RaftContext,
 }
 
 impl PeerSender<'_> {
-    /// Sends entries, a probe, the news of a commit, or the beginning of a snapshot.
+    /// Sends entries, a probe or a commit notification, or advances a snapshot transfer.
     pub(crate) fn advance(&mut self) {
         match self.progress.state {
             ReplicationState::Probe { sent_at: None, is_retry } => self.probe(is_retry),
@@ -34,8 +35,8 @@ impl PeerSender<'_> {
         }
     }
 
-    /// A sign of life that any log at or behind `matched` accepts at once, whatever its disk is
-    /// busy with: so rounds are confirmed fast.
+    /// Sends a heartbeat at `matched`. The follower can accept it without waiting for its disk, so
+    /// rounds are confirmed quickly.
     pub(crate) fn heartbeat(&mut self) {
         let FollowerProgress { matched, sent_commit, .. } = *self.progress;
         self.progress.sent_commit = sent_commit.max(self.journal.commit().min(matched));
@@ -45,12 +46,12 @@ impl PeerSender<'_> {
         self.send_entries(prev, Vec::new());
     }
 
-    /// Asks whether overdue entries have come, or takes up a snapshot that stands still.
+    /// Probes for overdue entries, or resumes a stalled snapshot transfer.
     pub(crate) fn check_for_loss(&mut self) {
         if self.progress.is_overdue(self.context.now, self.context.reply_timeout()) {
             mark!(RaftLossSuspected);
-            // If what to ask about is gone, so is what may have to be sent again: the flush begins a
-            // snapshot.
+            // If the previous position is compacted, so are the entries to resend, and the next
+            // flush starts a snapshot transfer.
             match self.prev_position() {
                 Some(prev) => self.send_entries(prev, Vec::new()),
                 None => self.progress.probe_at(self.progress.next),
@@ -86,9 +87,9 @@ impl PeerSender<'_> {
         self.notify_commit();
     }
 
-    /// Followers apply what they know to be committed, so watchers there should not wait for the
-    /// next heartbeat. While entries are on their way to be committed, more will be said soon: by
-    /// the message with the next entries, or here once the last of them is.
+    /// Notifies the follower once the whole log is committed, so that its watchers need not wait
+    /// for the next heartbeat. While entries are uncommitted, the commit index follows soon anyway:
+    /// with the next entries, or from here after the last one commits.
     fn notify_commit(&mut self) {
         let last = self.journal.last();
         if self.progress.sent_commit < last.index && self.journal.commit() == last.index {
@@ -97,7 +98,8 @@ impl PeerSender<'_> {
         }
     }
 
-    /// Begins with the newest snapshot, or waits for one that reaches what is in memory.
+    /// Starts sending the latest snapshot, or waits for one that leaves no gap before the in-memory
+    /// log.
     fn start_snapshot(&mut self) {
         let is_usable =
             |meta: &&SnapshotMeta| meta.position.index >= self.journal.log().base().index;
@@ -125,7 +127,7 @@ impl PeerSender<'_> {
         self.context.send(self.journal, self.to, body);
     }
 
-    /// The entries of one message, and their bytes.
+    /// Returns the entries for the next message and their size in bytes.
     fn next_entries(&self) -> (Vec<LogEntry>, usize) {
         let log = self.journal.log();
         let limit = self.context.options.append_bytes_max;
@@ -133,7 +135,7 @@ impl PeerSender<'_> {
         log.copy(self.progress.next, log.last().index, bytes_max)
     }
 
-    /// The position before the next entry, unless it is gone.
+    /// Returns the position before the next entry, or `None` if it is compacted.
     fn prev_position(&self) -> Option<LogPosition> {
         let before = LogIndex::new(self.progress.next.get() - 1);
         self.journal.log().position_of(before)

@@ -1,8 +1,8 @@
-//! What a leader knows of one member's log.
+//! The leader's view of each follower's log.
 //!
-//! A follower is *probed* with one message at a time until the place where its log leaves the
-//! leader's is found; then entries are *replicated* to it, several messages at a time, bounded in
-//! number and bytes; and it is sent a *snapshot* when the entries that it lacks are gone.
+//! The leader *probes* a follower with one message at a time until it finds where their logs
+//! diverge. It then *replicates* entries with several messages in flight, limited in number and
+//! size. If the entries that the follower needs are compacted, the leader sends a *snapshot*.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -14,44 +14,43 @@ use crate::pacer::Pacer;
 use crate::snapshot_send::SnapshotSender;
 use crate::{ProgressState, ProgressView, RaftOptions};
 
-/// One member's log, as far as is known.
+/// The replication progress of one follower.
 #[derive(Debug)]
 pub(crate) struct FollowerProgress {
-    /// The member has this entry and all before it, durably.
+    /// The last index that the follower has durably replicated.
     pub(crate) matched: LogIndex,
     /// The next entry to send.
     pub(crate) next: LogIndex,
-    /// The newest round that it answered.
+    /// The latest heartbeat round that the follower acknowledged.
     pub(crate) round: u64,
-    /// The commit index that it was told.
+    /// The commit index sent to the follower.
     pub(crate) sent_commit: LogIndex,
     pub(crate) state: ReplicationState,
-    /// It was sent a snapshot and has yet to catch up from there: the log behind this entry is kept
-    /// for it, or it would need the next snapshot when it has this one.
+    /// Set while the follower catches up from a snapshot. The leader retains the log after this
+    /// index, or the follower would need another snapshot right after this one.
     pub(crate) catch_up_from: Option<LogIndex>,
-    /// When it was heard last.
     pub(crate) last_seen: Time,
-    /// What the link to it bears. Heartbeats are timed, since their answers wait for no disk.
+    /// Limits the bytes in flight. It times heartbeats, since their replies do not wait for the
+    /// disk.
     pub(crate) pacer: Pacer,
 }
 
-/// How entries are sent to it.
 #[derive(Debug)]
 pub(crate) enum ReplicationState {
-    /// One message at a time: whether the logs meet before `next` is not known.
+    /// Sends one message at a time, until the logs are known to match before `next`.
     Probe {
-        /// When the last one was sent, while its answer is awaited.
+        /// The send time of the outstanding probe, if any.
         sent_at: Option<Time>,
-        /// The last one may be lost: the next carries no entries.
+        /// Whether the last probe may be lost. A retry carries no entries.
         is_retry: bool,
     },
-    /// As fast as the window allows.
+    /// Sends entries as fast as the window allows.
     Replicate(InFlightWindow),
-    /// A snapshot first; `None` while there is none that helps.
+    /// Sends a snapshot. `None` while no snapshot is recent enough.
     Snapshot(Option<SnapshotSender>),
 }
 
-/// Messages with entries that were not answered yet.
+/// Unacknowledged messages with entries.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightWindow {
     appends: VecDeque<InFlightAppend>,
@@ -78,14 +77,14 @@ impl InFlightWindow {
 
     fn release(&mut self, matched: LogIndex) {
         while self.appends.front().is_some_and(|append| append.last <= matched) {
-            let append = self.appends.pop_front().expect("there is a first flight");
+            let append = self.appends.pop_front().expect("window is not empty");
             self.bytes -= append.bytes.min(self.bytes);
         }
     }
 }
 
 impl FollowerProgress {
-    /// A member of which nothing is known; its log is tried at `next`.
+    /// Starts probing a follower at `next`.
     pub(crate) fn new(next: LogIndex) -> Self {
         Self {
             matched: LogIndex::ZERO,
@@ -108,13 +107,14 @@ impl FollowerProgress {
         ProgressView { matched: self.matched, next: self.next, state }
     }
 
-    /// Whether it is replicated to, and its window has room for another message.
+    /// Returns whether the state is `Replicate` and both the window and the pacer allow another
+    /// message.
     pub(crate) fn can_send(&self, options: &RaftOptions) -> bool {
         matches!(&self.state, ReplicationState::Replicate(window) if window.can_send(options))
             && self.pacer.can_send(self.in_flight_bytes())
     }
 
-    /// Bytes of entries or of a snapshot that are on their way to it.
+    /// Returns the size of the unacknowledged entries or snapshot chunks.
     pub(crate) fn in_flight_bytes(&self) -> usize {
         match &self.state {
             ReplicationState::Replicate(window) => window.bytes,
@@ -123,7 +123,7 @@ impl FollowerProgress {
         }
     }
 
-    /// Tells the pace how long the messages took that an acknowledgement up to `last` answers.
+    /// Reports the round-trip times of the messages up to `last` to the pacer.
     pub(crate) fn record_rtts(&mut self, last: LogIndex, now: Time, options: &RaftOptions) {
         let ReplicationState::Replicate(window) = &self.state else { return };
         for append in window.appends.iter().take_while(|append| append.last <= last) {
@@ -131,7 +131,7 @@ impl FollowerProgress {
         }
     }
 
-    /// Entries up to `last` were replicated to it.
+    /// Records that entries up to `last` were sent.
     pub(crate) fn on_sent(&mut self, last: LogIndex, bytes: usize, now: Time) {
         if let ReplicationState::Replicate(window) = &mut self.state {
             window.push(last, bytes, now);
@@ -139,7 +139,7 @@ impl FollowerProgress {
         self.next = last.next();
     }
 
-    /// The member has everything up to `last`. Returns whether that is news.
+    /// Records that the follower has all entries up to `last`. Returns whether `matched` advanced.
     pub(crate) fn on_matched(&mut self, last: LogIndex) -> bool {
         let has_advanced = last > self.matched;
         if has_advanced {
@@ -160,16 +160,16 @@ impl FollowerProgress {
         has_advanced
     }
 
-    /// The logs do not meet at `prev`; the member's may still match up to where `next` is.
+    /// Handles a mismatch at `prev`. The logs may still match before `next`.
     pub(crate) fn on_mismatch(&mut self, prev: LogIndex, next: LogIndex) {
         match &self.state {
-            // A peer may name any number, so it is not counted on from.
+            // `prev` comes from the peer, so incrementing it could overflow.
             ReplicationState::Probe { .. } if prev.get() != self.next.get() - 1 => {
                 mark!(RaftMismatchStale)
             }
             ReplicationState::Replicate(_) if prev <= self.matched => mark!(RaftMismatchStale),
-            // It has lost what it acknowledged and does not know. Or the answer is an old one: then it
-            // says again what it has.
+            // Either the follower has lost acknowledged entries without noticing, or the reply is
+            // stale. In the latter case, the next probe restores `matched`.
             ReplicationState::Probe { .. } if prev == self.matched && prev > LogIndex::ZERO => {
                 self.on_entries_lost(next);
             }
@@ -180,15 +180,15 @@ impl FollowerProgress {
         }
     }
 
-    /// The member has lost entries: it may have nothing of what it acknowledged.
+    /// Resets the progress, since the follower may have lost any entry that it acknowledged.
     pub(crate) fn on_entries_lost(&mut self, next: LogIndex) {
         mark!(RaftMatchForgotten);
         self.matched = LogIndex::ZERO;
         self.probe_at(next);
     }
 
-    /// The member knows more to be committed than the leader has. The next probe carries entries, by which it
-    /// can [tell](crate::Denial).
+    /// Handles a follower that has committed past the end of the leader's log. The next probe
+    /// carries entries, so that the follower can detect the [conflict](crate::CommitConflict).
     pub(crate) fn on_ahead(&mut self, now: Time, reply_timeout: Duration) {
         if matches!(self.state, ReplicationState::Probe { sent_at: Some(sent_at), .. } if now.since(sent_at) >= reply_timeout)
         {
@@ -196,7 +196,7 @@ impl FollowerProgress {
         }
     }
 
-    /// A message of this member came although a probe is unanswered: it may be lost.
+    /// Records a message from the follower, and retries a probe that has timed out.
     pub(crate) fn on_contact(&mut self, now: Time, reply_timeout: Duration) {
         self.last_seen = now;
         if let ReplicationState::Probe { sent_at: Some(sent_at), .. } = self.state
@@ -207,13 +207,13 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether entries were sent so long ago that their loss should be found out.
+    /// Returns whether the oldest message in flight has timed out.
     pub(crate) fn is_overdue(&self, now: Time, reply_timeout: Duration) -> bool {
         matches!(&self.state, ReplicationState::Replicate(window)
             if window.appends.front().is_some_and(|append| now.since(append.sent_at) >= reply_timeout))
     }
 
-    /// Goes back to one message at a time.
+    /// Switches to probing at `next`.
     pub(crate) fn probe_at(&mut self, next: LogIndex) {
         self.next = next;
         self.state = ReplicationState::Probe { sent_at: None, is_retry: false };
@@ -224,7 +224,7 @@ impl FollowerProgress {
     }
 }
 
-/// The progress of every other member, ascending.
+/// The progress of every other member, sorted by id.
 #[derive(Debug, Default)]
 pub(crate) struct ProgressTable(Vec<(MemberId, FollowerProgress)>);
 
@@ -251,7 +251,7 @@ impl ProgressTable {
         self.0.is_empty()
     }
 
-    /// Keeps exactly these members; new ones are tried at `next`.
+    /// Keeps exactly `members`. New members are probed at `next`.
     pub(crate) fn reconcile(&mut self, members: impl Iterator<Item = MemberId>, next: LogIndex) {
         let mut before = core::mem::take(&mut self.0);
         for member in members {
@@ -281,10 +281,10 @@ mod tests {
         window.push(index(1), 3, Time::ZERO);
         assert!(window.can_send(&options));
         window.push(index(2), 3, Time::ZERO);
-        assert!(!window.can_send(&options), "two messages are under way");
+        assert!(!window.can_send(&options), "two messages are in flight");
         window.release(index(2));
         window.push(index(3), 30, Time::ZERO);
-        assert!(!window.can_send(&options), "ten bytes are under way");
+        assert!(!window.can_send(&options), "ten bytes are in flight");
         window.release(index(3));
         assert!(window.can_send(&options));
     }
@@ -305,13 +305,13 @@ mod tests {
         progress.on_mismatch(index(8), index(4));
         assert_eq!(progress.next, index(4));
         progress.on_mismatch(index(8), index(2));
-        assert_eq!(progress.next, index(4), "the answer to an older probe says nothing");
+        assert_eq!(progress.next, index(4), "a reply to an older probe is ignored");
         progress.on_mismatch(index(u64::MAX), index(2));
-        assert_eq!(progress.next, index(4), "nor does one to no probe at all");
+        assert_eq!(progress.next, index(4), "an unsolicited reply is ignored");
         progress.on_matched(index(2));
         assert!(
             matches!(progress.state, ReplicationState::Probe { .. }),
-            "the probe asked about 3"
+            "the probe is for index 3"
         );
         progress.on_matched(index(3));
         assert!(matches!(progress.state, ReplicationState::Replicate(_)));
@@ -325,7 +325,7 @@ mod tests {
         progress.on_mismatch(index(5), index(2));
         assert_eq!((progress.matched, progress.next), (index(0), index(2)));
         progress.on_mismatch(index(1), index(1));
-        assert_eq!(progress.next, index(1), "the search goes on");
+        assert_eq!(progress.next, index(1), "probing continues");
     }
 
     #[test]
@@ -333,7 +333,7 @@ mod tests {
         let ids = |numbers: &[u64]| numbers.iter().map(|id| MemberId::new(*id)).collect::<Vec<_>>();
         let mut table = ProgressTable::default();
         table.reconcile(ids(&[1, 3]).into_iter(), index(4));
-        table.get_mut(MemberId::new(3)).expect("it was added").matched = index(2);
+        table.get_mut(MemberId::new(3)).expect("member exists").matched = index(2);
         table.reconcile(ids(&[2, 3]).into_iter(), index(9));
         assert_eq!(table.get(MemberId::new(3)).map(|progress| progress.matched), Some(index(2)));
         assert_eq!(table.get(MemberId::new(2)).map(|progress| progress.next), Some(index(9)));

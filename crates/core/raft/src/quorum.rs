@@ -1,11 +1,12 @@
-//! What a quorum is: a majority of the voters and, while a change is under way, also a majority of
-//! the voters before (Raft §6). Any two quorums that may act at the same time share a member.
+//! Quorum calculations. A quorum is a majority of the voters and, in a joint membership, also a
+//! majority of the old voters (Raft §6). Any two quorums that can be active at the same time
+//! overlap.
 
 use synod_base::MemberId;
 
 use crate::Membership;
 
-/// Whether a quorum consists of members that satisfy the claim.
+/// Returns whether the members that satisfy `predicate` form a quorum.
 pub(crate) fn is_quorum(membership: &Membership, predicate: impl Fn(MemberId) -> bool) -> bool {
     let is_majority = |voters: &[MemberId]| {
         voters.iter().filter(|member| predicate(**member)).count() >= majority(voters)
@@ -15,7 +16,7 @@ pub(crate) fn is_quorum(membership: &Membership, predicate: impl Fn(MemberId) ->
         && (!membership.is_joint() || is_majority(membership.outgoing()))
 }
 
-/// The largest value that a quorum has reached.
+/// Returns the highest value that a quorum has reached.
 pub(crate) fn highest_reached(membership: &Membership, value_of: impl Fn(MemberId) -> u64) -> u64 {
     let reached = majority_value(membership.voters(), &value_of);
     if membership.is_joint() {
@@ -25,7 +26,8 @@ pub(crate) fn highest_reached(membership: &Membership, value_of: impl Fn(MemberI
     }
 }
 
-/// Quadratic, which for a handful of voters beats sorting into memory of its own.
+/// Returns the highest value that a majority of `voters` has reached. This is quadratic, but for a
+/// few voters it is faster than allocating and sorting.
 fn majority_value(voters: &[MemberId], value_of: &impl Fn(MemberId) -> u64) -> u64 {
     let needed = majority(voters);
     let is_reached =
@@ -46,7 +48,7 @@ mod tests {
 
     use super::*;
 
-    /// A joint membership; with no voters before, a plain one.
+    /// Builds a membership, which is joint unless `outgoing` is empty.
     fn joint(voters: &[MemberId], outgoing: &[MemberId]) -> Membership {
         let mut bytes = Vec::new();
         for members in [voters, outgoing, &[]] {
@@ -61,7 +63,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against the definition: try every value, and count in both halves.
+        /// The reference tries every value and counts both the old and the new voters.
         #[test]
         fn matches_brute_force(
             incoming in proptest::collection::btree_set(1_u64..9, 1..6),
@@ -80,7 +82,7 @@ mod tests {
             let expected = (0..=6)
                 .rev()
                 .find(|value| is_majority(&incoming, *value) && is_majority(&outgoing, *value))
-                .expect("everyone has reached zero");
+                .expect("every member has reached zero");
             prop_assert_eq!(highest_reached(&membership, |member| value_of(&values, member.get())), expected);
             for value in 1..=6 {
                 let predicate = |member: MemberId| value_of(&values, member.get()) >= value;

@@ -1,12 +1,12 @@
-//! The member as a value: its state, what goes in, and what comes out.
+//! The state machine of one Raft member.
 //!
-//! The sub-protocols live in files of their own, and none of them knows this one. Here each input
-//! finds its handler, each handler is lent what it needs, and what one sub-protocol decides reaches the
-//! others that it concerns.
+//! Each sub-protocol has its own module, which does not depend on this one. This module dispatches
+//! inputs to their handlers, lends each handler the state that it needs, and propagates events
+//! between sub-protocols.
 
 #![expect(
     clippy::redundant_closure_for_method_calls,
-    reason = "a method's path fits one lifetime of its handler, and a closure fits all"
+    reason = "a method path fixes the handler's lifetime, while a closure is generic over it"
 )]
 
 use core::iter;
@@ -50,11 +50,10 @@ pub struct Raft {
 }
 
 impl Raft {
-    /// A member as its disk remembers it. The only voter of a cluster leads at once.
+    /// Restores a member from its persisted state. A sole voter becomes leader immediately.
     ///
     /// # Panics
-    /// When what was restored contradicts itself: a gap in the log, or an entry of a term that the
-    /// hard state does not know.
+    /// Panics if the log has a gap, or an entry with a later term than the hard state.
     #[must_use]
     pub fn open(
         now: Time,
@@ -66,11 +65,11 @@ impl Raft {
         Self::open_at(now, options, seed, restored, base)
     }
 
-    /// As [`open`](Self::open), with a state machine that has come further than the snapshot: to `base`,
-    /// a committed entry. What was restored of the log and the membership begins there.
+    /// Like [`open`](Self::open), for a state machine that has advanced past the snapshot to
+    /// `base`, a committed entry. The restored log and membership start at `base`.
     ///
     /// # Panics
-    /// As `open`.
+    /// Panics under the same conditions as `open`.
     #[must_use]
     pub fn open_at(
         now: Time,
@@ -98,32 +97,31 @@ impl Raft {
         (raft, outputs)
     }
 
-    /// An earlier life knew this entry to be committed. No leader makes the member drop it. It is applied only
-    /// when a leader confirms it.
+    /// Records an entry that was known to be committed before a restart. No leader can make the
+    /// member drop it, but it is applied only after a leader confirms it.
     pub fn restore_commit(&mut self, committed: LogPosition) {
         self.journal.restore_commit(committed);
     }
 
-    /// The first leader that was seen to lack committed entries. Its message was dropped, and the member is to be
-    /// stopped: the cluster has lost writes.
+    /// Returns the first conflict with a leader that lacks committed entries. The leader's message
+    /// was dropped. The caller must stop the member, because the cluster has lost writes.
     #[must_use]
     pub const fn commit_conflict(&self) -> Option<CommitConflict> {
         self.commit_conflict
     }
 
-    /// Takes one input and does what follows from it: [`take`](Self::handle), then
-    /// [`flush`](Self::flush).
+    /// Calls [`handle`](Self::handle) and then [`flush`](Self::flush).
     pub fn step(&mut self, now: Time, input: RaftInput) -> RaftOutputs {
         self.handle(now, input);
         self.flush(now)
     }
 
-    /// Takes an input. What follows from it comes with the next [`flush`](Self::flush): commands
-    /// taken together share one write and one message per follower.
+    /// Handles an input. The next [`flush`](Self::flush) returns its outputs, so commands between
+    /// two flushes share one disk write and one message per follower.
     ///
     /// # Panics
-    /// When a report is about something that was never asked for, or an invariant of Raft is
-    /// broken. What a peer says never panics.
+    /// Panics on a completion for an operation that was never requested, or if a Raft invariant is
+    /// violated. Peer messages never cause a panic.
     pub fn handle(&mut self, now: Time, input: RaftInput) {
         self.context.now = self.context.now.max(now);
         match input {
@@ -162,34 +160,34 @@ impl Raft {
         }
     }
 
-    /// What is to be done after the inputs taken since the last time, in order.
+    /// Returns the outputs for all inputs since the last flush, in execution order.
     #[must_use]
     pub fn flush(&mut self, now: Time) -> RaftOutputs {
         self.context.now = self.context.now.max(now);
         self.advance_commit();
         self.forwarder().flush();
         let mut outputs = RaftOutputs::new();
-        // Messages name the ticket that is given out here. So whatever appends, or changes term or vote,
-        // comes before, and what comes after only reads the log and sends.
+        // Messages refer to the ticket that is issued here. All changes to the log, term or vote
+        // must therefore come before this line; later code only reads the log and sends.
         outputs.extend(self.journal.take_persist().map(RaftOutput::Persist));
         self.read_handler().flush_requests();
         self.flush_as_leader();
         outputs.append(&mut self.context.outputs);
         self.apply_committed(&mut outputs);
-        // A member that has nothing to wait for is not to be woken.
+        // Avoid waking a member that has no pending requests.
         if self.proposals.is_empty() && self.reads.is_empty() {
             self.context.timers.clear(RaftTimer::Deadline);
         }
         outputs
     }
 
-    /// When to pass [`RaftInput::Timeout`], if nothing else happens before.
+    /// Returns the time at which to pass [`RaftInput::Timeout`], unless another input arrives
+    /// first.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         self.context.timers.next()
     }
 
-    /// The state at a glance.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
         let journal = &self.journal;
@@ -211,7 +209,7 @@ impl Raft {
         }
     }
 
-    /// What the member is at present, without the rest of its [`status`](Self::status).
+    /// Returns the role without computing the full [`status`](Self::status).
     #[must_use]
     pub fn role(&self) -> RaftRole {
         match &self.role {
@@ -222,47 +220,48 @@ impl Raft {
         }
     }
 
-    /// The membership that counts: that of the newest entry that has one, committed or not.
+    /// Returns the effective membership: the latest one in the log, committed or not.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         self.journal.membership()
     }
 
-    /// The newest membership that is known to be committed: while a change is not, members that go
-    /// by the older one may still be needed.
+    /// Returns the latest membership known to be committed. Its members may still be needed until a
+    /// newer one commits.
     #[must_use]
     pub fn committed_membership(&self) -> &Membership {
         self.journal.committed_membership()
     }
 
-    /// An entry that is in memory.
+    /// Returns the entry at `index` if it is in memory.
     #[must_use]
     pub fn entry(&self, index: LogIndex) -> Option<&LogEntry> {
         self.journal.log().entry(index)
     }
 
-    /// The position at an index, if it is in memory or just before.
+    /// Returns the position at `index` if it is in the in-memory log or directly precedes it.
     #[must_use]
     pub fn position_of(&self, index: LogIndex) -> Option<LogPosition> {
         self.journal.log().position_of(index)
     }
 
-    /// What a leader knows of the other members, ascending; nothing on others.
+    /// Returns the replication progress of the other members, sorted by id. Empty unless this
+    /// member is the leader.
     pub fn progress(&self) -> impl Iterator<Item = (MemberId, ProgressView)> {
         let others =
             self.role.as_leader().into_iter().flat_map(|leader_state| leader_state.progress.iter());
         others.map(|(member, progress)| (member, progress.view()))
     }
 
-    /// Whether a command of this length would get a place in the log at once. Only a leader's does,
-    /// unless too much is uncommitted or leadership is being handed over.
+    /// Returns whether a command of `len` bytes can be appended immediately. That requires a leader
+    /// that is within its limit of uncommitted bytes and is not transferring leadership.
     #[must_use]
     pub fn can_append(&self, len: usize) -> bool {
         forward::can_append(&self.role, self.transfer.is_pending(), &self.context.options, len)
     }
 }
 
-/// Messages.
+/// Message dispatch.
 impl Raft {
     fn on_message(&mut self, from: MemberId, RaftMessage { term, body }: RaftMessage) {
         if from == self.context.id || term.get() > COUNTER_MAX {
@@ -271,7 +270,7 @@ impl Raft {
         }
         let current_term = self.journal.term();
         match body {
-            // These two speak of a term that nobody has entered yet.
+            // These two messages carry a future term, which must not be entered.
             MessageBody::PreVote { last } => self.election_handler().on_pre_vote(from, term, last),
             MessageBody::PreVoteResponse { granted: true } => {
                 self.step_election(|election| election.on_pre_vote_granted(from, term));
@@ -342,8 +341,8 @@ impl Raft {
         }
     }
 
-    /// A message of a term that is over. Whoever acts in it is told, so that a member that is ahead
-    /// for whatever reason does not stay alone with its term.
+    /// Handles a message from an earlier term. Stale leaders and candidates get a reply with the
+    /// current term, so that a member whose term is ahead does not stay isolated.
     fn on_stale_message(&mut self, from: MemberId, body: &MessageBody) {
         match body {
             MessageBody::AppendEntries { .. } | MessageBody::SnapshotChunk { .. } => {
@@ -385,7 +384,8 @@ impl Raft {
         }
     }
 
-    /// Whether these positions of the leader's log contradict what is committed. If so, that is noted.
+    /// Returns whether `positions` of the leader's log conflict with committed entries, and records
+    /// the first conflict.
     fn detect_commit_conflict(
         &mut self,
         leader: MemberId,
@@ -397,7 +397,7 @@ impl Raft {
     }
 }
 
-/// What concerns several sub-protocols.
+/// Events that involve several sub-protocols.
 impl Raft {
     fn on_timeout(&mut self) {
         while let Some(timer) = self.context.timers.take_due(self.context.now) {
@@ -439,7 +439,7 @@ impl Raft {
     fn on_snapshot_created(&mut self, snapshot: SnapshotMeta) {
         assert!(
             snapshot.position.index <= self.apply_window.applied(),
-            "a snapshot holds what was applied"
+            "a snapshot must not exceed the applied index"
         );
         if self.journal.on_snapshot_created(snapshot) {
             self.compact();
@@ -467,17 +467,17 @@ impl Raft {
         self.context.outputs.push(RaftOutput::InstallSnapshot { snapshot });
     }
 
-    /// Takes a step of an election, and takes office if that step wins it.
+    /// Runs one election step, and starts leading if it wins the election.
     fn step_election(&mut self, step: impl FnOnce(&mut ElectionHandler<'_>) -> ElectionOutcome) {
         if step(&mut self.election_handler()) == ElectionOutcome::Elected {
             self.receive_state.discard();
             self.on_leader_known(self.context.id);
             self.read_handler().on_elected();
-            self.replicator().expect("it was elected").send_heartbeats();
+            self.replicator().expect("member is the leader").send_heartbeats();
         }
     }
 
-    /// The leader of the present term was heard. Returns false when that cannot be.
+    /// Follows `leader`. Returns `false` if the current term has another leader.
     fn follow(&mut self, leader: MemberId) -> bool {
         let claim = self.election_handler().follow(leader);
         if claim == LeaderClaim::New {
@@ -544,14 +544,16 @@ impl Raft {
     }
 }
 
-/// The handlers, each with what it borrows. Only a leader has a changer, a handover and a replicator.
+/// Handler constructors. The change handler, transfer handler and replicator exist only on the
+/// leader.
 impl Raft {
     const fn election_handler(&mut self) -> ElectionHandler<'_> {
         let Self { role, randomized_timeout, reads, journal, context, .. } = self;
         ElectionHandler { role, randomized_timeout, reads, journal, context }
     }
 
-    /// Follows the sender of these entries, unless no leader can have sent them.
+    /// Follows the sender and returns a handler for its entries, unless no correct leader could
+    /// have sent them.
     fn follower_if_valid(
         &mut self,
         leader: MemberId,

@@ -1,15 +1,16 @@
-//! Linearizable reads without a write (ReadIndex; thesis §6.4).
+//! Linearizable reads without a log write (ReadIndex; thesis §6.4).
 //!
-//! A leader may answer a read from its state once it knows that it was still the leader after the
-//! read began, and once that state has everything that was committed when the read began. The
-//! first is found out by a *round*: heartbeats carry one counter that only rises, and a quorum of
-//! answers to a round confirms all reads queued before it was sent. All reads of a flush share one.
-//! The second needs an entry of the leader's own term to be committed (thesis §6.4, step 1).
+//! A leader may serve a read once it knows that it was still the leader after the read started, and
+//! once its state includes everything committed before the read. A heartbeat *round* establishes
+//! the first: heartbeats carry an increasing counter, and a quorum of replies to a round confirms
+//! all reads queued before the round was sent. The reads of one flush share a round. The second
+//! requires a committed entry of the leader's own term (thesis §6.4, step 1).
 //!
-//! A follower asks the leader for the index and answers from its own state. Its questions carry
-//! numbers that no other question has, not even before a restart, so an answer can't be taken for
-//! that of a later question. It does answer all earlier ones: what it tells is newer than they ask
-//! for. So whatever is lost, by the network or with a leader, it is enough to ask the newest again.
+//! A follower requests the read index from the leader and serves the read from its own state.
+//! Request ids are unique, even across restarts, so a reply cannot be mistaken for the reply to a
+//! later request. A reply does satisfy all earlier requests, since its index is recent enough for
+//! them. After a lost message or a leader change, it is therefore enough to resend the latest
+//! request.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -22,24 +23,25 @@ use crate::journal::RaftJournal;
 use crate::role::{LeaderState, RoleState};
 use crate::{MessageBody, RaftError, RaftMessage, RaftOutput, RaftToken};
 
-/// The reads that wait: on a leader for a round, on any other member for the leader's answer.
+/// Reads that wait for a heartbeat round (on the leader) or for the leader's reply (on other
+/// members).
 #[derive(Debug)]
 pub(crate) struct ReadQueue {
-    /// A leader's, in order of rounds.
+    /// Reads on the leader, ordered by round.
     queued: VecDeque<LeaderRead>,
-    /// Taken since the last flush: they share a question.
+    /// Reads received since the last flush, which will share one request.
     unbatched: Vec<RaftToken>,
-    /// Oldest first.
+    /// Requests to the leader, oldest first.
     requests: VecDeque<ReadIndexRequest>,
     next_id: u64,
-    /// The present leader has not been asked the newest.
+    /// Whether the latest request still has to be sent to the current leader.
     needs_send: bool,
-    /// It was asked and has not answered. What is asked meanwhile shares the next message; should
-    /// question or answer be lost, the newest is repeated.
+    /// Whether a request awaits the leader's reply. Reads that arrive meanwhile share the next
+    /// message. If the request or reply is lost, the latest request is sent instead.
     is_in_flight: bool,
 }
 
-/// Finds out which index a read has to wait for.
+/// Determines the index that each read must wait for.
 pub(crate) struct ReadIndexHandler<'a> {
     pub(crate) reads: &'a mut ReadQueue,
     pub(crate) role: &'a RoleState,
@@ -65,7 +67,7 @@ struct ReadIndexRequest {
     id: u64,
     deadline: Time,
     tokens: Vec<RaftToken>,
-    /// The answer. The log may not be there yet.
+    /// The index from the leader's reply. The local log may not have reached it yet.
     index: Option<LogIndex>,
 }
 
@@ -81,13 +83,13 @@ impl ReadQueue {
         }
     }
 
-    /// Whether no read waits, of this member or another.
+    /// Returns whether no local or remote read is pending.
     pub(crate) fn is_empty(&self) -> bool {
         self.queued.is_empty() && self.requests.is_empty()
     }
 
-    /// One round at a time: reads that come in meanwhile share the next one. Should a round be lost,
-    /// the next heartbeat takes its place.
+    /// Returns whether queued reads need a new round now. Only one round runs at a time, and reads
+    /// that arrive meanwhile share the next. If a round is lost, the next heartbeat replaces it.
     pub(crate) fn needs_round(&self, leader_state: &LeaderState) -> bool {
         self.queued.back().is_some_and(|read| read.round > leader_state.round)
             && leader_state.pending_rounds.is_empty()
@@ -104,14 +106,14 @@ impl ReadQueue {
         self.is_in_flight = false;
     }
 
-    /// Somebody leads a new term.
+    /// Schedules the latest request to be sent to the new leader.
     pub(crate) const fn on_leader_known(&mut self) {
         self.is_in_flight = false;
         self.needs_send = true;
     }
 
-    /// A leader that steps down can tell nothing: its own reads are asked of the next one. Other
-    /// members ask again by themselves.
+    /// Turns a former leader's local reads into requests for the next leader. Remote reads are
+    /// dropped, since their members retry them.
     pub(crate) fn on_stepped_down(&mut self) {
         for read in core::mem::take(&mut self.queued) {
             let ReadOrigin::Local { token, deadline } = read.origin else { continue };
@@ -131,7 +133,7 @@ impl ReadQueue {
         self.needs_send = true;
     }
 
-    /// The newest question, if it has no answer.
+    /// Returns the id of the latest request if it has no reply yet.
     fn latest_pending_id(&self) -> Option<u64> {
         self.requests.back().filter(|request| request.index.is_none()).map(|newest| newest.id)
     }
@@ -151,12 +153,12 @@ impl ReadIndexHandler<'_> {
         if let Some(leader_state) = self.role.as_leader() {
             self.queue(leader_state, ReadOrigin::Remote { member: from, id });
         } else {
-            // Its next leader will be asked.
+            // The sender will retry with the next leader.
             mark!(RaftReadIndexMisdirected);
         }
     }
 
-    /// A new leader answers its own questions.
+    /// Moves a new leader's pending requests into its own queue.
     pub(crate) fn on_elected(&mut self) {
         let Some(leader_state) = self.role.as_leader() else { return };
         for request in core::mem::take(&mut self.reads.requests) {
@@ -169,7 +171,7 @@ impl ReadIndexHandler<'_> {
         }
     }
 
-    /// The answer may be lost.
+    /// Resends the latest request, whose reply may be lost.
     pub(crate) fn retry(&mut self) {
         self.reads.is_in_flight = false;
         if self.reads.latest_pending_id().is_some() {
@@ -179,7 +181,7 @@ impl ReadIndexHandler<'_> {
         }
     }
 
-    /// Refuses reads that have waited too long. Returns the next deadline.
+    /// Rejects the reads whose deadline has passed. Returns the next deadline.
     pub(crate) fn expire(&mut self) -> Time {
         let now = self.context.now;
         let mut next = NEVER;
@@ -211,7 +213,8 @@ impl ReadIndexHandler<'_> {
         next
     }
 
-    /// Answers the questions whose index the log has reached, and asks the leader the newest.
+    /// Completes the requests whose index is committed locally, and sends the latest request to the
+    /// leader.
     pub(crate) fn flush_requests(&mut self) {
         let reads = &mut *self.reads;
         if !reads.unbatched.is_empty() {
@@ -221,7 +224,7 @@ impl ReadIndexHandler<'_> {
         while let Some(index) = reads.requests.front().and_then(|first| first.index)
             && index <= self.journal.commit()
         {
-            let request = reads.requests.pop_front().expect("there is a first");
+            let request = reads.requests.pop_front().expect("queue is not empty");
             let ready = request.tokens.into_iter();
             self.context.outputs.extend(ready.map(|token| RaftOutput::ReadReady { token, index }));
         }
@@ -237,7 +240,7 @@ impl ReadIndexHandler<'_> {
         }
     }
 
-    /// Answers the reads whose round is confirmed.
+    /// Completes the reads whose round is confirmed.
     pub(crate) fn flush_queued(&mut self) {
         let Some(leader_state) = self.role.as_leader() else { return };
         while leader_state.has_committed_in_term(self.journal)
@@ -254,7 +257,7 @@ impl ReadIndexHandler<'_> {
                 ReadOrigin::Remote { member, id } => {
                     let body = MessageBody::ReadIndexResponse { id, index };
                     let message = RaftMessage { term: self.journal.term(), body };
-                    // An own entry is committed, so the term is durable.
+                    // An entry of this term is committed, so the term is durable.
                     RaftOutput::Send { to: member, message, after: None }
                 }
             });

@@ -1,15 +1,15 @@
 //! The leader's side of log replication (Raft §5.3).
 //!
-//! Entries go out with the flush that follows them, to every follower whose window has room; what
-//! comes in while a window is full goes together with the next message. So messages grow with the
-//! load and nothing ever waits for a batch to fill. The leader's own disk works at the same time.
+//! Each flush sends new entries to every follower whose window is not full. Entries that arrive
+//! while a window is full share the next message. Messages therefore grow with the load, and
+//! nothing waits for a batch to fill. The leader writes to its own disk in parallel.
 //!
-//! Loss shows in two ways. A message behind a lost one does not fit, and is refused. And when
-//! nothing follows, a heartbeat finds entries overdue and asks whether they came.
+//! Loss is detected in two ways. The follower rejects a message that follows a lost one. If no
+//! message follows, the leader probes for overdue entries at a heartbeat.
 
 #![expect(
     clippy::redundant_closure_for_method_calls,
-    reason = "a method's path fits one lifetime of its handler, and a closure fits all"
+    reason = "a method path fixes the handler's lifetime, while a closure is generic over it"
 )]
 
 use synod_base::{Bytes, LogPosition, MemberId, mark};
@@ -22,7 +22,7 @@ use crate::role::LeaderState;
 use crate::timers::RaftTimer;
 use crate::{AppendOutcome, quorum};
 
-/// Sends to all followers, and takes their answers.
+/// Sends to all followers and handles their replies.
 pub(crate) struct Replicator<'a> {
     pub(crate) leader_state: &'a mut LeaderState,
     pub(crate) journal: &'a RaftJournal,
@@ -106,7 +106,7 @@ impl Replicator<'_> {
         let Some(progress) = self.leader_state.progress.get_mut(from) else { return };
         progress.last_seen = self.context.now;
         if is_done && snapshot.index <= self.journal.commit() {
-            // Its log stands at or behind a snapshot of what is committed.
+            // The follower's log has reached the snapshot, which covers only committed entries.
             self.leader_state.needs_commit_check |= progress.on_matched(snapshot.index);
         } else if let ReplicationState::Snapshot(Some(sender)) = &mut progress.state {
             sender.record_rtts(snapshot, next, &mut progress.pacer, self.context);
@@ -119,7 +119,7 @@ impl Replicator<'_> {
         self.for_each_peer(|peer| peer.check_for_loss());
     }
 
-    /// Starts a round of heartbeats. Alone, a leader keeps silent.
+    /// Starts a heartbeat round and, if there are other members, schedules the next one.
     pub(crate) fn send_heartbeats(&mut self) {
         self.start_round();
         if !self.leader_state.progress.is_empty() {
@@ -127,7 +127,7 @@ impl Replicator<'_> {
         }
     }
 
-    /// Sends a new round to everyone, and confirms it at once where nobody else votes.
+    /// Sends a new round to all followers. A sole voter confirms it immediately.
     pub(crate) fn start_round(&mut self) {
         self.leader_state.round += 1;
         self.leader_state.pending_rounds.push_back((self.leader_state.round, self.context.now));
@@ -135,7 +135,7 @@ impl Replicator<'_> {
         self.confirm_rounds();
     }
 
-    /// Sends what the windows allow.
+    /// Sends as much as each follower's window allows.
     pub(crate) fn flush(&mut self) {
         self.for_each_peer(|peer| peer.advance());
         if !self.context.timers.is_set(RaftTimer::Heartbeat)
@@ -153,7 +153,7 @@ impl Replicator<'_> {
         }
     }
 
-    /// Looks which rounds a quorum has answered.
+    /// Confirms the rounds that a quorum has acknowledged.
     fn confirm_rounds(&mut self) {
         let leader_state = &mut *self.leader_state;
         let acked_round = |member| {

@@ -1,4 +1,4 @@
-//! What a member is at the moment, with what only that role needs.
+//! The state that is specific to each Raft role.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -10,7 +10,8 @@ use crate::journal::RaftJournal;
 use crate::progress::{ProgressTable, ReplicationState};
 use crate::{EntryPayload, LogEntry, Membership, quorum};
 
-/// Election timeouts after which nobody waits for a member that catches up and is silent.
+/// The number of election timeouts after which the leader stops retaining entries for an
+/// unresponsive follower that is catching up.
 const CATCH_UP_IDLE_TIMEOUTS: u32 = 30;
 
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub(crate) enum RoleState {
     PreCandidate(VoteTally),
 }
 
-/// The answers to a campaign.
+/// The votes received in an election or pre-vote.
 #[derive(Debug)]
 pub(crate) struct VoteTally {
     granted: Vec<MemberId>,
@@ -30,39 +31,40 @@ pub(crate) struct VoteTally {
 
 #[derive(Debug, Default)]
 pub(crate) struct FollowerState {
-    /// The leader of the present term, once it was heard.
+    /// The leader of the current term, if known.
     pub(crate) leader: Option<MemberId>,
-    /// When it was heard last.
+    /// The time of the leader's last message.
     pub(crate) last_contact: Time,
-    /// The leader has handed over: campaign as soon as everything acknowledged is durable, if that
-    /// is before this time.
+    /// Set on the target of a leadership transfer, which campaigns if its log becomes durable
+    /// before this deadline.
     pub(crate) transfer_deadline: Option<Time>,
 }
 
 #[derive(Debug)]
 pub(crate) struct LeaderState {
     pub(crate) progress: ProgressTable,
-    /// Its first entry. Once that is committed, so is everything before (Raft §5.4.2).
+    /// The index of this term's first entry. Once it is committed, so are all earlier entries (Raft
+    /// §5.4.2).
     pub(crate) term_start: LogIndex,
-    /// Whether someone's progress changed since commitment was last looked at.
+    /// Whether any member's progress has changed since the commit index was last computed.
     pub(crate) needs_commit_check: bool,
-    /// Bytes of its own entries that are not committed.
+    /// The size of this term's uncommitted entries.
     pub(crate) uncommitted_bytes: usize,
-    /// The newest round of confirmation that was sent.
+    /// The latest heartbeat round sent.
     pub(crate) round: u64,
-    /// The newest round that a quorum has answered.
+    /// The latest round that a quorum has acknowledged.
     pub(crate) confirmed_round: u64,
-    /// When the rounds that are not confirmed yet were sent.
+    /// Unconfirmed rounds and their send times.
     pub(crate) pending_rounds: VecDeque<(u64, Time)>,
-    /// When the newest confirmed round was sent: then, it was certainly the leader.
+    /// The send time of the latest confirmed round, at which this member was certainly the leader.
     pub(crate) confirmed_at: Time,
-    /// How many commands it has taken of each member's stream. A member that starts again begins
-    /// another; the old one must stay known, for its messages may still come.
+    /// The number of commands accepted from each forwarding stream. A restarted member opens a new
+    /// stream, but the old one must be kept because its messages may still arrive.
     pub(crate) forwarded: BTreeMap<u64, u64>,
 }
 
 impl RoleState {
-    /// The leader of the present term, if the member `id` knows it.
+    /// Returns the leader of the current term, if known. `id` is this member.
     pub(crate) const fn leader(&self, id: MemberId) -> Option<MemberId> {
         match self {
             Self::Follower(follower_state) => follower_state.leader,
@@ -79,7 +81,8 @@ impl RoleState {
         if let Self::Leader(leader_state) = self { Some(leader_state) } else { None }
     }
 
-    /// Whether it leads, and a quorum has confirmed a round sent within an election timeout.
+    /// Returns whether this member is the leader and a quorum has confirmed a round sent within the
+    /// last election timeout.
     pub(crate) fn is_confirmed_leader(&self, journal: &RaftJournal, context: &RaftContext) -> bool {
         self.as_leader().is_some_and(|leader_state| {
             journal.membership().is_only_voter(context.id)
@@ -89,7 +92,7 @@ impl RoleState {
 }
 
 impl VoteTally {
-    /// A candidate begins with its own vote.
+    /// Creates a tally with the candidate's own vote.
     pub(crate) fn new(candidate: MemberId) -> Self {
         Self { granted: Vec::from([candidate]), rejected: Vec::new() }
     }
@@ -110,7 +113,7 @@ impl VoteTally {
     }
 
     pub(crate) fn reject(&mut self, member: MemberId) {
-        // A vote once given stands, whatever comes late.
+        // A delayed rejection does not revoke a granted vote.
         if !self.granted.contains(&member) && !self.rejected.contains(&member) {
             self.rejected.push(member);
         }
@@ -136,7 +139,7 @@ impl LeaderState {
         }
     }
 
-    /// Adds an entry of the leader's own to the log.
+    /// Appends an entry of the current term to the log.
     pub(crate) fn append(
         &mut self,
         journal: &mut RaftJournal,
@@ -148,21 +151,21 @@ impl LeaderState {
         position
     }
 
-    /// Whether it has committed an entry of its own term: it then knows everything that was
-    /// committed before.
+    /// Returns whether the leader has committed an entry of its own term. Only then does its commit
+    /// index cover all earlier commits.
     pub(crate) fn has_committed_in_term(&self, journal: &RaftJournal) -> bool {
         journal.commit() >= self.term_start
     }
 
-    /// Whether a follower needs a snapshot newer than the newest.
+    /// Returns whether a follower needs a newer snapshot than the latest one.
     pub(crate) fn needs_snapshot(&self) -> bool {
         self.progress
             .iter()
             .any(|(_, progress)| matches!(progress.state, ReplicationState::Snapshot(None)))
     }
 
-    /// The entry behind which the log is kept for members that catch up from a snapshot. One that is
-    /// silent for long is not waited for.
+    /// Returns the index after which the log must be retained for followers that catch up from a
+    /// snapshot. Ignores followers that have long been unresponsive.
     pub(crate) fn retain_after(&self, context: &RaftContext) -> Option<LogIndex> {
         let is_active = |last_seen| {
             context.now.since(last_seen) < context.options.election_timeout * CATCH_UP_IDLE_TIMEOUTS

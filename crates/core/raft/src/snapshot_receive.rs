@@ -1,9 +1,9 @@
-//! Receiving a snapshot (Raft §7).
+//! Receives a snapshot (Raft §7).
 //!
-//! Chunks are taken in order; anything else is answered with what is held. When the file is whole,
-//! checked and durable, it takes the place of the log up to its position. Entries behind it are
-//! kept if the log holds the snapshot's last entry: then they may be acknowledged ones. A snapshot
-//! of what is committed here already changes nothing.
+//! Chunks are accepted only in order, and each reply carries the number of bytes stored. Once the
+//! file is complete, verified and durable, it replaces the log up to its position. If the log
+//! contains the snapshot's last entry, later entries are kept, since they may have been
+//! acknowledged. A snapshot of entries that are already committed locally has no effect.
 
 use synod_base::{Bytes, LogPosition, MemberId, Term, Time, mark};
 
@@ -15,18 +15,17 @@ use crate::{MessageBody, RaftOutput, SnapshotMeta};
 #[derive(Debug)]
 pub(crate) struct SnapshotReceiveState {
     incoming: Option<PartialSnapshot>,
-    /// No snapshot can be stored before.
+    /// Chunks are ignored until this time, because they cannot be stored.
     paused_until: Time,
 }
 
 #[derive(Debug)]
 struct PartialSnapshot {
     meta: SnapshotMeta,
-    /// Bytes so far.
     stored_bytes: u64,
 }
 
-/// Has chunks written, and tells the leader how far that is.
+/// Emits writes for incoming chunks and reports progress to the leader.
 pub(crate) struct SnapshotChunkHandler<'a> {
     pub(crate) receive_state: &'a mut SnapshotReceiveState,
     pub(crate) leader: Option<MemberId>,
@@ -49,14 +48,14 @@ impl SnapshotReceiveState {
 }
 
 impl SnapshotChunkHandler<'_> {
-    /// Takes a [credible](is_credible) chunk from the leader.
+    /// Handles a [valid](is_valid_chunk) chunk from the leader.
     pub(crate) fn on_chunk(&mut self, snapshot: SnapshotMeta, offset: u64, bytes: Bytes) {
         let position = snapshot.position;
         if position.index <= self.journal.commit() {
             mark!(RaftSnapshotUnneeded);
             return self.send_done(position, snapshot.len);
         }
-        // The leader takes the silence for a slow link, and asks less and less often.
+        // Without a reply, the leader assumes a slow link and backs off.
         if self.context.now < self.receive_state.paused_until {
             return;
         }
@@ -81,12 +80,12 @@ impl SnapshotChunkHandler<'_> {
         let Some(incoming) = self.receive_state.incoming.as_mut().filter(is_current) else {
             return;
         };
-        assert!(stored_bytes <= incoming.meta.len, "nobody holds more than there is");
+        assert!(stored_bytes <= incoming.meta.len, "stored bytes exceed the snapshot size");
         incoming.stored_bytes = incoming.stored_bytes.max(stored_bytes);
         self.send_progress(snapshot, stored_bytes);
     }
 
-    /// Returns the snapshot if it is the awaited one, whole and intact.
+    /// Returns the snapshot if it is the expected one, complete and intact.
     pub(crate) fn on_received(
         &mut self,
         snapshot: LogPosition,
@@ -104,7 +103,7 @@ impl SnapshotChunkHandler<'_> {
         Some(incoming.meta)
     }
 
-    /// Nothing more is needed, once what the member knows to be committed is durable.
+    /// Reports the transfer as finished, once the log is durable up to the snapshot.
     pub(crate) fn send_done(&mut self, snapshot: LogPosition, len: u64) {
         let Some(leader) = self.leader else { return };
         let after = self.journal.entry_ticket(snapshot.index);
@@ -119,7 +118,7 @@ impl SnapshotChunkHandler<'_> {
     }
 }
 
-/// Whether a leader of this term can have such a snapshot, and the chunk lies within it.
+/// Returns whether a leader of `term` could have this snapshot, and the chunk is within its bounds.
 pub(crate) fn is_valid_chunk(meta: &SnapshotMeta, offset: u64, bytes: &Bytes, term: Term) -> bool {
     offset.checked_add(bytes.len() as u64).is_some_and(|end| end <= meta.len)
         && is_plausible(meta.position.index, 0)

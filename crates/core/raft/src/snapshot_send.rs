@@ -1,11 +1,12 @@
-//! Sending a snapshot to a follower whose entries are gone (Raft §7).
+//! Sends a snapshot to a follower that needs compacted entries (Raft §7).
 //!
-//! The file goes in chunks, read one at a time and a few of them on their way at once. The receiver
-//! answers with what it holds; when that does not grow, sending goes on from there. So a transfer
-//! survives lost chunks, and goes on where it was after the link was down.
+//! Chunks are read one at a time, with several in flight. The follower replies with the number of
+//! bytes that it has stored. If that stops growing, sending resumes from there, so a transfer
+//! survives lost chunks and link outages.
 //!
-//! How many are on their way follows the link: more while answers come as fast as they can, fewer
-//! when chunks queue up, since heartbeats wait in the same queue. Their bytes follow the follower's [`Pacer`].
+//! The window adapts to the link. It grows while round-trip times stay near the minimum, and
+//! shrinks when chunks queue up, since heartbeats wait in the same queue. The follower's [`Pacer`]
+//! limits the bytes in flight.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -17,29 +18,27 @@ use crate::journal::RaftJournal;
 use crate::pacer::Pacer;
 use crate::{MessageBody, RaftOptions, RaftOutput, SnapshotMeta};
 
-/// How often the wait for an answer is doubled when none comes.
+/// The maximum number of times that the stall timeout doubles.
 const BACKOFF_STEPS_MAX: u32 = 3;
 
-/// A snapshot on its way to one follower.
+/// A snapshot transfer to one follower.
 #[derive(Debug)]
 pub(crate) struct SnapshotSender {
     to: MemberId,
     meta: SnapshotMeta,
-    /// Bytes sent.
     sent_bytes: u64,
-    /// Bytes that the receiver holds.
     acked_bytes: u64,
-    /// Where the chunks end that were sent and not answered, and when they were sent.
+    /// The end offset and send time of each unacknowledged chunk.
     in_flight: VecDeque<(u64, Time)>,
     is_reading: bool,
     progress_at: Time,
-    /// Chunks that may be on their way.
+    /// The maximum number of chunks in flight.
     window: usize,
-    /// When that was last looked at. What was sent before says nothing new.
+    /// The time of the last window adjustment. Chunks sent earlier do not reflect the new window.
     adjusted_at: Time,
-    /// The fastest answer to a chunk: what the link takes when nothing is queued.
+    /// The shortest round-trip time of a chunk, taken as the latency without queueing.
     min_rtt: Duration,
-    /// How often in a row it stood still.
+    /// The number of consecutive stalls.
     stalls: u32,
 }
 
@@ -64,12 +63,11 @@ impl SnapshotSender {
         self.meta.position
     }
 
-    /// Bytes that were sent and not answered.
     pub(crate) fn in_flight_bytes(&self) -> usize {
         usize::try_from(self.sent_bytes.saturating_sub(self.acked_bytes)).unwrap_or(usize::MAX)
     }
 
-    /// Tells the pace how long the chunks took that end before `next`.
+    /// Reports the round-trip times of the chunks before offset `next` to the pacer.
     pub(crate) fn record_rtts(
         &self,
         snapshot: LogPosition,
@@ -88,7 +86,7 @@ impl SnapshotSender {
         }
     }
 
-    /// Asks for the next chunk if the window has room.
+    /// Requests a read of the next chunk if the window allows it.
     pub(crate) fn read_next_chunk(&mut self, pacer: &Pacer, context: &mut RaftContext) {
         let can_send = self.in_flight.len() < self.window && pacer.can_send(self.in_flight_bytes());
         if !self.is_reading && self.sent_bytes < self.meta.len && can_send {
@@ -98,7 +96,7 @@ impl SnapshotSender {
                 to: self.to,
                 snapshot: self.meta.position,
                 offset: self.sent_bytes,
-                len: u32::try_from(len).expect("no more than a chunk"),
+                len: u32::try_from(len).expect("bounded by the chunk size"),
             });
         }
     }
@@ -117,12 +115,12 @@ impl SnapshotSender {
         }
     }
 
-    /// Reads nothing more until the transfer is found to stand still.
+    /// Stops reading until the stall timeout resumes the transfer.
     pub(crate) const fn pause(&mut self) {
         self.is_reading = true;
     }
 
-    /// The receiver holds the bytes before `next`.
+    /// Handles the follower's report that it has stored the bytes before `next`.
     pub(crate) fn on_response(
         &mut self,
         snapshot: LogPosition,
@@ -137,13 +135,12 @@ impl SnapshotSender {
         } else if next < self.acked_bytes
             || context.now.since(self.progress_at) >= context.reply_timeout()
         {
-            // It has begun anew, or a chunk was lost.
+            // The follower has restarted the file, or a chunk was lost.
             self.acked_bytes = next;
             self.rewind(journal, context);
         }
     }
 
-    /// A transfer that stands still is started again where it stands.
     pub(crate) fn resume_if_stalled(&mut self, journal: &RaftJournal, context: &mut RaftContext) {
         if self.is_stalled(context) {
             self.stalls += 1;
@@ -152,7 +149,7 @@ impl SnapshotSender {
         }
     }
 
-    /// The receiver holds more than before.
+    /// Releases the newly acknowledged chunks and adjusts the window.
     fn on_progress(&mut self, acked_bytes: u64, now: Time, options: &RaftOptions) {
         self.acked_bytes = acked_bytes;
         self.sent_bytes = self.sent_bytes.max(acked_bytes);
@@ -169,7 +166,7 @@ impl SnapshotSender {
         }
     }
 
-    /// A chunk that was sent then is answered now.
+    /// Adjusts the window by the round-trip time of a chunk that was just acknowledged.
     fn adjust_window(&mut self, sent_at: Time, now: Time, options: &RaftOptions) {
         let rtt = now.since(sent_at);
         self.min_rtt = self.min_rtt.min(rtt);
@@ -188,15 +185,15 @@ impl SnapshotSender {
         }
     }
 
-    /// Nothing was heard for so long that what was sent may be lost. A link that is slower than
-    /// that would only be given the same again and again, so each time it is given longer.
+    /// Returns whether the transfer has made no progress for so long that chunks may be lost. The
+    /// timeout grows with each stall, or a very slow link would get the same chunks forever.
     fn is_stalled(&self, context: &RaftContext) -> bool {
         let backoff = Backoff::new(context.options.election_timeout, Duration::MAX);
         let timeout = backoff.delay(self.stalls.min(BACKOFF_STEPS_MAX));
         context.now.since(self.progress_at) >= timeout
     }
 
-    /// Goes on from what the receiver holds.
+    /// Resumes sending at the last acknowledged offset.
     fn rewind(&mut self, journal: &RaftJournal, context: &mut RaftContext) {
         mark!(RaftSnapshotResumed);
         self.sent_bytes = self.acked_bytes;
@@ -204,7 +201,8 @@ impl SnapshotSender {
         self.is_reading = false;
         self.progress_at = context.now;
         if self.acked_bytes == self.meta.len {
-            // It holds everything and has not said that it is done: an empty chunk asks.
+            // The follower has all bytes but has not reported completion. Poll it with an empty
+            // chunk.
             self.send_chunk(Bytes::default(), journal, context);
         }
     }

@@ -1,28 +1,27 @@
-//! What a member looks like from outside.
+//! The observable state of a Raft member.
 
 use synod_base::{LogIndex, LogPosition, MemberId, Term};
 
-/// What a member is at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftRole {
-    /// It asks for votes.
+    /// Requests votes.
     Candidate,
-    /// It follows a leader, or waits for one.
+    /// Follows a leader, or waits for one.
     Follower,
-    /// It leads its term.
+    /// Leads the current term.
     Leader,
-    /// It asks whether a campaign would succeed.
+    /// Runs a pre-vote to check whether it could win an election.
     PreCandidate,
 }
 
-/// A member's state at a glance.
+/// A summary of a member's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftStatus {
     pub id: MemberId,
     pub role: RaftRole,
-    /// Its term; the disk may not have it yet.
+    /// The current term, which may not be durable yet.
     pub term: Term,
-    /// Whom it voted for in that term.
+    /// The candidate that this member voted for in `term`.
     pub vote: Option<MemberId>,
     /// The leader of the term, if known.
     pub leader: Option<MemberId>,
@@ -30,40 +29,41 @@ pub struct RaftStatus {
     pub commit: LogIndex,
     /// The last entry reported as applied.
     pub applied: LogIndex,
-    /// The end of the log; the disk may not have it yet.
+    /// The last entry of the log, which may not be durable yet.
     pub last: LogPosition,
-    /// The last entry that is durable here.
+    /// The last entry that is durable on this member.
     pub durable: LogIndex,
-    /// The first entry that is in memory, or would be.
+    /// The first index of the in-memory log, or the next index if that log is empty.
     pub first_retained: LogIndex,
     /// The newest durable snapshot.
     pub snapshot: LogPosition,
     /// The position up to which acknowledged entries may be lost; zero for none.
     pub lost_up_to: LogPosition,
-    /// Whether it leads, and a quorum has confirmed that within an election timeout.
+    /// Whether this member is the leader, and a quorum has confirmed that within the last election
+    /// timeout.
     pub is_confirmed_leader: bool,
-    /// Whether a follower needs a snapshot newer than the newest: cut one soon.
+    /// Whether a follower needs a newer snapshot than the latest one. The caller should create one
+    /// soon.
     pub needs_snapshot: bool,
 }
 
-/// What a leader knows of another member.
+/// The leader's view of a follower's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProgressView {
-    /// The member has this entry and all before, durably.
+    /// The last index that the follower has durably replicated.
     pub matched: LogIndex,
     /// The next entry to send.
     pub next: LogIndex,
-    /// How entries are sent to it.
     pub state: ProgressState,
 }
 
-/// How a leader sends entries to a member.
+/// The leader's replication mode for a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgressState {
-    /// One message at a time, to find where the logs meet.
+    /// Sends one message at a time, to find where the logs match.
     Probe,
-    /// As fast as the window allows.
+    /// Sends entries as fast as the window allows.
     Replicate,
-    /// A snapshot first.
+    /// Sends a snapshot.
     Snapshot,
 }

@@ -1,18 +1,18 @@
-//! The named timers, in a fixed table.
+//! The fixed set of Raft timers.
 
 use synod_base::Time;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RaftTimer {
-    /// A request may have waited too long.
+    /// A pending request may have timed out.
     Deadline,
-    /// Nothing was heard of a leader, or a campaign led nowhere.
+    /// The leader is unresponsive, or an election had no result.
     Election,
-    /// A leader has to speak.
+    /// The leader's next heartbeat is due.
     Heartbeat,
-    /// The leader has not answered everything it was asked.
+    /// A request to the leader may be lost.
     Retry,
-    /// Leadership was not taken over.
+    /// A leadership transfer has timed out.
     Transfer,
 }
 
@@ -21,7 +21,7 @@ impl RaftTimer {
         [Self::Deadline, Self::Election, Self::Heartbeat, Self::Retry, Self::Transfer];
 }
 
-/// When each timer fires, if it is set.
+/// The deadline of each timer that is set.
 #[derive(Debug, Default)]
 pub(crate) struct RaftTimers {
     deadlines: [Option<Time>; RaftTimer::ALL.len()],
@@ -40,7 +40,7 @@ impl RaftTimers {
         self.deadlines[timer as usize].is_some()
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub(crate) fn next(&self) -> Option<Time> {
         self.deadlines.iter().flatten().min().copied()
     }

@@ -1,6 +1,6 @@
-//! The name of a request.
+//! Request identifiers.
 
-/// Names a request until it is answered. Whoever drives the core chooses it.
+/// Identifies a request until it completes. The caller chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RaftToken(u64);
 

@@ -1,8 +1,8 @@
-//! Handing leadership over (thesis §3.10).
+//! Leadership transfer (thesis §3.10).
 //!
-//! The leader takes no more commands (they wait), waits until the target has the whole log, and tells
-//! it to campaign at once. The target asks for real votes, and voters answer although they hear a leader.
-//! If that takes longer than an election timeout, the leader goes on as before.
+//! The leader queues new commands, waits until the target has the whole log, and sends it
+//! `TimeoutNow`. The target skips the pre-vote, and voters may grant their vote despite a live
+//! leader. If the transfer takes longer than an election timeout, the leader aborts it.
 
 use synod_base::{MemberId, mark};
 
@@ -13,7 +13,7 @@ use crate::role::LeaderState;
 use crate::timers::RaftTimer;
 use crate::{MessageBody, RaftError, RaftOutput, RaftToken};
 
-/// The transfer under way, if any. It outlives the leadership that it ends.
+/// Tracks the transfer in progress, if any, even after the leader steps down.
 #[derive(Debug, Default)]
 pub(crate) struct LeadershipTransfer {
     pending: Option<PendingTransfer>,
@@ -26,7 +26,7 @@ struct PendingTransfer {
     is_notified: bool,
 }
 
-/// The leader's side of a transfer. The target's side is a campaign.
+/// The leader's side of a transfer. The target's side is in the `election` module.
 pub(crate) struct TransferHandler<'a> {
     pub(crate) transfer: &'a mut LeadershipTransfer,
     pub(crate) leader_state: &'a LeaderState,
@@ -39,7 +39,7 @@ impl LeadershipTransfer {
         self.pending.is_some()
     }
 
-    /// The word to the target may have been lost.
+    /// Schedules another `TimeoutNow`, since the last one may be lost.
     pub(crate) const fn retry(&mut self) {
         if let Some(pending) = &mut self.pending {
             pending.is_notified = false;
@@ -53,7 +53,7 @@ impl LeadershipTransfer {
         }
     }
 
-    /// Somebody leads a new term.
+    /// Finishes the pending transfer, which has succeeded if the new leader is its target.
     pub(crate) fn on_leader_known(&mut self, leader: MemberId, context: &mut RaftContext) {
         let Some(PendingTransfer { token, to, .. }) = self.pending.take() else { return };
         context.timers.clear(RaftTimer::Transfer);
@@ -86,7 +86,7 @@ impl TransferHandler<'_> {
         self.context.start_timer(RaftTimer::Transfer, self.context.options.election_timeout);
     }
 
-    /// Tells the target to campaign once it has everything.
+    /// Sends `TimeoutNow` once the target has the whole log.
     pub(crate) fn flush(&mut self) {
         let is_caught_up =
             |progress: &FollowerProgress| progress.matched == self.journal.last().index;
@@ -99,7 +99,8 @@ impl TransferHandler<'_> {
         }
     }
 
-    /// The voter that is furthest. One that is down may have everything too, so being up counts first.
+    /// Returns the most up-to-date voter. Recent contact takes priority, since a voter that is down
+    /// may also have the whole log.
     fn best_target(&self) -> Option<MemberId> {
         let membership = self.journal.membership();
         let voters =

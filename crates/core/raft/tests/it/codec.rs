@@ -1,4 +1,4 @@
-//! The bytes of messages: frozen, canonical, and safe to read from anyone.
+//! Tests that the wire format is stable, canonical and safe to decode from untrusted input.
 
 use proptest::prelude::*;
 
@@ -173,7 +173,7 @@ fn rejects_unknown_version() {
 }
 
 proptest! {
-    /// Whatever decodes encodes to the same bytes, and nothing panics or reserves what it was told.
+    /// Decoding must not panic or allocate by an untrusted length.
     #[test]
     fn random_bytes_fail_or_round_trip(
         kind in 0_u8..17,
@@ -185,7 +185,7 @@ proptest! {
         }
     }
 
-    /// One flipped byte of a real message is no panic either.
+    /// Flips one byte of a valid message.
     #[test]
     fn corrupt_messages_fail_or_round_trip(
         offset in 0_usize..90,

@@ -1,4 +1,4 @@
-//! What single steps do: one member, spoken to by hand.
+//! Single-step tests that drive one member with hand-written inputs.
 
 mod election;
 mod membership;
@@ -30,7 +30,7 @@ fn noop(term: u64, index: u64) -> LogEntry {
     LogEntry { position: pos(term, index), payload: EntryPayload::Noop }
 }
 
-/// A member that is given inputs at a time of its own.
+/// A Raft member with a manual clock.
 struct RaftFixture {
     raft: Raft,
     now: Time,
@@ -38,7 +38,7 @@ struct RaftFixture {
 }
 
 impl RaftFixture {
-    /// Member 1 of this many voters, with a log of these terms.
+    /// Creates member 1 of `voters`, with one log entry for each item of `terms`.
     fn new(voters: u64, terms: &[u64]) -> Self {
         Self::with_options(voters, terms, LogPosition::ZERO, RaftOptions::default())
     }
@@ -106,11 +106,11 @@ impl RaftFixture {
     }
 
     fn complete_persist(&mut self, outputs: &RaftOutputs) -> RaftOutputs {
-        let ticket = find_persist(outputs).expect("something is to be made durable").ticket;
+        let ticket = find_persist(outputs).expect("outputs contain a persist request").ticket;
         self.step(RaftInput::Durable { ticket })
     }
 
-    /// Becomes the leader of its next term, its own entries durable.
+    /// Wins the election for the next term and makes the leader's first entry durable.
     fn become_leader(&mut self) -> RaftOutputs {
         self.fire_timer();
         let term = self.raft.status().term.get();

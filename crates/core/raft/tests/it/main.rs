@@ -1,4 +1,4 @@
-//! Raft through its public API.
+//! Tests of Raft's public API.
 
 mod codec;
 mod handlers;

@@ -1,4 +1,5 @@
-//! Peers that say anything at all. The claims of Raft fall then, but nobody is made to panic.
+//! Fuzzes a member with arbitrary peer messages. Raft's guarantees do not hold then, but the member
+//! must not panic.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use crate::simulation::{member, options};
 const SEEDS: u64 = 2_000;
 const STEPS: usize = 200;
 
-/// Draws what a peer says. All numbers are small, so that much of it nearly makes sense.
+/// Generates random messages. All numbers are small, so that many messages are nearly valid.
 struct MessageFuzzer(Xoshiro256);
 
 impl MessageFuzzer {
@@ -39,7 +40,7 @@ impl MessageFuzzer {
         RaftCommand { token: RaftToken::new(self.0.below(9)), bytes: Bytes::from("x") }
     }
 
-    /// Entries that follow each other more often than not.
+    /// Generates entries that usually form a valid sequence.
     fn entries(&mut self, prev: LogPosition) -> Vec<LogEntry> {
         let mut last = prev;
         let mut entries = Vec::new();
@@ -110,7 +111,8 @@ impl MessageFuzzer {
         }
     }
 
-    /// Mostly in the member's own term or the next: others are soon dealt with.
+    /// Generates a message in the member's current or next term, since other terms exercise little
+    /// code.
     fn message(&mut self, raft: &Raft) -> RaftInput {
         let term = Term::new(raft.status().term.get() + u64::from(self.0.chance(100_000)));
         let (from, body) = (member(2 + self.0.below(2)), self.body());
@@ -118,7 +120,7 @@ impl MessageFuzzer {
     }
 }
 
-/// What the member's own side answers.
+/// Returns the disk and state machine completions for `outputs`.
 fn completions(outputs: RaftOutputs) -> impl Iterator<Item = RaftInput> {
     outputs.into_iter().filter_map(|output| match output {
         RaftOutput::Apply { entries } => {
@@ -153,7 +155,7 @@ fn random_messages_never_panic() {
         let mut pending: VecDeque<RaftInput> = completions(outputs).collect();
         for step in 0..STEPS {
             let input = match fuzzer.0.below(8) {
-                0 | 1 if !pending.is_empty() => pending.pop_front().expect("there is a first"),
+                0 | 1 if !pending.is_empty() => pending.pop_front().expect("queue is not empty"),
                 2 => {
                     now = now.max(raft.next_timeout().unwrap_or(now));
                     RaftInput::Timeout

@@ -1,4 +1,4 @@
-//! Random worlds: everything fails, then everything heals.
+//! Randomized simulations that inject faults, heal them, and check that the cluster converges.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::simulation::{MessageFaultRates, RaftSimulation, member};
 
 const SEEDS: u64 = 100;
 
-/// What a run may do besides failing links and crashes.
+/// The cluster size, and the faults to inject besides link failures and crashes.
 #[derive(Clone, Copy)]
 struct SafetyParams {
     voters: u64,
@@ -19,7 +19,7 @@ struct SafetyParams {
 }
 
 fn pick(rng: &mut Xoshiro256, ids: &[MemberId]) -> MemberId {
-    ids[usize::try_from(rng.below(ids.len() as u64)).expect("small")]
+    ids[usize::try_from(rng.below(ids.len() as u64)).expect("fits in usize")]
 }
 
 fn random_change(
@@ -28,7 +28,7 @@ fn random_change(
     leader: MemberId,
 ) -> MembershipChange {
     let target = pick(rng, &cluster.ids());
-    let membership = cluster.raft(leader).expect("it leads").membership();
+    let membership = cluster.raft(leader).expect("leader is running").membership();
     if membership.learners().contains(&target) {
         MembershipChange::Promote(target)
     } else if !membership.is_voter(target) {
@@ -43,14 +43,14 @@ fn random_change(
     }
 }
 
-/// Lets a world go wrong for a while, heals it, and expects it to agree again.
+/// Injects random faults, heals the cluster, and asserts that it converges.
 fn run_seed(seed: u64, params: SafetyParams) -> RaftSimulation {
     let mut rng = Xoshiro256::new(seed ^ 0x5eed);
     let mut cluster = RaftSimulation::new(seed, params.voters, params.spares);
     cluster.faults = MessageFaultRates {
-        loss: u32::try_from(rng.below(150_000)).expect("small"),
-        duplicate: u32::try_from(rng.below(150_000)).expect("small"),
-        reorder: u32::try_from(rng.below(200_000)).expect("small"),
+        loss: u32::try_from(rng.below(150_000)).expect("fits in u32"),
+        duplicate: u32::try_from(rng.below(150_000)).expect("fits in u32"),
+        reorder: u32::try_from(rng.below(200_000)).expect("fits in u32"),
     };
     for round in 0..60 {
         let ids = cluster.ids();
@@ -93,7 +93,7 @@ fn run_seed(seed: u64, params: SafetyParams) -> RaftSimulation {
     cluster.heal();
     cluster.start_all();
     cluster.run(Duration::from_secs(15));
-    let leader = cluster.leader().unwrap_or_else(|| panic!("seed {seed}: nobody leads"));
+    let leader = cluster.leader().unwrap_or_else(|| panic!("seed {seed}: no leader"));
     for number in 0..5 {
         cluster.propose(leader, &format!("last {number}"));
         cluster.read(leader);
@@ -104,16 +104,16 @@ fn run_seed(seed: u64, params: SafetyParams) -> RaftSimulation {
         }
     }
     cluster.run(Duration::from_secs(10));
-    let status = cluster.raft(leader).map(Raft::status).expect("it runs");
+    let status = cluster.raft(leader).map(Raft::status).expect("member is running");
     assert!(status.is_confirmed_leader, "seed {seed}: the leader is still the leader");
-    assert_eq!(cluster.pending_proposals(), 0, "seed {seed}: whoever proposes is answered");
+    assert_eq!(cluster.pending_proposals(), 0, "seed {seed}: every proposal completes");
     assert_eq!(
         status.last.index.get(),
         cluster.committed() as u64,
-        "seed {seed}: all is committed"
+        "seed {seed}: the whole log is committed"
     );
     let members: Vec<MemberId> =
-        cluster.raft(leader).expect("it runs").membership().members().collect();
+        cluster.raft(leader).expect("member is running").membership().members().collect();
     for id in members {
         assert_eq!(cluster.applied(id), status.commit, "seed {seed}: member {id} has caught up");
         assert_eq!(cluster.digest(id), cluster.digest(leader), "seed {seed}: member {id} agrees");
@@ -121,6 +121,7 @@ fn run_seed(seed: u64, params: SafetyParams) -> RaftSimulation {
     cluster
 }
 
+/// Returns the total numbers of reads, installed snapshots, membership changes and transfers.
 fn run_all_seeds(params: SafetyParams) -> (u64, u64, u64, u64) {
     let mut sums = (0, 0, 0, 0);
     for seed in 0..SEEDS {

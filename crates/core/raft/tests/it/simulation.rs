@@ -1,8 +1,8 @@
-//! A small world for a few members: a network that loses, repeats and reorders, disks that finish
-//! late and forget what was not synced, state machines that apply at leisure. All from one seed.
+//! A small seeded cluster simulator. The network drops, duplicates and reorders messages, disks
+//! complete late and lose unsynced writes, and state machines apply with a delay.
 //!
-//! After every step the invariants of the paper (figure 3) are checked against what the world has
-//! seen, not against what members believe.
+//! After every step, the invariants of the Raft paper (figure 3) are checked against the
+//! simulator's own observations rather than the members' view.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use synod_raft::{
     RaftRole, RaftToken, RestoredState, SnapshotMeta,
 };
 
-/// How bad the world is, in parts per million.
+/// Message fault rates in parts per million.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageFaultRates {
     pub(crate) loss: u32,
@@ -29,7 +29,7 @@ impl MessageFaultRates {
     pub(crate) const NONE: Self = Self { loss: 0, duplicate: 0, reorder: 0 };
 }
 
-/// What a disk remembers.
+/// A member's durable state.
 #[derive(Clone, Debug, Default)]
 struct MockDisk {
     hard_state: HardState,
@@ -48,9 +48,15 @@ impl MockDisk {
 
     fn apply(&mut self, persist: PersistRequest) {
         if let Some(hard_state) = persist.hard_state {
-            assert!(hard_state.term >= self.hard_state.term, "terms on disk never fall");
+            assert!(
+                hard_state.term >= self.hard_state.term,
+                "the persisted term must not decrease"
+            );
             if hard_state.term == self.hard_state.term && self.hard_state.vote.is_some() {
-                assert_eq!(hard_state.vote, self.hard_state.vote, "a vote is given once");
+                assert_eq!(
+                    hard_state.vote, self.hard_state.vote,
+                    "a vote must not change within a term"
+                );
             }
             self.hard_state = hard_state;
         }
@@ -71,12 +77,13 @@ impl MockDisk {
             self.entries.push(entry);
         }
         if persist.is_repaired {
-            assert!(self.last() >= self.lost_up_to, "the claim is settled by what is on disk");
+            assert!(self.last() >= self.lost_up_to, "a repaired log must reach the lost position");
             self.lost_up_to = LogPosition::ZERO;
         }
     }
 
-    /// What a start finds: the newest snapshot, and the log behind it if the two fit.
+    /// Returns the state recovered at startup: the latest snapshot, and the later entries if the
+    /// log matches it.
     fn restored(&self, id: MemberId) -> RestoredState {
         let snapshot = self.snapshots.last_key_value().map(|(_, (meta, _))| meta.clone());
         let base = snapshot.as_ref().map_or(LogPosition::ZERO, |meta| meta.position);
@@ -96,7 +103,7 @@ impl MockDisk {
     }
 }
 
-/// The state: a digest of everything applied.
+/// A state machine whose state is a digest of all applied entries.
 #[derive(Clone, Debug, Default)]
 struct DigestMachine {
     applied: LogIndex,
@@ -116,7 +123,7 @@ impl DigestMachine {
         }
     }
 
-    /// A file of several chunks.
+    /// Builds a snapshot that spans several chunks.
     fn snapshot(&self) -> (SnapshotMeta, Bytes) {
         let bytes: Vec<u8> = (0..40).flat_map(|_| self.digest.to_le_bytes()).collect();
         let meta = SnapshotMeta {
@@ -129,6 +136,7 @@ impl DigestMachine {
     }
 }
 
+/// A message that waits for a disk write.
 struct HeldMessage {
     to: MemberId,
     message: RaftMessage,
@@ -160,23 +168,22 @@ pub(crate) struct RaftSimulation {
     pub(crate) faults: MessageFaultRates,
     options: RaftOptions,
     members: BTreeMap<MemberId, MockMember>,
-    /// By due time and number: to whom, in which incarnation.
+    /// Events with their target member and its incarnation, keyed by due time and sequence number.
     events: BTreeMap<(Time, u64), (MemberId, u64, ScheduledEvent)>,
     event_count: u64,
     cut_links: BTreeSet<(MemberId, MemberId)>,
     next_token: u64,
-    /// Proposals that are not answered, and who was given them.
+    /// Pending proposals and the members that received them.
     proposed: BTreeMap<RaftToken, MemberId>,
-    /// Those that are in the log, and those of which a member said that they never will be.
     committed_tokens: BTreeSet<RaftToken>,
     rejected_tokens: BTreeSet<RaftToken>,
-    /// What was outstanding when a read began.
+    /// The cluster's commit index at the start of each pending read.
     reads: BTreeMap<RaftToken, LogIndex>,
     pub(crate) reads_completed: u64,
     pub(crate) changes_completed: u64,
     pub(crate) transfers_completed: u64,
     pub(crate) snapshots_installed: u64,
-    // What the world knows.
+    // Observations for the invariant checks.
     leaders: BTreeMap<Term, MemberId>,
     seen_entries: SeenEntries,
     committed: Vec<LogPosition>,
@@ -203,7 +210,7 @@ pub(crate) fn options() -> RaftOptions {
 }
 
 impl RaftSimulation {
-    /// `voters` members that vote, and then `others` that nobody knows yet.
+    /// Starts `voters` voting members, and `spares` members that are not in the cluster yet.
     pub(crate) fn new(seed: u64, voters: u64, spares: u64) -> Self {
         let mut cluster = Self {
             rng: Xoshiro256::new(seed),
@@ -258,7 +265,7 @@ impl RaftSimulation {
         self.members[&id].raft.as_ref()
     }
 
-    /// The leader of the highest term.
+    /// Returns the leader with the highest term.
     pub(crate) fn leader(&self) -> Option<MemberId> {
         let rafts = self.members.values().filter_map(|member| member.raft.as_ref());
         let leaders = rafts.map(Raft::status).filter(|status| status.role == RaftRole::Leader);
@@ -269,7 +276,7 @@ impl RaftSimulation {
         self.committed.len()
     }
 
-    /// How many proposals nobody has answered. Those that a member took to its grave don't count.
+    /// Returns the number of pending proposals, excluding any lost in a crash.
     pub(crate) fn pending_proposals(&self) -> usize {
         self.proposed.len()
     }
@@ -334,9 +341,9 @@ impl RaftSimulation {
         self.step_member(id, RaftInput::TransferLeadership { token, to });
     }
 
-    /// Cuts a snapshot of what is applied and reported.
+    /// Creates a snapshot if there are newly applied entries and all of them were reported to Raft.
     pub(crate) fn create_snapshot(&mut self, id: MemberId) {
-        let member = self.members.get_mut(&id).expect("it exists");
+        let member = self.members.get_mut(&id).expect("member exists");
         let Some(raft) = &member.raft else { return };
         let newest = member.disk.snapshots.last_key_value().map(|(position, _)| position.index);
         if member.machine.applied != raft.status().applied
@@ -354,11 +361,11 @@ impl RaftSimulation {
         self.step_member(id, RaftInput::SnapshotCreated { snapshot: meta });
     }
 
-    /// Stops a member. Of the writes under way some reach the disk, in order.
+    /// Crashes a member. A random prefix of its pending writes reaches the disk.
     pub(crate) fn crash(&mut self, id: MemberId) {
         self.proposed.retain(|_, proposer| *proposer != id);
         let rng = &mut self.rng;
-        let member = self.members.get_mut(&id).expect("it exists");
+        let member = self.members.get_mut(&id).expect("member exists");
         member.raft = None;
         member.incarnation += 1;
         let survivors = rng.below(member.pending_writes.len() as u64 + 1) as usize;
@@ -372,15 +379,16 @@ impl RaftSimulation {
         member.was_leader = false;
     }
 
-    /// Whether anyone still misses entries that its disk lost.
+    /// Returns whether any member still lacks entries that its disk lost.
     pub(crate) fn has_corrupt_log(&self) -> bool {
         self.members.values().any(|member| member.disk.lost_up_to != LogPosition::ZERO)
     }
 
-    /// Takes durable entries away from a member that is down, which knows that it lost some.
+    /// Drops a random suffix of a stopped member's durable log. The member detects the loss at
+    /// startup.
     pub(crate) fn corrupt_log(&mut self, id: MemberId) {
-        let member = self.members.get_mut(&id).expect("it exists");
-        assert!(member.raft.is_none(), "damage is found at the start");
+        let member = self.members.get_mut(&id).expect("member exists");
+        assert!(member.raft.is_none(), "member must be stopped");
         if member.disk.entries.is_empty() {
             return;
         }
@@ -391,7 +399,7 @@ impl RaftSimulation {
 
     pub(crate) fn start(&mut self, id: MemberId) {
         let seed = self.rng.next_u64();
-        let member = self.members.get_mut(&id).expect("it exists");
+        let member = self.members.get_mut(&id).expect("member exists");
         let restored = member.disk.restored(id);
         let base = restored.snapshot.as_ref().map_or(LogPosition::ZERO, |meta| meta.position);
         member.disk.base = base;
@@ -412,7 +420,7 @@ impl RaftSimulation {
         self.check_invariants(id);
     }
 
-    /// Gives a member an input.
+    /// Passes an input to a member, executes the outputs and checks the invariants.
     pub(crate) fn step_member(&mut self, id: MemberId, input: RaftInput) {
         let now = self.now;
         let Some(raft) = self.members.get_mut(&id).and_then(|member| member.raft.as_mut()) else {
@@ -423,13 +431,13 @@ impl RaftSimulation {
         self.check_invariants(id);
     }
 
-    /// Lets the world go on for a while.
+    /// Runs the simulation for `duration`.
     pub(crate) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         let mut steps = 0;
         while self.step(end) {
             steps += 1;
-            assert!(steps < 400_000, "the world is busy with itself");
+            assert!(steps < 400_000, "livelock: too many steps");
         }
         self.now = end;
     }
@@ -448,12 +456,15 @@ impl RaftSimulation {
                 self.now = self.now.max(deadline);
                 self.step_member(id, RaftInput::Timeout);
                 let after = self.raft(id).and_then(Raft::next_timeout);
-                assert!(after.is_none_or(|after| after > self.now), "a timeout moves on");
+                assert!(
+                    after.is_none_or(|after| after > self.now),
+                    "the next timeout must be in the future"
+                );
                 true
             }
             (_, Some(key)) if key.0 <= end => {
                 self.now = self.now.max(key.0);
-                let (to, incarnation, event) = self.events.remove(&key).expect("it is there");
+                let (to, incarnation, event) = self.events.remove(&key).expect("event exists");
                 self.handle_event(to, incarnation, event);
                 true
             }
@@ -462,7 +473,7 @@ impl RaftSimulation {
     }
 
     fn handle_event(&mut self, to: MemberId, incarnation: u64, event: ScheduledEvent) {
-        let member = self.members.get_mut(&to).expect("it exists");
+        let member = self.members.get_mut(&to).expect("member exists");
         if let ScheduledEvent::Deliver { from, message } = event {
             self.step_member(to, RaftInput::Receive { from, message });
             return;
@@ -481,9 +492,9 @@ impl RaftSimulation {
         }
     }
 
-    /// Some of the writes under way become durable.
+    /// Makes a random prefix of the pending writes durable.
     fn finish_writes(&mut self, id: MemberId) {
-        let member = self.members.get_mut(&id).expect("it exists");
+        let member = self.members.get_mut(&id).expect("member exists");
         if member.pending_writes.is_empty() {
             return;
         }
@@ -508,7 +519,7 @@ impl RaftSimulation {
     }
 
     fn finish_snapshot(&mut self, id: MemberId, snapshot: LogPosition) {
-        let member = self.members.get_mut(&id).expect("it exists");
+        let member = self.members.get_mut(&id).expect("member exists");
         let Some((meta, bytes)) = member
             .incoming
             .take_if(|(meta, bytes)| meta.position == snapshot && meta.len == bytes.len() as u64)
@@ -517,7 +528,7 @@ impl RaftSimulation {
         };
         let is_intact = checksum(0, &bytes) == meta.checksum;
         assert!(is_intact, "chunks were checked");
-        // Now and then the disk spoils it.
+        // Occasionally simulate disk corruption.
         let is_intact = !self.rng.chance(100_000);
         if is_intact {
             member.disk.snapshots.insert(snapshot, (meta, Bytes::from(bytes)));
@@ -529,7 +540,7 @@ impl RaftSimulation {
 
     fn execute(&mut self, id: MemberId, outputs: RaftOutputs) {
         for output in outputs {
-            let member = self.members.get_mut(&id).expect("it exists");
+            let member = self.members.get_mut(&id).expect("member exists");
             match output {
                 RaftOutput::Apply { entries } => self.apply(id, &entries),
                 RaftOutput::Changed { .. } => self.changes_completed += 1,
@@ -544,7 +555,7 @@ impl RaftSimulation {
                     if is_proposal && !matches!(error, RaftError::Unknown(_)) {
                         assert!(
                             !self.committed_tokens.contains(&token),
-                            "{token:?} was done: {error}"
+                            "{token:?} was committed but rejected: {error}"
                         );
                         self.rejected_tokens.insert(token);
                     }
@@ -601,8 +612,8 @@ impl RaftSimulation {
     }
 
     fn apply(&mut self, id: MemberId, entries: &[LogEntry]) {
-        let member = self.members.get_mut(&id).expect("it exists");
-        assert!(!entries.is_empty(), "an apply says something");
+        let member = self.members.get_mut(&id).expect("member exists");
+        assert!(!entries.is_empty(), "an apply batch must not be empty");
         for entry in entries {
             assert!(
                 member.disk.entries.iter().any(|on_disk| on_disk == entry),
@@ -619,11 +630,11 @@ impl RaftSimulation {
                     if let EntryPayload::Command(command) = &entry.payload {
                         assert!(
                             self.committed_tokens.insert(command.token),
-                            "{command:?} is done twice"
+                            "{command:?} was committed twice"
                         );
                         assert!(
                             !self.rejected_tokens.contains(&command.token),
-                            "{command:?}: refused"
+                            "{command:?}: committed after rejection"
                         );
                     }
                 }
@@ -643,8 +654,11 @@ impl RaftSimulation {
     }
 
     fn install(&mut self, id: MemberId, meta: &SnapshotMeta) {
-        let member = self.members.get_mut(&id).expect("it exists");
-        assert!(meta.position.index > member.machine.applied, "a snapshot brings news");
+        let member = self.members.get_mut(&id).expect("member exists");
+        assert!(
+            meta.position.index > member.machine.applied,
+            "a snapshot must be ahead of the applied index"
+        );
         let (known, bytes) = &member.disk.snapshots[&meta.position];
         assert_eq!(known, meta);
         let digest = u64::from_le_bytes(bytes[..8].try_into().expect("eight bytes"));
@@ -676,9 +690,9 @@ impl RaftSimulation {
             if self.rng.chance(self.faults.reorder) {
                 latency += Duration::from_micros(self.rng.below(300_000));
             }
-            // Through the codec: what is not in the bytes does not arrive.
+            // Round-trip through the codec to catch fields that are not encoded.
             let bytes = encode_to_vec(message);
-            let message = synod_base::decode_all(&bytes).expect("what was encoded decodes");
+            let message = synod_base::decode_all(&bytes).expect("message round-trips");
             self.schedule(latency, to, ScheduledEvent::Deliver { from, message });
         }
     }
@@ -693,12 +707,12 @@ impl RaftSimulation {
         self.events.insert((self.now + latency, self.event_count), (to, incarnation, event));
     }
 
-    /// Figure 3 of the paper, as far as this member is concerned.
+    /// Checks one member against figure 3 of the Raft paper.
     fn check_invariants(&mut self, id: MemberId) {
-        let member = self.members.get_mut(&id).expect("it exists");
+        let member = self.members.get_mut(&id).expect("member exists");
         let Some(raft) = &member.raft else { return };
         let status = raft.status();
-        assert!(status.commit >= member.commit_seen, "the commit index never falls");
+        assert!(status.commit >= member.commit_seen, "the commit index must not decrease");
         let has_committed = status.commit > member.commit_seen;
         member.commit_seen = status.commit;
         assert!(status.applied <= status.commit && status.commit <= status.last.index);
@@ -726,14 +740,15 @@ impl RaftSimulation {
             let changes = uncommitted.filter_map(|index| raft.entry(index)).filter(|entry| {
                 entry.term() == status.term && matches!(entry.payload, EntryPayload::Membership(_))
             });
-            assert!(changes.count() <= 1, "one membership at a time waits to be committed");
+            assert!(changes.count() <= 1, "at most one membership may be uncommitted");
         }
         if is_leader && has_committed {
             self.check_commit(id);
         }
     }
 
-    /// What a message says that leaves is on its sender's disk.
+    /// Checks that the term, vote or acknowledgement in an outgoing message is durable on the
+    /// sender.
     fn check_durable(&self, from: MemberId, to: MemberId, message: &RaftMessage) {
         let disk = &self.members[&from].disk;
         let (durable, term) = (disk.hard_state, message.term);
@@ -755,12 +770,13 @@ impl RaftSimulation {
             }
             _ => {}
         }
-        assert!(durable.term >= term, "{from} speaks in term {term} before it is durable");
+        assert!(durable.term >= term, "{from} sends a message in term {term} before it is durable");
     }
 
-    /// What a leader has just called committed is on the disks of a quorum, in both halves.
+    /// Checks that the leader's commit index is durable on a majority of both the old and the new
+    /// voters.
     fn check_commit(&self, id: MemberId) {
-        let raft = self.raft(id).expect("it runs");
+        let raft = self.raft(id).expect("member is running");
         let commit = raft.status().commit;
         let Some(position) = raft.position_of(commit) else { return };
         let has_entry = |member: &&MemberId| {
@@ -783,9 +799,9 @@ impl RaftSimulation {
 
 type SeenEntries = BTreeMap<LogPosition, (LogPosition, EntryPayload)>;
 
-/// Log matching: an entry's position tells what it says, and which entry is before it. Only entries
-/// count that left their maker, or that a disk has kept: a term that was lost with a power cut,
-/// before anyone knew of it, may come again.
+/// Checks log matching: a position determines the entry's payload and predecessor. Only entries
+/// that were sent or persisted count, because a term that was lost in a crash before any peer saw
+/// it may be reused.
 fn check_log_matching(seen: &mut SeenEntries, mut before: LogPosition, entries: &[LogEntry]) {
     for entry in entries {
         let new = (before, entry.payload.clone());

@@ -1,4 +1,4 @@
-//! Two voters with the usual options, over a link that carries one message after the other.
+//! Tests pacing between two voters with default options, over a serial link with limited bandwidth.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,14 +19,14 @@ const SNAPSHOT_BYTES: u64 = 1 << 20;
 const SLOW: u64 = 250_000;
 const FAST: u64 = 125_000_000;
 
-/// Disks and state machines take no time.
+/// Two linked members whose disks and state machines complete instantly.
 struct LinkedPair {
     now: Time,
     rate: u64,
     members: [Raft; 2],
-    /// What is on its way to each, and when it arrives.
+    /// The messages in flight to each member, with their arrival times.
     links: [VecDeque<(Time, RaftMessage)>; 2],
-    /// Commands that each has applied.
+    /// The number of commands that each member has applied.
     applied: [usize; 2],
     is_snapshot_installed: bool,
     largest_message: usize,
@@ -56,7 +56,7 @@ impl LinkedPair {
         pair
     }
 
-    /// Proposes so many commands at once, and waits until both have applied them.
+    /// Proposes a batch of commands on `node` and runs until both members have applied them.
     fn burst(&mut self, node: usize, commands: usize) {
         let before = self.applied[node];
         let command = Bytes::from(vec![7; COMMAND_BYTES]);
@@ -79,7 +79,7 @@ impl LinkedPair {
                 "at {}",
                 self.now
             );
-            assert!(self.now < end, "{:?} commands are applied", self.applied);
+            assert!(self.now < end, "timed out with {:?} commands applied", self.applied);
         }
     }
 
@@ -90,7 +90,8 @@ impl LinkedPair {
         let (due, node, is_message) = arrivals.chain(timers).min().expect("a timer is set");
         self.now = self.now.max(due);
         let from = member(2 - node as u64);
-        let message = is_message.then(|| self.links[node].pop_front().expect("it was seen").1);
+        let message =
+            is_message.then(|| self.links[node].pop_front().expect("link is not empty").1);
         let input =
             message.map_or(RaftInput::Timeout, |message| RaftInput::Receive { from, message });
         self.handle_inputs(node, vec![input]);
@@ -118,7 +119,8 @@ impl LinkedPair {
             }
             RaftOutput::ReadSnapshot { to, snapshot, offset, len } => {
                 let len = u64::from(len).min(SNAPSHOT_BYTES - offset);
-                let bytes = Some(Bytes::from(vec![7; usize::try_from(len).expect("small")]));
+                let bytes =
+                    Some(Bytes::from(vec![7; usize::try_from(len).expect("fits in usize")]));
                 return Some(RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
             }
             RaftOutput::Send { message, .. } => self.send(1 - node, message),
@@ -128,7 +130,7 @@ impl LinkedPair {
                 return is_complete
                     .then_some(RaftInput::SnapshotReceived { snapshot, is_intact: true });
             }
-            other => panic!("nothing here leads to {other:?}"),
+            other => panic!("unexpected output: {other:?}"),
         }
         None
     }
@@ -160,7 +162,7 @@ fn burst_saturates_slow_link_without_election() {
     for (is_forwarded, millis_max) in [(false, 4000), (true, 6500)] {
         let mut pair = LinkedPair::new(SLOW, RaftOptions::default());
         let started = pair.now;
-        // What the link carries in 3.3 seconds.
+        // The link needs 3.3 seconds for this burst.
         pair.burst(pair.leader ^ usize::from(is_forwarded), 200);
         let elapsed = pair.now.since(started);
         assert!(elapsed < Duration::from_millis(millis_max), "{elapsed:?}");
@@ -191,7 +193,7 @@ fn fast_link_ramps_up_to_full_messages() {
         let options = RaftOptions::default();
         let mut pair = LinkedPair::new(FAST, options);
         let started = pair.now;
-        // What the link carries in 200 ms.
+        // The link needs 200 ms for this burst.
         pair.burst(pair.leader ^ usize::from(is_forwarded), 6000);
         let elapsed = pair.now.since(started);
         assert!(elapsed < Duration::from_millis(500), "{elapsed:?}");

@@ -1,6 +1,5 @@
-//! Data-driven traces: each file of `testdata` holds commands, and under each the whole trace that
-//! must follow. `UPDATE_TRACES=1 cargo test -p synod-raft trace::` writes the traces anew; read
-//! the difference.
+//! Data-driven traces: each file of `testdata` holds commands, each followed by its expected trace.
+//! `UPDATE_TRACES=1 cargo test -p synod-raft trace::` regenerates the traces; review the diff.
 //!
 //! ```text
 //! timeout n1
@@ -19,7 +18,7 @@ use std::{env, fs};
 
 use self::cluster::TraceCluster;
 
-/// One command and what followed it.
+/// A command and its expected trace.
 struct TraceCase {
     /// Comments and empty lines before the command.
     preamble: String,
@@ -70,7 +69,7 @@ fn check(path: &Path) {
             assert_eq!(
                 case.trace,
                 trace,
-                "{}: `{}` has another trace (left: the file's)",
+                "{}: `{}` produced a different trace (left: expected)",
                 path.display(),
                 case.command
             );
@@ -85,8 +84,8 @@ fn check(path: &Path) {
 fn check_all(directory: &str) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(directory);
     let mut paths: Vec<_> = fs::read_dir(&directory)
-        .expect("the folder exists")
-        .map(|entry| entry.expect("the folder can be read").path())
+        .expect("the directory exists")
+        .map(|entry| entry.expect("the directory can be read").path())
         .collect();
     paths.sort();
     assert!(!paths.is_empty(), "{} holds no traces", directory.display());

@@ -1,4 +1,4 @@
-//! Elections, votes and who leads.
+//! Tests of leader election.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn sole_voter_leads_immediately_and_commits_when_durable() {
     let first = find_persist(&initial_outputs).expect("term, vote and the first entry").clone();
     assert_eq!(first.hard_state.and_then(|state| state.vote), Some(member(1)));
     assert_eq!(first.entries, [noop(1, 1)]);
-    assert_eq!(node.raft.status().commit, index(0), "nothing counts before it is durable");
+    assert_eq!(node.raft.status().commit, index(0), "no entry commits before it is durable");
     let token = RaftToken::new(1);
     node.raft.handle(Time::ZERO, RaftInput::Propose { token, command: Bytes::from("a") });
     node.raft.handle(Time::ZERO, RaftInput::Propose { token, command: Bytes::from("b") });
@@ -17,7 +17,7 @@ fn sole_voter_leads_immediately_and_commits_when_durable() {
     assert_eq!(find_persist(&outputs).map(|persist| persist.entries.len()), Some(2), "one write");
     let applied = node.complete_persist(&outputs);
     assert!(matches!(&applied[..], [RaftOutput::Apply { entries }] if entries.len() == 3));
-    assert_eq!(node.raft.next_timeout(), None, "there is nobody to speak to");
+    assert_eq!(node.raft.next_timeout(), None, "a sole member needs no heartbeats");
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn live_leader_blocks_votes_except_for_transfer() {
     let refused = node.receive(3, 2, MessageBody::PreVote { last: pos(1, 9) });
     assert_eq!(sent_messages(&refused)[0].1, MessageBody::PreVoteResponse { granted: false });
     let vote = |is_transfer| MessageBody::RequestVote { last: pos(1, 9), is_transfer };
-    assert_eq!(node.receive(3, 2, vote(false)), [], "no answer, no new term");
+    assert_eq!(node.receive(3, 2, vote(false)), [], "no reply, no new term");
     assert_eq!(node.raft.status().term, Term::new(1));
     let outputs = node.receive(3, 2, vote(true));
     assert_eq!(sent_messages(&outputs)[0].1, MessageBody::VoteResponse { granted: true });
@@ -100,7 +100,7 @@ fn lost_entries_restrict_voting_until_repaired() {
         node.receive(2, 3, MessageBody::RequestVote { last: pos(2, 4), is_transfer: false });
     assert_eq!(sent_messages(&refused)[0].1, MessageBody::VoteResponse { granted: false });
     node.fire_timer();
-    assert_eq!(node.raft.status().role, RaftRole::Follower, "it does not campaign");
+    assert_eq!(node.raft.status().role, RaftRole::Follower, "must not campaign");
     let granted =
         node.receive(2, 4, MessageBody::RequestVote { last: pos(2, 5), is_transfer: false });
     assert_eq!(sent_messages(&granted)[0].1, MessageBody::VoteResponse { granted: true });
@@ -110,9 +110,12 @@ fn lost_entries_restrict_voting_until_repaired() {
         [AppendOutcome::Mismatch { has_lost_entries: true, .. }]
     ));
     let outputs = node.receive_append(4, pos(1, 2), vec![noop(2, 3), noop(4, 4)], 0);
-    assert_eq!(node.raft.status().lost_up_to, pos(2, 5), "not before it is durable");
+    assert_eq!(node.raft.status().lost_up_to, pos(2, 5), "the repair is not durable yet");
     let outputs = node.complete_persist(&outputs);
-    assert!(find_persist(&outputs).is_some_and(|persist| persist.is_repaired), "told once");
+    assert!(
+        find_persist(&outputs).is_some_and(|persist| persist.is_repaired),
+        "the repair is persisted"
+    );
     assert_eq!(node.raft.status().lost_up_to, LogPosition::ZERO);
 }
 

@@ -1,4 +1,4 @@
-//! Members that come and go.
+//! Tests of membership changes.
 
 use super::*;
 
@@ -28,7 +28,11 @@ fn promotion_enters_and_leaves_joint_membership() {
     let joint = node.step(change(5, MembershipChange::Promote(member(2))));
     assert!(node.raft.membership().is_joint());
     node.complete_persist(&joint);
-    assert_eq!(node.raft.status().commit, index(2), "the new half must have it, too");
+    assert_eq!(
+        node.raft.status().commit,
+        index(2),
+        "commit also needs a majority of the new voters"
+    );
     let outputs = node.receive_ack(2, 3, 0);
     assert!(!node.raft.membership().is_joint());
     let last = find_persist(&outputs).expect("the final membership").clone();
@@ -58,7 +62,7 @@ fn removed_leader_transfers_leadership_after_commit() {
     assert!(sent_messages(&outputs).iter().any(|(_, body, _)| *body == MessageBody::TimeoutNow));
     assert_eq!(node.raft.status().role, RaftRole::Follower);
     node.fire_timer();
-    assert_eq!(node.raft.status().role, RaftRole::Follower, "it has no vote any more");
+    assert_eq!(node.raft.status().role, RaftRole::Follower, "a removed member must not campaign");
 }
 
 #[test]
@@ -117,10 +121,10 @@ fn new_leader_finishes_joint_change() {
     assert_eq!(find_persist(&outputs).map(|persist| persist.entries.len()), Some(1));
     node.step(RaftInput::Propose { token: RaftToken::new(1), command: Bytes::from("busy") });
     node.receive_ack(2, 3, 0);
-    assert_eq!(node.raft.status().last.index, index(4), "the final membership comes once");
+    assert_eq!(node.raft.status().last.index, index(4), "the final membership is appended once");
 }
 
-/// Others may still have its entry, and one of them may lead next.
+/// Another member may still have the entry and become leader.
 #[test]
 fn truncated_change_has_unknown_outcome() {
     let mut node = RaftFixture::new(3, &[]);

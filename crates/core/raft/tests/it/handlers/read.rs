@@ -18,7 +18,7 @@ fn batched_reads_share_one_round() {
     assert_eq!(node.raft.status().commit, index(1));
     node.raft.handle(node.now, RaftInput::Read { token: RaftToken::new(1) });
     node.raft.handle(node.now, RaftInput::Read { token: RaftToken::new(2) });
-    assert_eq!(node.raft.flush(node.now), [], "the election's round is on its way");
+    assert_eq!(node.raft.flush(node.now), [], "the election's round is in flight");
     assert_eq!(node.receive_ack(2, 1, 1), []);
     let outputs = node.receive_ack(3, 1, 1);
     let rounds: Vec<u64> = sent_messages(&outputs)
@@ -29,8 +29,8 @@ fn batched_reads_share_one_round() {
         })
         .collect();
     assert_eq!(rounds, [2; 4], "the election was round 1");
-    assert_eq!(node.receive_ack(2, 1, 1), [], "an older round says nothing");
-    assert_eq!(node.receive_ack(2, 1, 2), [], "two of five are no quorum");
+    assert_eq!(node.receive_ack(2, 1, 1), [], "an older round confirms no read");
+    assert_eq!(node.receive_ack(2, 1, 2), [], "two of five are not a quorum");
     let ready = node.receive_ack(3, 1, 2);
     let index = index(1);
     assert_eq!(
@@ -62,12 +62,14 @@ fn follower_retries_read_index_until_deadline() {
             _ => None,
         })
     };
-    let (2, first) = find_request(&outputs).expect("it asks") else { panic!("{outputs:?}") };
+    let (2, first) = find_request(&outputs).expect("a request is sent") else {
+        panic!("{outputs:?}")
+    };
     let outputs = node.step(RaftInput::Read { token: RaftToken::new(2) });
-    assert_eq!(find_request(&outputs), None, "one question at a time");
+    assert_eq!(find_request(&outputs), None, "one request at a time");
     node.now = node.now + Duration::from_millis(300);
-    let (_, id) = find_request(&node.step(RaftInput::Timeout)).expect("the answer may be lost");
-    assert_eq!(id, first.wrapping_add(1), "the newest is asked");
+    let (_, id) = find_request(&node.step(RaftInput::Timeout)).expect("the request is retried");
+    assert_eq!(id, first.wrapping_add(1), "the retry uses the latest id");
     assert_eq!(
         node.receive(2, 1, MessageBody::ReadIndexResponse { id: id ^ 1 << 40, index: index(1) }),
         []
@@ -75,13 +77,13 @@ fn follower_retries_read_index_until_deadline() {
     let ready = node.receive(2, 1, MessageBody::ReadIndexResponse { id, index: index(1) });
     let index = index(1);
     let both = [1, 2].map(|token| RaftOutput::ReadReady { token: RaftToken::new(token), index });
-    assert_eq!(ready, both, "what answers a question answers those before it");
+    assert_eq!(ready, both, "a reply also completes earlier requests");
     assert_eq!(node.receive(2, 1, MessageBody::ReadIndexResponse { id: first, index }), []);
 
     node.step(RaftInput::Read { token: RaftToken::new(3) });
     node.now = node.now + Duration::from_millis(300);
     let (_, retry_id) =
-        find_request(&node.step(RaftInput::Timeout)).expect("the answer may be lost");
+        find_request(&node.step(RaftInput::Timeout)).expect("the request is retried");
     assert_eq!(retry_id, id.wrapping_add(1));
     node.now = node.now + RaftOptions::default().request_timeout;
     let error = RaftError::NotLeader { leader: Some(member(2)) };

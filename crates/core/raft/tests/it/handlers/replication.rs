@@ -9,7 +9,11 @@ fn compacts_fully_replicated_entries() {
     leader.become_leader();
     leader.receive_ack(2, 3, 0);
     leader.step(RaftInput::Applied { index: index(3) });
-    assert_eq!(leader.raft.status().first_retained, index(1), "the third member may ask for all");
+    assert_eq!(
+        leader.raft.status().first_retained,
+        index(1),
+        "the third member may still need every entry"
+    );
     leader.receive_ack(3, 2, 0);
     leader.step(RaftInput::Propose { token: RaftToken::new(1), command: Bytes::from("a") });
     let outputs = leader.fire_timer();
@@ -51,8 +55,8 @@ fn persists_truncation_on_conflict() {
     let outputs = node.receive_append(2, pos(1, 1), vec![noop(2, 2)], 0);
     let persist = find_persist(&outputs).expect("the log changed");
     assert_eq!((persist.truncate_to, &persist.entries[..]), (Some(pos(1, 1)), &[noop(2, 2)][..]));
-    let [(2, _, after)] = &sent_messages(&outputs)[..] else { panic!("one answer") };
-    assert_eq!(*after, Some(persist.ticket), "what is acknowledged is durable");
+    let [(2, _, after)] = &sent_messages(&outputs)[..] else { panic!("expected one reply") };
+    assert_eq!(*after, Some(persist.ticket), "the reply waits for the write");
 }
 
 #[test]
@@ -76,7 +80,7 @@ fn replies_to_commit_notification_only_on_mismatch() {
     assert_eq!(
         node.receive(2, 1, MessageBody::Committed { last: pos(1, 2) }),
         [],
-        "it comes again"
+        "a duplicate is ignored"
     );
 }
 
@@ -95,11 +99,11 @@ fn notifies_followers_once_log_is_fully_committed() {
     };
     let outputs = [1, 2].map(|token| node.step(propose(token)));
     outputs.iter().for_each(|outputs| drop(node.complete_persist(outputs)));
-    assert_eq!(notifications(&node.receive_ack(2, 2, 1)), [], "the next commit is under way");
+    assert_eq!(notifications(&node.receive_ack(2, 2, 1)), [], "another entry is still uncommitted");
     assert_eq!(node.raft.status().commit, index(2));
     let notification = |to| (to, MessageBody::Committed { last: pos(1, 3) }, None);
     assert_eq!(notifications(&node.receive_ack(2, 3, 1)), [notification(2), notification(3)]);
-    assert_eq!(notifications(&node.receive_ack(3, 3, 1)), [], "once is enough");
+    assert_eq!(notifications(&node.receive_ack(3, 3, 1)), [], "the notification is sent once");
 }
 
 #[test]
@@ -164,7 +168,11 @@ fn ignores_invalid_messages() {
         assert_eq!(node.receive(2, 1, body.clone()), [], "{body:?}");
     }
     assert_eq!(node.receive(2, u64::MAX, MessageBody::TimeoutNow), []);
-    assert_eq!(node.receive(1, 5, MessageBody::TimeoutNow), [], "it does not speak to itself");
+    assert_eq!(
+        node.receive(1, 5, MessageBody::TimeoutNow),
+        [],
+        "a message from the member's own id is ignored"
+    );
     assert_eq!((node.raft.status().last, node.raft.status().term), (pos(1, 2), Term::new(1)));
     node.become_leader();
     let past_end = AppendOutcome::Matched { last: index(99) };
@@ -201,7 +209,7 @@ fn batched_proposals_share_write_and_message() {
     assert_eq!(sent.len(), 2);
     for (_, body, after) in sent {
         assert!(matches!(body, MessageBody::AppendEntries { entries, .. } if entries.len() == 10));
-        assert_eq!(after, None, "the leader's disk works at the same time");
+        assert_eq!(after, None, "sending does not wait for the leader's disk");
     }
 }
 
@@ -215,7 +223,7 @@ fn uncommitted_limit_queues_then_rejects_proposals() {
         || RaftInput::Propose { token: RaftToken::new(1), command: Bytes::from(vec![0; 500]) };
     let appended = node.step(large());
     assert!(find_persist(&appended).is_some_and(|persist| persist.entries.len() == 1));
-    assert_eq!(node.step(large()), [], "it waits");
+    assert_eq!(node.step(large()), [], "the proposal is queued");
     let outputs = node.step(large());
     assert_eq!(
         outputs,
@@ -226,7 +234,7 @@ fn uncommitted_limit_queues_then_rejects_proposals() {
     let outputs = node.receive_ack(2, written.get(), 0);
     assert!(
         find_persist(&outputs).is_some_and(|persist| persist.entries.len() == 1),
-        "now it goes"
+        "the queued proposal is appended"
     );
 }
 
@@ -267,7 +275,7 @@ fn resends_lost_append() {
                 _ => None,
             }));
     }
-    let prev = probed.expect("it asks for what it has sent").index;
+    let prev = probed.expect("the leader probes for the overdue entry").index;
     let outcome = AppendOutcome::Mismatch { prev, hint: pos(1, 1), has_lost_entries: false };
     let outputs = node.receive(2, 1, MessageBody::AppendResponse { outcome, round: 0 });
     assert!(sent_messages(&outputs).iter().any(|(to, body, _)| *to == 2
@@ -285,7 +293,7 @@ fn resends_entries_that_follower_lost() {
     assert!(sent_messages(&outputs).iter().any(|(to, body, _)| *to == 2
         && matches!(body, MessageBody::AppendEntries { prev, entries, .. }
             if prev.index == index(0) && entries.len() == 1)));
-    let view = node.raft.progress().find(|(id, _)| *id == member(2)).expect("it is known").1;
+    let view = node.raft.progress().find(|(id, _)| *id == member(2)).expect("member 2 is known").1;
     assert_eq!(view.matched, index(0));
 }
 

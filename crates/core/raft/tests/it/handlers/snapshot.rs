@@ -1,4 +1,4 @@
-//! Snapshots, cut, sent and taken.
+//! Tests of creating, sending and receiving snapshots.
 
 use super::*;
 
@@ -41,7 +41,7 @@ fn snapshot_replaces_shorter_log() {
         [RaftOutput::WriteSnapshot { offset: 2, .. }, RaftOutput::Send { .. }]
     ));
     let outputs = finish_snapshot(&mut node, pos(2, 9), true);
-    let reset = find_persist(&outputs).expect("the log restarts").clone();
+    let reset = find_persist(&outputs).expect("the log is reset").clone();
     assert_eq!((reset.truncate_to, reset.entries.len()), (Some(pos(2, 9)), 0));
     assert!(matches!(&outputs[1], RaftOutput::InstallSnapshot { snapshot } if *snapshot == meta));
     assert_eq!(sent_messages(&outputs), [(2, reply(4, true), Some(reset.ticket))]);
@@ -56,7 +56,7 @@ fn snapshot_keeps_later_entries() {
     let meta = meta(pos(1, 2), &[1, 2, 3], 2);
     receive_chunk(&mut node, &meta, 0, b"ab");
     let outputs = finish_snapshot(&mut node, pos(1, 2), true);
-    assert_eq!(find_persist(&outputs), None, "the log on disk is right");
+    assert_eq!(find_persist(&outputs), None, "the log on disk is still valid");
     assert_eq!(node.raft.status().last, pos(2, 3));
     assert_eq!(node.raft.status().commit, index(2));
 }
@@ -117,7 +117,11 @@ fn sends_snapshot_for_compacted_entries() {
         let found = node.raft.progress().find(|(id, _)| *id == member(3));
         found.map(|(_, view)| (view.matched, view.state))
     };
-    assert_eq!(state(&node), Some((index(0), ProgressState::Snapshot)), "sent is not received");
+    assert_eq!(
+        state(&node),
+        Some((index(0), ProgressState::Snapshot)),
+        "the snapshot is not acknowledged yet"
+    );
     let body = MessageBody::SnapshotResponse { snapshot: pos(1, 1), next: 3, is_done: true };
     node.receive(3, 1, body);
     assert_eq!(state(&node), Some((index(1), ProgressState::Replicate)));
@@ -169,7 +173,7 @@ fn requests_snapshot_for_new_member_after_compaction() {
         has_lost_entries: false,
     };
     node.receive(2, 1, MessageBody::AppendResponse { outcome, round: 0 });
-    assert!(node.raft.status().needs_snapshot, "nothing reaches that far back");
+    assert!(node.raft.status().needs_snapshot, "the needed entries are compacted");
     let snapshot = meta(pos(1, 2), &[1], 3);
     let outputs = node.step(RaftInput::SnapshotCreated { snapshot });
     assert!(outputs.iter().any(|output| matches!(output, RaftOutput::ReadSnapshot { .. })));
@@ -188,7 +192,8 @@ fn ignores_stale_apply_after_snapshot() {
     assert_eq!(node.raft.status().applied, index(9));
 }
 
-/// A leader of three whose member 3 needs the snapshot after entry 2, and what it wants then.
+/// Returns a leader of three that starts sending member 3 a snapshot at entry 2, with the snapshot
+/// and the latest outputs.
 fn leader_sending_snapshot(
     options: RaftOptions,
     len: u64,
@@ -209,7 +214,7 @@ fn leader_sending_snapshot(
     (node, snapshot, outputs)
 }
 
-/// Proposes an entry of so many bytes, which member 2 takes, and which is applied.
+/// Proposes a command of the given size, replicates it to member 2 and applies it.
 fn write(node: &mut RaftFixture, bytes: usize) {
     let token = RaftToken::new(node.raft.status().last.index.get());
     let command = Bytes::from(vec![7; bytes]);
@@ -220,8 +225,8 @@ fn write(node: &mut RaftFixture, bytes: usize) {
     node.step(RaftInput::Applied { index: last });
 }
 
-/// With the snapshot comes the need for what was written meanwhile: a member whose transfer took longer
-/// than the leader's next snapshot got one after another, and never caught up.
+/// Regression test: if a transfer outlasted the leader's next snapshot, the follower got one
+/// snapshot after another and never caught up.
 #[test]
 fn retains_bounded_log_during_snapshot_transfer() {
     let options =
@@ -258,7 +263,7 @@ fn retains_log_until_follower_catches_up_or_times_out() {
     (0..8).for_each(|_| write(&mut node, 90));
     let done = MessageBody::SnapshotResponse { snapshot: pos(1, 2), next: 3, is_done: true };
     node.receive(3, 1, done);
-    // All there is was sent to it: from here on it is a follower like any other.
+    // All entries were sent, so the follower no longer counts as catching up.
     assert!(compact(&mut node) > 5);
 
     let (mut node, _, _) = leader_sending_snapshot(options, 3);
@@ -269,8 +274,8 @@ fn retains_log_until_follower_catches_up_or_times_out() {
     assert!(compact(&mut node) > 5);
 }
 
-/// Chunks on their way over a link that takes so long for each, one after the other, when its answer
-/// comes 100 ms later.
+/// Returns the window size after sending `chunks` over a serial link. Each reply arrives 100 ms
+/// after its chunk.
 fn window_after(chunks: u64, time_per_chunk: Duration) -> u64 {
     let options =
         RaftOptions { snapshot_chunk_bytes: 10, retained_bytes_max: 0, ..RaftOptions::default() };
@@ -289,7 +294,7 @@ fn window_after(chunks: u64, time_per_chunk: Duration) -> u64 {
             link_free = link_free.max(node.now) + time_per_chunk;
             in_flight.push_back(link_free + Duration::from_millis(100));
         }
-        node.now = in_flight.pop_front().expect("some chunk is on its way").max(node.now);
+        node.now = in_flight.pop_front().expect("a chunk is in flight").max(node.now);
         let (snapshot, next) = (snapshot.position, 10 * acked);
         let body = MessageBody::SnapshotResponse { snapshot, next, is_done: false };
         outputs = node.receive(3, 1, body);
@@ -300,8 +305,8 @@ fn window_after(chunks: u64, time_per_chunk: Duration) -> u64 {
 #[test]
 fn snapshot_window_adapts_to_link() {
     let millis = Duration::from_millis;
-    assert_eq!(window_after(2000, millis(0)), 32, "a long link is filled, up to the bound");
-    // 256 KiB with 3 MB/s.
+    assert_eq!(window_after(2000, millis(0)), 32, "the window reaches its limit on a fast link");
+    // 256 KiB at 3 MB/s.
     let slow = window_after(200, millis(85));
     assert!((2..=4).contains(&slow), "{slow} chunks on a slow link");
 }
@@ -319,6 +324,6 @@ fn pauses_receiving_after_write_failure() {
     assert_eq!(
         sent_messages(&receive_chunk(&mut node, &meta, 2, b"cd"))[0].1,
         restart,
-        "from the beginning"
+        "the transfer restarts"
     );
 }

@@ -1,4 +1,4 @@
-//! Leadership that is handed over.
+//! Tests of leadership transfer.
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn transfer_queues_proposals_and_waits_for_target() {
     assert!(sent_messages(&outputs).is_empty());
     let outputs =
         node.step(RaftInput::Propose { token: RaftToken::new(3), command: Bytes::from("y") });
-    assert_eq!(outputs, [], "it waits");
+    assert_eq!(outputs, [], "the proposal is queued");
     let outputs = node.receive_ack(2, 2, 0);
     assert!(
         sent_messages(&outputs)
@@ -80,7 +80,7 @@ fn target_does_not_campaign_after_aborted_transfer() {
 fn transfer_prefers_live_voter() {
     let mut node = RaftFixture::new(3, &[]);
     node.become_leader();
-    // The third has everything, and is gone.
+    // Member 3 has the whole log and then stops responding.
     node.receive_ack(3, 1, 0);
     let silent_until = node.now + RaftOptions::default().election_timeout * 2;
     for round in 1.. {

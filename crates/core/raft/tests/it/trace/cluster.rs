@@ -1,4 +1,4 @@
-//! Members in memory, driven by commands.
+//! An in-memory cluster driven by the commands of a trace file.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,24 +14,23 @@ use super::print;
 
 type TraceResult<T> = Result<T, String>;
 
-/// Bytes of every snapshot, and of every chunk.
+/// The size of every snapshot.
 const SNAPSHOT_BYTES: usize = 20;
 const CHUNK_BYTES: u32 = 8;
 
-/// Everything there is.
 #[derive(Default)]
 pub(crate) struct TraceCluster {
     now: Time,
     nodes: BTreeMap<MemberId, TraceMember>,
-    /// Under way, in the order sent: from, to, content.
+    /// Messages in flight as `(from, to, message)`, in send order.
     messages: Vec<(MemberId, MemberId, RaftMessage)>,
     last_token: u64,
-    /// Entries go one at a time.
+    /// Whether members send one entry at a time.
     has_small_messages: bool,
     trace: String,
 }
 
-/// A member, its disk, and what waits for the disk.
+/// A member with its disk and pending writes.
 struct TraceMember {
     raft: Option<Raft>,
     disk: TraceDisk,
@@ -41,7 +40,7 @@ struct TraceMember {
     applied: LogIndex,
 }
 
-/// What a member finds when it starts again.
+/// The state that survives a crash.
 #[derive(Clone)]
 struct TraceDisk {
     hard_state: HardState,
@@ -52,22 +51,23 @@ struct TraceDisk {
 }
 
 impl TraceCluster {
-    /// Runs a command and answers its trace.
+    /// Runs a command and returns its trace.
     ///
-    /// - `members n1 n2 n3`: the voters of a new cluster; they are opened by `open`.
-    /// - `log n1 term 3 vote n1 entries 1 1 2`: what a member's disk holds, entries by their terms.
-    /// - `unknown n1 4@2`: its disk has lost what it may have acknowledged up to there.
-    /// - `new n4`: a member that is yet to be added.
-    /// - `open n1 ...` (all, if none is named), `crash n1`: what was not durable is lost.
-    /// - `timeout n1`: time goes on to the member's next timeout.
-    /// - `sleep 100ms`: time goes on; nobody notices before its timeout.
-    /// - `sync n1`: what it wants persisted is; messages that waited for it leave.
-    /// - `deliver [n1->n2]`, `drop [n1->n2]`: messages under way, in order.
-    /// - `settle`: `sync` and `deliver` until nothing is under way.
-    /// - `propose n1 x y`, `read n1`, `transfer n1 [n2]`, `cut n1` (a snapshot).
+    /// - `members n1 n2 n3`: declares the voters of a new cluster; `open` starts them.
+    /// - `log n1 term 3 vote n1 entries 1 1 2`: fills a member's disk, listing entries by term.
+    /// - `unknown n1 4@2`: marks acknowledged entries up to this position as possibly lost.
+    /// - `new n4`: declares a member that is not in the cluster yet.
+    /// - `open n1 ...`: starts the given members, or all of them.
+    /// - `crash n1`: stops a member and discards its pending writes.
+    /// - `timeout n1`: advances the clock to the member's next timer and fires it.
+    /// - `sleep 100ms`: advances the clock without firing timers.
+    /// - `sync n1`: completes pending writes and releases the messages that waited for them.
+    /// - `deliver [n1->n2]`, `drop [n1->n2]`: delivers or drops messages in flight, in order.
+    /// - `settle`: repeats `sync` and `deliver` until the cluster is idle.
+    /// - `propose n1 x y`, `read n1`, `transfer n1 [n2]`, `cut n1` (creates a snapshot).
     /// - `change n1 add n4 | promote n4 | remove n2 | replace n1 n2`.
     /// - `small-messages`: members opened from now on send one entry at a time.
-    /// - `status`: everyone's state.
+    /// - `status`: prints every member's state.
     pub(crate) fn run(&mut self, command: &str) -> TraceResult<String> {
         let words: Vec<&str> = command.split_whitespace().collect();
         let (verb, rest) = words.split_first().ok_or("an empty command")?;
@@ -85,7 +85,7 @@ impl TraceCluster {
             }
             "timeout" => {
                 let id = parse_member(word(rest, 0)?)?;
-                let due = self.raft(id)?.next_timeout().ok_or("no timer runs")?;
+                let due = self.raft(id)?.next_timeout().ok_or("no timer is set")?;
                 self.now = self.now.max(due);
                 self.step(id, RaftInput::Timeout)?;
             }
@@ -257,7 +257,7 @@ impl TraceCluster {
                 return Ok(());
             }
         }
-        Err("it never settles".to_owned())
+        Err("the cluster did not become idle".to_owned())
     }
 
     fn sync(&mut self, id: MemberId) -> TraceResult<bool> {
@@ -309,7 +309,7 @@ impl TraceCluster {
     fn execute(&mut self, id: MemberId, outputs: Vec<RaftOutput>) -> TraceResult<()> {
         for output in outputs {
             self.print_line(&format!("{} {}", print::name(id), print::output(&output)));
-            let node = self.nodes.get_mut(&id).expect("it made the output");
+            let node = self.nodes.get_mut(&id).expect("member exists");
             match output {
                 RaftOutput::Apply { entries } => {
                     let index = entries.last().expect("never empty").index();
@@ -323,7 +323,7 @@ impl TraceCluster {
                 RaftOutput::Persist(persist) => node.pending.push(persist),
                 RaftOutput::ReadSnapshot { to, snapshot, offset, len } => {
                     let content = snapshot_bytes(snapshot);
-                    let start = usize::try_from(offset).expect("small").min(content.len());
+                    let start = usize::try_from(offset).expect("fits in usize").min(content.len());
                     let end = (start + len as usize).min(content.len());
                     let bytes = Some(Bytes::from(&content[start..end]));
                     self.step(id, RaftInput::SnapshotChunk { to, snapshot, offset, bytes })?;
@@ -355,7 +355,7 @@ impl TraceCluster {
         for (id, node) in &self.nodes {
             let name = print::name(*id);
             let Some(raft) = &node.raft else {
-                writeln!(lines, "{name} down").expect("a string");
+                writeln!(lines, "{name} down").expect("write to String");
                 continue;
             };
             let status = raft.status();
@@ -378,12 +378,13 @@ impl TraceCluster {
                 terms.join(" "),
                 print::membership(raft.membership()),
             )
-            .expect("a string");
+            .expect("write to String");
         }
         self.trace.push_str(&lines);
     }
 
-    /// Takes the messages under way that a `n1->n2` asks for; all, without one.
+    /// Removes and returns the messages in flight that match an `n1->n2` filter, or all of them if
+    /// there is no filter.
     fn take_messages(
         &mut self,
         words: &[&str],
@@ -448,7 +449,7 @@ impl TraceDisk {
     }
 }
 
-/// A snapshot's bytes: something that differs from place to place.
+/// Returns snapshot bytes that vary with the offset and the log position.
 fn snapshot_bytes(position: LogPosition) -> Vec<u8> {
     (0..SNAPSHOT_BYTES).map(|index| (index as u64 + position.index.get()) as u8).collect()
 }
@@ -469,7 +470,7 @@ fn parse_change(words: &[&str]) -> TraceResult<MembershipChange> {
 }
 
 fn word<'a>(words: &[&'a str], index: usize) -> TraceResult<&'a str> {
-    words.get(index).copied().ok_or_else(|| "a word is missing".to_owned())
+    words.get(index).copied().ok_or_else(|| "missing argument".to_owned())
 }
 
 fn parse_member(name: &str) -> TraceResult<MemberId> {

@@ -1,4 +1,4 @@
-//! How inputs and outputs are printed in a trace.
+//! Formats messages and outputs for traces.
 
 use std::fmt::Write;
 
@@ -33,10 +33,10 @@ pub(crate) fn membership(membership: &Membership) -> String {
     };
     let mut text = format!("voters({})", list(membership.voters()));
     if membership.is_joint() {
-        write!(text, "+outgoing({})", list(membership.outgoing())).expect("a string");
+        write!(text, "+outgoing({})", list(membership.outgoing())).expect("write to String");
     }
     if !membership.learners().is_empty() {
-        write!(text, "+learners({})", list(membership.learners())).expect("a string");
+        write!(text, "+learners({})", list(membership.learners())).expect("write to String");
     }
     text
 }
@@ -86,7 +86,7 @@ pub(crate) fn message(message: &RaftMessage) -> String {
     }
 }
 
-/// One line for an output.
+/// Formats an output as one line.
 pub(crate) fn output(output: &RaftOutput) -> String {
     match output {
         RaftOutput::Apply { entries: applied } => format!("apply {}", entries(applied)),
@@ -116,16 +116,16 @@ fn persist(persist: &PersistRequest) -> String {
     let mut text = format!("persist #{}", persist.ticket);
     if let Some(state) = persist.hard_state {
         let vote = state.vote.map(|vote| format!(" vote {}", name(vote))).unwrap_or_default();
-        write!(text, " term {}{vote}", state.term).expect("a string");
+        write!(text, " term {}{vote}", state.term).expect("write to String");
     }
     if let Some(last) = persist.truncate_to {
-        write!(text, " last {last}").expect("a string");
+        write!(text, " last {last}").expect("write to String");
     }
     if persist.is_repaired {
         text.push_str(" known");
     }
     if !persist.entries.is_empty() {
-        write!(text, " {}", entries(&persist.entries)).expect("a string");
+        write!(text, " {}", entries(&persist.entries)).expect("write to String");
     }
     text
 }
