@@ -1,4 +1,4 @@
-//! From a committed entry to its answer.
+//! Applies committed entries and responds to their proposals.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -15,18 +15,19 @@ use crate::lease::LeaseTimers;
 use crate::output::ReplicaMachine;
 use crate::proposal::PendingProposals;
 
-/// How far applying has come, as the protocol core knows it.
+/// Limits the bytes applied per step by deferring progress reports to Raft.
 #[derive(Debug, Default)]
 pub(crate) struct ApplyThrottle {
-    /// Applied and not reported yet: so much was applied in one go that others come first.
+    /// An applied index that is withheld from Raft until the next step, so that other inputs get a
+    /// turn.
     unreported: Option<LogIndex>,
-    /// When it goes on.
+    /// The time at which applying resumes.
     resume_at: Time,
-    /// Bytes applied since the last report.
+    /// Bytes applied in the current step.
     bytes: usize,
-    /// About as many as the core hands out at once.
+    /// The limit per step, about the size of one batch from Raft.
     bytes_max: usize,
-    /// Committed entries that wait while the machine awaits a file of records, or loads a snapshot.
+    /// Committed entries deferred while the machine waits for a record file or loads a snapshot.
     deferred: Vec<Vec<LogEntry>>,
 }
 
@@ -39,14 +40,14 @@ impl ApplyThrottle {
         self.unreported.map(|_| self.resume_at)
     }
 
-    /// A step begins. Answers what the one before left unreported.
+    /// Resets the byte count, and returns the index that the previous step left unreported.
     pub(crate) fn start_step(&mut self) -> Option<LogIndex> {
         self.bytes = 0;
         self.unreported.take()
     }
 
-    /// Entries of so many bytes were applied, up to `index`. Answers whether the core is to hear of it now: after
-    /// `bytes_max` in one step, others have their turn first.
+    /// Records that `bytes` were applied, up to `index`. Returns whether to report that to Raft
+    /// now, which is the case until the step exceeds `bytes_max`.
     pub(crate) fn record_applied(&mut self, now: Time, index: LogIndex, bytes: usize) -> bool {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
@@ -66,7 +67,7 @@ impl ApplyThrottle {
     }
 }
 
-/// Applies committed entries, and answers those who proposed them here.
+/// Applies committed entries, and responds to the ones that this member proposed.
 pub(crate) struct EntryApplier<'a> {
     pub(crate) machine: &'a mut ReplicaMachine,
     pub(crate) proposals: &'a mut PendingProposals,
@@ -76,7 +77,8 @@ pub(crate) struct EntryApplier<'a> {
 
 impl EntryApplier<'_> {
     /// # Errors
-    /// Why the member must halt: skipping an entry would make its state another than the others'.
+    /// Fails if an entry cannot be decoded or needs a newer feature level. The member must then
+    /// halt, because skipping the entry would make its state diverge.
     pub(crate) fn apply_all(&mut self, now: Time, entries: Vec<LogEntry>) -> Result<(), String> {
         for entry in entries {
             self.apply(now, entry)?;
@@ -89,7 +91,7 @@ impl EntryApplier<'_> {
         let LogEntry { position, payload } = entry;
         let (token, request) = match payload {
             EntryPayload::Command(command) => match self.proposals.take(command.token) {
-                // What was proposed here is what its bytes say.
+                // A local proposal still has its request, so it needs no decoding.
                 Some(pending) => (Some(pending.token), pending.request),
                 None => (None, decode(position.index, &command.bytes)?),
             },
@@ -122,11 +124,13 @@ impl EntryApplier<'_> {
 
 fn decode(index: LogIndex, bytes: &[u8]) -> Result<CommandRequest, String> {
     decode_all(bytes).map_err(|error| {
-        format!("committed entry {index} can't be read ({error}); start the release that wrote it")
+        format!(
+            "failed to decode committed entry {index}: {error}; start the release that wrote it"
+        )
     })
 }
 
-/// What an entry without a command does to the state: its index is applied.
+/// Returns the request for an entry without a command, which only advances the applied index.
 pub(crate) fn noop_request(keyspaces: &Keyspaces) -> CommandRequest {
     CommandRequest {
         origin: RequestOrigin::default(),

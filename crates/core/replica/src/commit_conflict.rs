@@ -1,4 +1,4 @@
-//! What a member says when it stops because the leader lacks committed entries.
+//! The error message of a member that halts because the leader lacks committed entries.
 
 use alloc::format;
 use alloc::string::String;
@@ -8,7 +8,8 @@ use synod_base::{KeyspaceId, LogIndex, Revision};
 use synod_keyspace::Keyspaces;
 use synod_raft::CommitConflict;
 
-/// `keyspaces` should have applied the entries that are denied, or fewer revisions are named.
+/// Formats the message. It lists only the revisions of conflicting entries that `keyspaces` has
+/// applied.
 pub(crate) fn describe_conflict(conflict: CommitConflict, keyspaces: &Keyspaces) -> String {
     let CommitConflict { leader, first, has_earlier, last } = conflict;
     let spans = keyspaces.names().filter_map(|(keyspace, name)| {
@@ -21,13 +22,14 @@ pub(crate) fn describe_conflict(conflict: CommitConflict, keyspaces: &Keyspaces)
     let earlier = if has_earlier { "" } else { ", and perhaps earlier ones" };
     format!(
         "the cluster has lost committed writes: its leader {leader} lacks log entries {first} to \
-         {last}{revisions}{earlier}. This member keeps them. To go on with them, stop all members \
-         and start this one with --force-new-cluster; to give them up, remove this member and join \
-         it again with an empty directory"
+         {last}{revisions}{earlier}. This member keeps them. To recover them, stop all members \
+         and start this one with --force-new-cluster; to discard them, remove this member and \
+         join it again with an empty directory"
     )
 }
 
-/// The oldest and the newest revision that the entries from `first` on have made, as far as the history reaches.
+/// Returns the oldest and newest revision created by entries from `first` on, within the retained
+/// history.
 fn revisions_from(
     keyspaces: &Keyspaces,
     keyspace: KeyspaceId,

@@ -1,10 +1,10 @@
-//! The flight recorder: what a member was told lately, so that what it did can be done again.
+//! The flight recorder, which saves a member's recent inputs for replay.
 //!
-//! A replica's path follows from how it was opened and from its inputs. Whoever drives one may
-//! tell a [`FlightRecorder`] both; it keeps the newest steps within a bound. If all steps since the
-//! opening are there, and what was on the disk then, the path can be [replayed](Recording::replay),
-//! and a checksum of each step's outputs tells whether the replay is true. Otherwise a recording
-//! still shows what came last.
+//! A replica's behavior depends only on the arguments of `open` and on its inputs. The caller may
+//! pass both to a [`FlightRecorder`], which keeps the latest steps up to a size limit. A recording
+//! that has every step and the initial disk content can be [replayed](FlightRecording::replay), and
+//! a checksum of each step's outputs verifies the replay. An incomplete recording still shows the
+//! latest inputs.
 
 mod codec;
 mod image;

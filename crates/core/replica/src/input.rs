@@ -1,4 +1,4 @@
-//! What can happen to a replica.
+//! Inputs of a replica.
 
 use alloc::string::String;
 
@@ -7,11 +7,11 @@ use synod_keyspace::{CommandRequest, KeyRange, RangeRequest, RecordSelector};
 use synod_machine::{DiskJobFailure, DiskLane, ReadConsistency, RequestToken, WatchId};
 use synod_raft::{MembershipChange, RaftMessage};
 
-/// Something that happened.
+/// A request, message, timeout or disk completion.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplicaInput {
-    /// Change who belongs to the cluster. Answered with
-    /// [`Answer::MembershipChanged`](crate::Answer) when the last step of the change is committed.
+    /// Changes the membership. Responds with [`MembershipChanged`](crate::Answer) when the last
+    /// step of the change is committed.
     ChangeMembership {
         token: RequestToken,
         change: MembershipChange,
@@ -21,114 +21,114 @@ pub enum ReplicaInput {
         lane: DiskLane,
         ticket: Ticket,
     },
-    /// An operation of a job of [`DiskLane::Log`] failed. What it would have made durable may or may not
-    /// be; the replica halts.
+    /// An operation in a [`DiskLane::Log`] job failed. Its data may or may not be durable, so the
+    /// replica halts.
     DiskFailed {
-        /// What failed, naming the file.
+        /// The error message, including the file name.
         reason: String,
     },
-    /// The answer to [`ReplicaOutput::DiskRead`](crate::ReplicaOutput::DiskRead).
+    /// The result of [`ReplicaOutput::DiskRead`](crate::ReplicaOutput::DiskRead).
     DiskRead {
         ticket: Ticket,
-        /// The bytes asked for, fewer only at the end of the file; `None` when it can't be read.
+        /// The requested bytes, short only at the end of the file. `None` if the read failed.
         bytes: Option<Bytes>,
     },
-    /// Renew a lease to its full time to live. Only the leader can. Answered with
-    /// [`Answer::Lease`](crate::Answer).
+    /// Renews a lease to its full time to live. Leader only. Responds with
+    /// [`Lease`](crate::Answer).
     LeaseKeepAlive {
         token: RequestToken,
         lease: LeaseId,
     },
-    /// Which keys are attached to a lease. Answered with [`Answer::LeaseKeys`](crate::Answer).
+    /// Lists the keys attached to a lease. Responds with [`LeaseKeys`](crate::Answer).
     LeaseKeys {
         token: RequestToken,
         lease: LeaseId,
     },
-    /// Which leases there are. Answered with [`Answer::Leases`](crate::Answer).
+    /// Lists all leases. Responds with [`Leases`](crate::Answer).
     LeaseList {
         token: RequestToken,
     },
-    /// How a lease stands. Only the leader knows. Answered with [`Answer::Lease`](crate::Answer).
+    /// Gets a lease's remaining time. Leader only. Responds with [`Lease`](crate::Answer).
     LeaseStatus {
         token: RequestToken,
         lease: LeaseId,
     },
-    /// There is no room for the log's next segment, and its job waits. Comes again while that is so.
+    /// A log job is blocked because the disk has no space for the next segment. Repeats until space
+    /// is available.
     LogFull,
-    /// Replicate and apply a request, on any member. Answered with
-    /// [`Answer::Applied`](crate::Answer) once it is committed and applied here. While the leader
-    /// changes it waits, and it is done once. Its time is the proposer's wall clock; the agreed time
-    /// never goes back.
+    /// Replicates and applies a request, on any member. Responds with [`Applied`](crate::Answer)
+    /// once the request is committed and applied locally. The request waits through leader changes
+    /// and is applied at most once. Its time is the proposer's wall clock, but the replicated clock
+    /// never goes backward.
     Propose {
         token: RequestToken,
         request: CommandRequest,
     },
-    /// Read a range. Answered with [`Answer::Range`](crate::Answer).
+    /// Reads a range of keys. Responds with [`Range`](crate::Answer).
     Read {
         token: RequestToken,
         request: RangeRequest,
         consistency: ReadConsistency,
     },
-    /// Read records of streams. Answered with [`Answer::Records`](crate::Answer).
+    /// Reads stream records. Responds with [`Records`](crate::Answer).
     ReadRecords {
         token: RequestToken,
         keyspace: KeyspaceId,
         pick: RecordSelector,
-        /// About how many bytes of them. There is at least one record, if there is any.
+        /// The approximate size limit. The response has at least one record, if any matches.
         bytes_max: usize,
         consistency: ReadConsistency,
     },
-    /// A message from another member. Whoever drives the replica has made sure of the sender, the
-    /// cluster and the group.
+    /// A message from another member. The caller has verified the sender, cluster and group.
     Receive {
         from: MemberId,
         message: RaftMessage,
     },
-    /// Cut a snapshot now, or after the one being cut. Answered with
-    /// [`Answer::Snapshot`](crate::Answer) when it is durable.
+    /// Creates a snapshot now, or after the one in progress. Responds with
+    /// [`Snapshot`](crate::Answer) once it is durable.
     Snapshot {
         token: RequestToken,
     },
-    /// An operation of a job of [`DiskLane::Snapshot`] failed; those behind it in the job were not
-    /// executed. The jobs behind it are.
+    /// An operation in a [`DiskLane::Snapshot`] job failed. The rest of that job was skipped, but
+    /// later jobs still run.
     SnapshotFailed {
         ticket: Ticket,
         failure: DiskJobFailure,
     },
     /// Time has reached [`next_timeout`](crate::Replica::next_timeout).
     Timeout,
-    /// Hand leadership over. Answered with
-    /// [`Answer::LeadershipTransferred`](crate::Answer) once another member leads.
+    /// Transfers leadership. Responds with [`LeadershipTransferred`](crate::Answer) once the target
+    /// leads.
     TransferLeadership {
         token: RequestToken,
-        /// To whom; `None` for the voter that is furthest.
+        /// The target, or `None` for the most up-to-date voter.
         to: Option<MemberId>,
     },
     WatchClose {
         watch: WatchId,
     },
-    /// The watcher can take more batches.
+    /// Allows a watch to deliver more batches.
     WatchCredit {
         watch: WatchId,
-        /// How many more.
+        /// The number of additional batches.
         batches: u32,
     },
-    /// Start a watch, on any member: it begins with a state no older than the newest that was
-    /// acknowledged. Answered with [`Answer::WatchOpened`](crate::Answer) before its first batch.
+    /// Starts a watch on any member, once its state includes every acknowledged write. Responds
+    /// with [`WatchOpened`](crate::Answer) before the first batch.
     WatchOpen {
         token: RequestToken,
         watch: WatchId,
         keyspace: KeyspaceId,
         range: KeyRange,
-        /// The first revision to see; `None` for the one after the newest.
+        /// The first revision to deliver, or `None` to start after the latest one.
         from: Option<Revision>,
-        /// How many batches the watcher can take.
+        /// The initial number of batches that the watcher accepts.
         credit: u32,
     },
 }
 
 impl ReplicaInput {
-    /// The token under which somebody waits for an answer to it.
+    /// Returns the token if this input is a request that expects a response.
     pub(crate) fn token(&self) -> Option<RequestToken> {
         match *self {
             Self::ChangeMembership { token, .. }

@@ -1,11 +1,11 @@
-//! Lease timers. Which leases exist is replicated; when one expires is decided by the leader, here.
+//! Lease timers. The set of leases is replicated, but only the leader decides when a lease expires.
 //!
-//! Renewals move a timer and nothing else. When timers run out, one entry expires all their leases
-//! at once, each fenced by its generation: a lease granted anew under the same id is not touched.
+//! A renewal only resets a timer. Leases that time out together are expired by one entry. Each is
+//! fenced by its generation, so a lease that was granted again under the same id is unaffected.
 //!
-//! Renewals are not written down, so a new leader gives every lease its full time again. A leader
-//! that does not know yet that it is none any more must not renew: it answers only after a quorum
-//! has confirmed it, by which it knows that no other leader has begun to count.
+//! Renewals are not logged, so a new leader resets every lease to its full time to live (TTL). A
+//! leader that was deposed without noticing must not renew leases. It therefore responds only after
+//! a quorum has confirmed it, which proves that no other leader has started its timers.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -15,16 +15,16 @@ use synod_base::{LeaseId, Term, Time, mark};
 use synod_keyspace::{CommandOutcome, Lease, LeaseExpiry};
 use synod_machine::LeaseStatus;
 
-/// The most leases that one entry expires; the rest follows in the next.
+/// The maximum number of leases that one entry expires. The rest go into the next entry.
 const EXPIRY_BATCH_MAX: usize = 1000;
 
-/// How long an expiry waits that found no place in the log.
+/// The delay before retrying an expiry that could not be appended to the log.
 const EXPIRY_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A timer per lease, while this member leads.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseTimers {
-    /// The term in which it leads.
+    /// The term that this member leads, or `None` if the timers are stopped.
     leader_term: Option<Term>,
     timers: BTreeMap<LeaseId, LeaseTimer>,
     /// Running timers by deadline.
@@ -36,12 +36,12 @@ struct LeaseTimer {
     generation: u64,
     ttl: Duration,
     deadline: Time,
-    /// Its expiry is in the log, so it can't be renewed any more.
+    /// Whether the expiry is already in the log, which prevents renewal.
     expiring: bool,
 }
 
 impl LeaseTimers {
-    /// Gives all leases their full time, at the beginning of a reign.
+    /// Starts every lease's timer with its full TTL, once per term.
     pub(crate) fn start_all<'a>(
         &mut self,
         now: Time,
@@ -55,7 +55,7 @@ impl LeaseTimers {
         }
     }
 
-    /// Ends the reign: someone else counts.
+    /// Stops all timers, since this member no longer leads.
     pub(crate) fn stop_all(&mut self) {
         if self.leader_term.is_some() {
             *self = Self::default();
@@ -66,7 +66,7 @@ impl LeaseTimers {
         self.leader_term.is_some()
     }
 
-    /// The end of these leases found no place in the log.
+    /// Reschedules expiries that could not be appended to the log.
     pub(crate) fn expire_later(&mut self, now: Time, expired: &[LeaseExpiry]) {
         mark!(ReplicaLeaseExpiryRefused);
         for LeaseExpiry { lease, generation } in expired {
@@ -79,7 +79,7 @@ impl LeaseTimers {
         }
     }
 
-    /// Gives a lease its full time.
+    /// Starts a lease's timer with its full TTL.
     fn start(&mut self, now: Time, lease: &Lease) {
         self.stop(lease.id);
         let deadline = now + lease.ttl;
@@ -94,7 +94,7 @@ impl LeaseTimers {
         }
     }
 
-    /// When the next lease runs out.
+    /// Returns the earliest lease deadline.
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
@@ -113,7 +113,7 @@ impl LeaseTimers {
         Some(LeaseStatus { lease: id, ttl: timer.ttl, remaining })
     }
 
-    /// The leases that ran out, no more than one entry takes; each is answered once.
+    /// Returns up to `EXPIRY_BATCH_MAX` expired leases. Each lease is returned only once.
     pub(crate) fn take_expired(&mut self, now: Time) -> Vec<LeaseExpiry> {
         let mut expired = Vec::new();
         while expired.len() < EXPIRY_BATCH_MAX
@@ -128,7 +128,7 @@ impl LeaseTimers {
         expired
     }
 
-    /// Follows what an entry did to leases.
+    /// Updates the timers for an applied entry.
     pub(crate) fn on_outcome(&mut self, now: Time, outcome: &CommandOutcome) {
         if !self.is_running() {
             return;

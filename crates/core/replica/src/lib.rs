@@ -1,21 +1,25 @@
-//! The member as a value: protocol core, log, keyspaces, timers, watchers and snapshots behind one
-//! step function.
+//! A store member as a deterministic state machine: Raft, the log, keyspaces, timers, watches and
+//! snapshots behind one step function.
 //!
-//! [`Replica`] decides everything a member of the store does. It is given time, requests, messages
-//! and disk completions as [`ReplicaInput`]s and answers with [`ReplicaOutput`]s in order: disk operations,
-//! messages, replies, watch batches. It owns no thread, file, socket or clock, so the same value
-//! runs under the member's threads and in the simulator.
+//! [`Replica`] makes all of a member's decisions. It takes timeouts, requests, messages and disk
+//! completions as [`ReplicaInput`]s and returns ordered [`ReplicaOutput`]s: disk operations,
+//! messages, responses and watch batches. It owns no thread, file, socket or clock, so the same
+//! code runs in production and in the simulator.
 //!
-//! One pass down, one pass up: a proposal becomes an entry of the log and joins the batch being
-//! gathered, and the message to each follower; completions and answers move the commit index;
-//! committed entries are applied to the keyspaces; only then is the proposer answered and are
-//! watchers woken. So whatever anyone was told is on the disks of a quorum.
+//! A proposal becomes a log entry, which joins the next disk batch and the next message to each
+//! follower. Disk completions and follower replies advance the commit index, and committed entries
+//! are applied to the keyspaces. Only then does the client get a response and are watchers
+//! notified. Every write that a client observes is therefore durable on a quorum.
 //!
-//! Which entries are committed is the business of [`synod_raft`] alone. What logs, applies, snapshots and
-//! answers them is [`synod_machine`]. This crate is the glue between the two: `proposal`, `persist` and
-//! `apply` are the way of a write; `requests` and `read` hold what waits for Raft; `lease` has the leader's
-//! timers; `recovery` and `replay` are the start. `flight` records what a replica is told, so that a failure
-//! in the field can be looked at step by step. `salvage` makes a backup of a directory whose cluster is gone.
+//! [`synod_raft`] alone decides which entries are committed. [`synod_machine`] logs, applies and
+//! snapshots them, and sends the responses. This crate connects the two:
+//!
+//! - `proposal`, `persist` and `apply` form the write path.
+//! - `requests` and `read` track the requests that wait for Raft.
+//! - `lease` has the leader's lease timers.
+//! - `recovery` and `replay` run at startup.
+//! - `flight` records inputs, so that a production failure can be replayed step by step.
+//! - `salvage` builds a backup from a data directory whose cluster is lost.
 
 #![no_std]
 

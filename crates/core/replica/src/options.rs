@@ -1,41 +1,41 @@
-//! What a replica is made with.
+//! Replica configuration.
 
 use synod_base::GroupId;
 use synod_keyspace::{HistoryBudget, HoldLimits, PollBudget, SessionBudget};
 
-/// Bounds and sizes of a replica: those of its machine, and Raft's.
+/// The limits and sizes of a replica's state machine and of Raft.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaOptions {
-    /// The group that it is a member of.
     pub group: GroupId,
     /// The newest feature level that this member understands.
     pub feature_level: u32,
     /// Bytes preallocated per log segment.
     pub segment_bytes: u32,
-    /// A file of streams' records is followed by the next when it has so many bytes. The same for all members:
-    /// then their files are alike.
+    /// The size at which a record file is rotated. All members use the same value, so that their
+    /// files are identical.
     pub record_file_bytes: u64,
-    /// A snapshot is cut when the log has grown by this many bytes since the last, and by twice the bytes of that.
+    /// A snapshot is created once the log has grown since the last one by both this many bytes and
+    /// twice that snapshot's size.
     pub snapshot_after_bytes: u64,
-    /// Bytes of the log that a start holds in memory, and a segment more: beyond it, what is known to be
-    /// committed is applied while the rest is read.
+    /// Bytes of the log that startup buffers in memory, plus one segment. Beyond this limit,
+    /// entries known to be committed are applied while the rest is read.
     pub replay_bytes_max: u64,
-    /// Bytes of state per frame of a snapshot: how much is encoded in one step.
+    /// Bytes of state per snapshot frame. One frame is encoded per step.
     pub snapshot_chunk_bytes: usize,
-    /// Bytes that may wait to become durable; past it proposals are refused as busy.
+    /// Maximum bytes waiting to become durable. Further proposals are rejected as busy.
     pub pending_bytes_max: usize,
-    /// Bytes that one request may have.
+    /// Maximum size of one request.
     pub request_bytes_max: usize,
-    /// How much history a group begins with. It is part of the agreed state: all members are given
-    /// the same, and from the first snapshot on the state's own counts.
+    /// The group's initial history limits. They are replicated state: all members must use the same
+    /// value, and after the first snapshot the stored value applies.
     pub history: HistoryBudget,
-    /// How much a group remembers of its clients. Agreed like `history`.
+    /// Limits on client sessions. Replicated like `history`.
     pub sessions: SessionBudget,
-    /// What compacted history this member may hold back for a snapshot, slow watchers and long reads.
+    /// Limits on the compacted history that this member retains for snapshots, slow watchers and
+    /// long reads.
     pub held: HoldLimits,
-    /// How much a watch is given at a time.
+    /// Limits on the size of one watch batch.
     pub poll: PollBudget,
-    /// Bounds and times of the protocol.
     pub raft: synod_raft::RaftOptions,
 }
 

@@ -1,13 +1,13 @@
-//! What a replica wants done: the machine's outputs, with Raft's messages among them.
+//! Outputs of a replica: the state machine's outputs, with Raft as the message type.
 
 use alloc::vec::Vec;
 
 use synod_raft::RaftMessage;
 
-/// Something to do.
+/// An action for the caller to perform.
 pub type ReplicaOutput = synod_machine::MachineOutput<RaftMessage>;
 
-/// What a step wants done, in order.
+/// The outputs of one step, in execution order.
 pub type ReplicaOutputs = Vec<ReplicaOutput>;
 
 pub(crate) type ReplicaMachine = synod_machine::Machine<RaftMessage>;

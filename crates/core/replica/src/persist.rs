@@ -1,7 +1,8 @@
-//! What Raft wants durable goes into the log.
+//! Writes Raft's persist requests to the write-ahead log.
 //!
-//! Raft counts its [`PersistRequest`]s by tickets of its own; the log groups them into batches with
-//! tickets of the disk's lane. A message that must wait for the former waits for the latter.
+//! Raft numbers its [`PersistRequest`]s with its own tickets, while the log groups them into
+//! batches with disk tickets. A message that waits for a Raft ticket must wait for the
+//! corresponding batch.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -12,21 +13,21 @@ use synod_wal::WalRecord;
 
 use crate::output::ReplicaMachine;
 
-/// What the protocol core wants durable and has not been told to be.
+/// Tracks the persist requests that are not yet reported to Raft as durable.
 #[derive(Debug, Default)]
 pub(crate) struct PersistQueue {
-    /// Its ticket, and that of the batch of the log; both rise.
+    /// Pairs of Raft ticket and log batch, both ascending.
     queue: VecDeque<(Ticket, Ticket)>,
-    /// The newest batch that holds something of the core's.
+    /// The latest batch that contains a Raft record.
     last_batch: Ticket,
     /// Batches up to this one are durable.
     durable_batch: Ticket,
-    /// An entry's bytes on their way into the log.
+    /// A reusable buffer for encoding entries.
     scratch: Vec<u8>,
 }
 
 impl PersistQueue {
-    /// Appends to the log. Answers the newest ticket of the core that is durable, if that is news.
+    /// Appends a request to the log. Returns the latest durable Raft ticket if it has advanced.
     pub(crate) fn append(
         &mut self,
         machine: &mut ReplicaMachine,
@@ -52,30 +53,31 @@ impl PersistQueue {
             self.last_batch = machine.append(WalRecord::MaybeLost(LogPosition::ZERO));
         }
         self.queue.push_back((ticket, self.last_batch));
-        // One that holds nothing is as durable as what was before it.
+        // An empty request is durable as soon as the previous one is.
         self.on_durable(self.durable_batch)
     }
 
-    /// The batch that a message waits for, if it must not leave before the core's ticket `after` is durable.
+    /// Returns the batch that a message must wait for, given that it depends on the Raft ticket
+    /// `after`.
     pub(crate) fn batch_before_send(&self, after: Option<Ticket>) -> Option<Ticket> {
         after.and_then(|ticket| self.batch_of(ticket)).or_else(|| self.first_batch())
     }
 
-    /// The batch that must be durable for the core's ticket to be; `None` when it is.
+    /// Returns the batch that makes a Raft ticket durable, or `None` if it already is.
     fn batch_of(&self, ticket: Ticket) -> Option<Ticket> {
         let index = self.queue.partition_point(|(raft_ticket, _)| *raft_ticket < ticket);
         self.queue.get(index).map(|(_, batch)| *batch)
     }
 
-    /// The first batch after the start, until it is durable. It syncs what was read at the start,
-    /// which a process that was killed may have left in the page cache only: before that nobody
-    /// may be told of it.
+    /// Returns the first batch after startup until it is durable. That batch syncs the recovered
+    /// log, which a killed process may have left only in the page cache, so no message may be sent
+    /// before it.
     fn first_batch(&self) -> Option<Ticket> {
         (self.durable_batch == Ticket::ZERO).then_some(Ticket::ZERO.next())
     }
 
-    /// Batches up to this one are durable. Answers the newest ticket of the core that is, if that
-    /// is news.
+    /// Marks the batches up to `batch` as durable. Returns the latest durable Raft ticket if it has
+    /// advanced.
     pub(crate) fn on_durable(&mut self, batch: Ticket) -> Option<Ticket> {
         self.durable_batch = self.durable_batch.max(batch);
         let mut newest = None;

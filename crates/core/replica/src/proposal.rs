@@ -1,12 +1,13 @@
-//! Proposals: from a request to an entry of the log.
+//! Turns client requests into log entries.
 //!
-//! A proposal is checked before it is proposed: nobody can take back what is in the log, and what
-//! can't be read there stops every member. So a member proposes only what the feature level allows
-//! that it has applied. It need not be checked again, by the leader that it is handed to or when it is
-//! proposed anew: the entry that raised the level is committed, and what comes later lies behind it in
-//! every log. The protocol core sees to it that it becomes one entry,
-//! whoever leads; its token in the entry tells who waits for the answer here. So a client reads on
-//! the same member what it has written.
+//! A request is validated before it is proposed, because entries cannot be withdrawn and an
+//! undecodable one halts every member. A member therefore proposes only commands that its applied
+//! feature level allows. Forwarded and retried proposals need no second check: the entry that
+//! raised the level is committed, so it precedes them in every log.
+//!
+//! Raft appends a proposal at most once, even across leader changes. This member responds when it
+//! applies the entry with the proposal's token, so clients read their own writes on the same
+//! member.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,37 +19,37 @@ use synod_raft::Raft;
 
 use crate::output::ReplicaMachine;
 
-/// Room for encoding that is kept from one request to the next.
+/// The capacity of the encoding buffer that is kept between requests.
 const SCRATCH_BYTES: usize = 256 << 10;
 
-/// Proposals that are not answered.
+/// Proposals that await a response.
 #[derive(Debug)]
 pub(crate) struct PendingProposals {
-    /// By the protocol core's token, without gaps. They are answered roughly in order.
+    /// Indexed by consecutive Raft tokens. Proposals complete roughly in order.
     pending: VecDeque<Option<PendingProposal>>,
-    /// The token of the first. Those of other requests stay far below.
+    /// The Raft token of `pending[0]`. Other kinds of request use much lower tokens.
     first_token: u64,
-    /// Encoded bytes of all.
+    /// The total encoded size.
     bytes: usize,
-    /// The newest time given to an entry.
+    /// The latest timestamp assigned to an entry.
     time: Time,
-    /// Where requests are encoded: a vector of their own would be copied each time that it grows.
+    /// A reusable encoding buffer, which avoids growing a new vector for each request.
     scratch: Vec<u8>,
-    /// The end of the log as it was read back at the start.
+    /// The last log index recovered at startup.
     recovered: LogIndex,
 }
 
 #[derive(Debug)]
 pub(crate) struct PendingProposal {
-    /// Who waits for the answer.
+    /// The client request to respond to.
     pub(crate) token: RequestToken,
     pub(crate) request: CommandRequest,
     bytes: usize,
 }
 
 impl PendingProposals {
-    /// Tokens are written into the log: they begin where those of no other member do, and none of
-    /// an earlier life.
+    /// Starts at a random token. Tokens are written to the log, so they must be unique across
+    /// members and restarts.
     pub(crate) fn new(seed: u64, recovered: LogIndex) -> Self {
         let first = 1 << 63 | Xoshiro256::new(!seed).next_u64() >> 2;
         Self {
@@ -68,7 +69,7 @@ impl PendingProposals {
         synod_raft::RaftToken::new(token)
     }
 
-    /// The proposal with this token, if it is one of this member and not answered.
+    /// Removes and returns the proposal with `token`, if it is pending on this member.
     pub(crate) fn take(&mut self, token: synod_raft::RaftToken) -> Option<PendingProposal> {
         let index = usize::try_from(token.get().checked_sub(self.first_token)?).ok()?;
         let pending = self.pending.get_mut(index)?.take()?;
@@ -80,7 +81,7 @@ impl PendingProposals {
         Some(pending)
     }
 
-    /// Those who wait for an answer, in order.
+    /// Removes all proposals and returns their client tokens in order.
     pub(crate) fn drain_tokens(&mut self) -> Vec<RequestToken> {
         self.bytes = 0;
         self.first_token += self.pending.len() as u64;
@@ -92,7 +93,7 @@ impl PendingProposals {
     }
 }
 
-/// Checks requests, and hands them to Raft.
+/// Validates requests and submits them to Raft.
 pub(crate) struct ProposalHandler<'a> {
     pub(crate) proposals: &'a mut PendingProposals,
     pub(crate) machine: &'a mut ReplicaMachine,
@@ -101,9 +102,10 @@ pub(crate) struct ProposalHandler<'a> {
 
 impl ProposalHandler<'_> {
     pub(crate) fn on_propose(&mut self, now: Time, token: RequestToken, request: CommandRequest) {
-        // Before anything is written: what is nested too deeply could not be read back.
+        // Validate before writing, since a request that is nested too deeply could not be decoded
+        // again.
         let result = match self.machine.keyspaces().check(&request.command) {
-            // After a start the state may be from before the level rose.
+            // After startup, the entry that raised the level may not be applied yet.
             Err(Refusal::FeatureLevel { .. })
                 if self.machine.applied().index < self.proposals.recovered =>
             {
@@ -134,12 +136,12 @@ impl ProposalHandler<'_> {
         Ok(())
     }
 
-    /// Proposes what the replica itself wants as the leader: nobody else is to do it in its place.
-    /// Answers whether there was room.
+    /// Proposes one of the leader's internal commands, which must not be forwarded to another
+    /// leader. Returns whether it was appended.
     pub(crate) fn propose_local(&mut self, now: Time, command: Command) -> bool {
         assert!(
             self.machine.keyspaces().check(&command).is_ok(),
-            "a leader asks for what all members know"
+            "internal commands must be valid at the current feature level"
         );
         let mut request =
             CommandRequest { origin: RequestOrigin::default(), time: Time::ZERO, command };
@@ -151,7 +153,7 @@ impl ProposalHandler<'_> {
         can_append
     }
 
-    /// The bytes of a request, at a time not before any that is known.
+    /// Encodes a request after raising its timestamp to at least the latest known one.
     fn encode(&mut self, request: &mut CommandRequest) -> Bytes {
         request.time = request.time.max(self.proposals.time).max(self.machine.keyspaces().clock());
         self.proposals.time = request.time;

@@ -1,9 +1,8 @@
-//! Reads, and whatever else must not be served from a state that is too old.
+//! Serves reads and other requests that must not see stale state.
 //!
-//! A linearizable read asks the protocol core for an index (ReadIndex, Raft §6.4) and waits until
-//! the entry there is applied. That goes for every member, and for one that has just been started:
-//! what it has read back from its disk may be committed or not, and others may have gone on
-//! without it.
+//! A linearizable read gets an index from Raft (ReadIndex, Raft §6.4) and waits until that entry is
+//! applied. This holds for every member, including one that has just started: its recovered entries
+//! may be uncommitted, and the cluster may have advanced without it.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -16,7 +15,7 @@ use synod_raft::Raft;
 use crate::lease::LeaseTimers;
 use crate::output::ReplicaMachine;
 
-/// What is served once the state holds everything that was acknowledged before it was asked.
+/// A request that is served once the state includes every write acknowledged before it arrived.
 #[derive(Debug)]
 pub(crate) enum LinearizableRead {
     LeaseKeepAlive(LeaseId),
@@ -25,7 +24,7 @@ pub(crate) enum LinearizableRead {
 }
 
 impl LinearizableRead {
-    /// Leases are asked about where they run. Nobody else is bothered with it.
+    /// Returns whether the request uses the lease timers, which run only on the leader.
     pub(crate) fn needs_leader(&self) -> bool {
         !matches!(self, Self::Query(_))
     }
@@ -42,7 +41,7 @@ impl WaitingReads {
         self.reads.push((index, token, read));
     }
 
-    /// Those who wait, given up.
+    /// Removes all reads and returns their tokens.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = RequestToken> + use<> {
         mem::take(&mut self.reads).into_iter().map(|(_, token, _)| token)
     }
@@ -52,7 +51,6 @@ impl WaitingReads {
     }
 }
 
-/// Serves the reads whose time has come.
 pub(crate) struct ReadServer<'a> {
     pub(crate) machine: &'a mut ReplicaMachine,
     pub(crate) leases: &'a mut LeaseTimers,
@@ -60,7 +58,7 @@ pub(crate) struct ReadServer<'a> {
 }
 
 impl ReadServer<'_> {
-    /// Serves what waited for the entries applied by now.
+    /// Serves the reads whose index is applied.
     pub(crate) fn serve_ready(&mut self, now: Time, waiting: &mut WaitingReads) {
         let applied = self.machine.applied().index;
         for (_, token, read) in waiting.reads.extract_if(.., |(index, ..)| *index <= applied) {

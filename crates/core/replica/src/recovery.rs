@@ -1,11 +1,11 @@
-//! Starting: from the newest snapshot that is intact and the log after it.
+//! Recovers a member at startup from the latest intact snapshot and the log after it.
 //!
-//! The state begins at the snapshot. What the log holds behind it may be committed or not, so it
-//! goes to the protocol core, which has it applied as it learns what is. A sole voter learns that
-//! as soon as the first entry of its new term is durable.
+//! The state starts at the snapshot. Later entries may be uncommitted, so they go to Raft, which
+//! applies them as it learns the commit index. A sole voter learns it as soon as the first entry of
+//! its new term is durable.
 //!
-//! Damage is refused where nobody could repair it: by a sole voter. A member with peers goes on
-//! with what is intact, and neither votes nor leads as if it had never had the rest.
+//! A sole voter fails to start on corruption, since no peer can repair it. A member with peers
+//! continues with the intact data, and accounts for the lost entries when it votes or campaigns.
 
 use alloc::vec::Vec;
 
@@ -21,7 +21,7 @@ use crate::options::ReplicaOptions;
 use crate::output::ReplicaMachine;
 use crate::replay::{apply_committed, decode_entry};
 
-/// Reads a data directory. Answers the machine, what Raft goes on from, and what was found.
+/// Reads a data directory. Returns the state machine, Raft's initial state and a report.
 pub(crate) fn recover(
     now: Time,
     options: &ReplicaOptions,
@@ -37,7 +37,7 @@ pub(crate) fn recover(
     };
     let (mut loader, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
     let (base, snapshot) = (loader.applied(), loader.snapshot().cloned());
-    // What the newest segment holds may still turn out never to have been acknowledged.
+    // Entries in the newest segment may turn out never to have been acknowledged.
     while loader.read_segment(&mut recovery)? {
         apply_committed(&mut loader, &mut recovery, id)?;
     }
@@ -53,8 +53,8 @@ pub(crate) fn recover(
     Ok((machine, restored, report))
 }
 
-/// No crash leaves a snapshot of a term that the log has not heard of: a leader sends none before
-/// the member has answered it in its term, and by then that is durable.
+/// Rejects a snapshot with a later term than the log knows. No crash can cause that: a leader sends
+/// a snapshot only after the member has replied in its term, and by then the term is durable.
 fn check_term(snapshot: LogPosition, known: Term) -> Result<(), MachineOpenError> {
     let LogPosition { index, term } = snapshot;
     if term <= known {

@@ -1,7 +1,7 @@
-//! Applying what is committed of a long log while it is read.
+//! Applies the committed part of a long log while startup is still reading it.
 //!
-//! What is committed, the end of each segment tells; of a sole voter everything is that has a later
-//! segment behind it.
+//! The end of each segment records the commit index. On a sole voter, all entries before the newest
+//! segment are committed.
 
 use synod_base::{Decode, LogIndex, MemberId, decode_all};
 use synod_machine::{DirectoryImage, MachineLoader, MachineOpenError};
@@ -10,7 +10,7 @@ use synod_wal::WalRecovery;
 
 use crate::apply::noop_request;
 
-/// Moves the state on, if `recovery` holds too much of the log in memory.
+/// Applies committed entries if `recovery` holds too much of the log in memory.
 pub(crate) fn apply_committed(
     loader: &mut MachineLoader<'_, impl DirectoryImage>,
     recovery: &mut WalRecovery,
@@ -55,7 +55,7 @@ pub(crate) fn apply_entry(
     Ok(())
 }
 
-/// An entry of the log as Raft wants it.
+/// Converts a write-ahead log entry to a Raft entry.
 pub(crate) fn decode_entry(entry: &synod_wal::WalEntry) -> Result<LogEntry, MachineOpenError> {
     Ok(LogEntry {
         position: entry.position,

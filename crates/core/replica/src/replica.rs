@@ -1,4 +1,4 @@
-//! The replica: its parts, and the step function that leads each input to the part it concerns.
+//! The replica and its step function, which dispatches each input to a component.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -29,17 +29,17 @@ use crate::read::{LinearizableRead, ReadServer, WaitingReads, not_leader};
 use crate::recovery::recover;
 use crate::requests::{PendingRaftRequests, RaftRequest, to_client_error};
 
-/// The entries of Raft's log are those that are applied, so a snapshot stands for the log up to its own index.
+/// Raft's log indexes equal applied indexes, so a snapshot replaces the log up to its own index.
 const LOG_COVERED_BY_SNAPSHOT: RemovableLogFn<'static> = &Some;
 
-/// A member of a group, as a value.
+/// The state machine of one member of a group.
 #[derive(Debug)]
 pub struct Replica {
     machine: ReplicaMachine,
     raft: Raft,
     persists: PersistQueue,
     apply_throttle: ApplyThrottle,
-    /// Whether it led when that was last looked at.
+    /// Whether this member was the leader at the last flush.
     was_leader: bool,
     requests: PendingRaftRequests,
     proposals: PendingProposals,
@@ -50,13 +50,11 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Starts a replica from a data directory. `fresh` is what it begins with if the directory is
-    /// empty. `seed` must be another one each time. The outputs are to be executed as those of a
-    /// step.
+    /// Opens a replica from a data directory, or from `bootstrap` if the directory is empty. `seed`
+    /// must differ on every call. Execute the outputs like those of a step.
     ///
     /// # Errors
-    /// When the directory's content is from another release, or damaged beyond what the member's
-    /// peers can repair.
+    /// Fails if the directory is from another release, or has corruption that peers cannot repair.
     pub fn open(
         now: Time,
         options: ReplicaOptions,
@@ -87,22 +85,21 @@ impl Replica {
         Ok((replica, outputs))
     }
 
-    /// As [`Raft::restore_commit`], for what is known apart from the log. The log itself tells of a commit only with
-    /// its next batch.
+    /// Calls [`Raft::restore_commit`] for a commit that was recorded outside the log. The log
+    /// itself records a commit only with its next batch.
     pub fn restore_commit(&mut self, committed: LogPosition) {
         self.raft.restore_commit(committed);
     }
 
-    /// Takes one input and answers what it wants done: [`take`](Self::take), then
-    /// [`flush`](Self::flush).
+    /// Calls [`handle`](Self::handle) and then [`flush`](Self::flush).
     pub fn step(&mut self, now: Time, input: ReplicaInput) -> ReplicaOutputs {
         self.handle(now, input);
         self.flush(now)
     }
 
-    /// Takes one input. What follows from it comes with the next [`flush`](Self::flush): writes
-    /// taken together share a batch of the log and a message per follower. `now` comes from a
-    /// clock that never goes back; its origin must stay the same for the replica's life.
+    /// Handles an input. The next [`flush`](Self::flush) returns its outputs, so writes between two
+    /// flushes share one log batch and one message per follower. `now` must come from the same
+    /// monotonic clock for the replica's lifetime.
     pub fn handle(&mut self, now: Time, input: ReplicaInput) {
         let Some(reason) = self.machine.halted() else {
             self.on_input(now, input);
@@ -114,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// What is to be done after the inputs taken since the last time, in order.
+    /// Returns the outputs for all inputs since the last flush, in execution order.
     #[must_use]
     pub fn flush(&mut self, now: Time) -> ReplicaOutputs {
         if !self.is_halted() {
@@ -129,7 +126,7 @@ impl Replica {
         self.machine.take_outputs()
     }
 
-    /// When [`Input::Timeout`] is due, if ever.
+    /// Returns the time at which [`ReplicaInput::Timeout`] is due, if any.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         if self.is_halted() {
@@ -144,48 +141,45 @@ impl Replica {
         timers.into_iter().flatten().min()
     }
 
-    /// Whose data it holds.
+    /// Returns the cluster and member that the data belongs to.
     #[must_use]
     pub fn identity(&self) -> StoreIdentity {
         self.machine.identity()
     }
 
-    /// The protocol core, to be looked at.
     #[must_use]
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// The protocol core's state at a glance.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
         self.raft.status()
     }
 
-    /// The log, to be looked at.
     #[must_use]
     pub fn wal(&self) -> &Wal {
         self.machine.wal()
     }
 
-    /// The state after the last applied entry.
+    /// Returns the state after the last applied entry.
     #[must_use]
     pub fn keyspaces(&self) -> &Keyspaces {
         self.machine.keyspaces()
     }
 
-    /// The files of streams' records, and how long each is once everything is written.
+    /// Returns the record files and their lengths, including pending writes.
     pub fn record_files(&self) -> impl Iterator<Item = (FileName, u64)> {
         self.machine.record_files()
     }
 
-    /// The last entry applied.
+    /// Returns the index of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.machine.applied().index
     }
 
-    /// The last entry applied, and its term.
+    /// Returns the position of the last applied entry.
     #[must_use]
     pub fn applied_position(&self) -> LogPosition {
         self.machine.applied()
@@ -206,8 +200,8 @@ impl Replica {
         self.checksums.look_up(index, self.machine.keyspaces())
     }
 
-    /// Whether every request taken is answered and everything appended is durable. A snapshot may
-    /// still be on its way.
+    /// Returns whether every request has a response and the whole log is durable. A snapshot may
+    /// still be in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let has_no_requests =
@@ -215,33 +209,33 @@ impl Replica {
         self.is_halted() || (has_no_requests && self.machine.is_settled())
     }
 
-    /// Whether a large snapshot from the leader is being read into memory. [`keyspaces`](Self::keyspaces) are empty
-    /// meanwhile, and nothing counts as applied.
+    /// Returns whether a large snapshot from the leader is being loaded. Meanwhile,
+    /// [`keyspaces`](Self::keyspaces) is empty and the applied index is zero.
     #[must_use]
     pub fn is_loading(&self) -> bool {
         self.machine.is_loading()
     }
 
-    /// Whether it has stopped for good.
+    /// Returns whether the replica has stopped permanently.
     #[must_use]
     pub fn is_halted(&self) -> bool {
         self.machine.halted().is_some()
     }
 
-    /// What was found at the start.
     #[must_use]
     pub fn recovery_report(&self) -> &RecoveryReport {
         &self.report
     }
 
-    /// Whether the disk has all records, as far as the member knows, and has looked at every full file since the start.
+    /// Returns whether every full record file has been verified since startup, and no record is
+    /// known to be missing.
     #[must_use]
     pub fn has_all_records(&self) -> bool {
         self.machine.has_all_records()
     }
 }
 
-/// Inputs.
+/// Input dispatch.
 impl Replica {
     fn on_input(&mut self, now: Time, input: ReplicaInput) {
         match input {
@@ -253,8 +247,8 @@ impl Replica {
             ReplicaInput::DiskDone { lane: DiskLane::Snapshot, ticket } => {
                 self.machine.on_job_done(now, ticket);
             }
-            // An fsync that failed may have dropped the bytes, and asking again would not tell: what is
-            // on disk is known only after a restart has read it.
+            // A failed fsync may have dropped the data, and a retry would not reveal that. Only a
+            // restart can determine what is on the disk.
             ReplicaInput::DiskFailed { reason: failure } => self.halt(&failure),
             ReplicaInput::DiskRead { ticket, bytes } => {
                 self.machine.on_disk_read(now, ticket, bytes)
@@ -262,7 +256,7 @@ impl Replica {
             ReplicaInput::LeaseKeepAlive { token, lease } => {
                 self.read(now, token, LinearizableRead::LeaseKeepAlive(lease));
             }
-            // Which leases there are is replicated: any member can say, once it is up to date.
+            // The set of leases is replicated, so any up-to-date member can serve these.
             ReplicaInput::LeaseKeys { token, lease } => {
                 self.read(now, token, LinearizableRead::Query(MachineQuery::LeaseKeys(lease)));
             }
@@ -345,8 +339,8 @@ impl Replica {
         }
     }
 
-    /// Stops before anything of the leader's reaches the log. What is committed is applied first: after a start,
-    /// the state does not know its revisions yet.
+    /// Halts before any of the leader's entries reach the log. Committed entries are applied first,
+    /// because after a restart the state lacks the revisions to report.
     fn on_commit_conflict(&mut self, now: Time, conflict: CommitConflict) {
         let last = conflict.last.min(self.raft.status().durable);
         let unapplied = (self.applied().get() + 1..=last.get())
@@ -361,7 +355,7 @@ impl Replica {
         self.halt(&describe_conflict(conflict, self.machine.keyspaces()));
     }
 
-    /// Each timer knows whether it is due.
+    /// Polls all timers. Each one checks its own deadline.
     fn on_timeout(&mut self, now: Time) {
         if self.raft.next_timeout().is_some_and(|due| due <= now) {
             self.raft.handle(now, RaftInput::Timeout);
@@ -394,7 +388,7 @@ impl Replica {
         }
     }
 
-    /// Serves `read` once the state holds everything that was acknowledged by now.
+    /// Serves `read` once the state includes every write acknowledged so far.
     fn read(&mut self, now: Time, token: RequestToken, read: LinearizableRead) {
         if read.needs_leader() && !self.is_leader() {
             return self.machine.reply(token, Err(not_leader(&self.raft)));
@@ -411,7 +405,7 @@ impl Replica {
         }
     }
 
-    /// Stops for good, and tells everyone who waits.
+    /// Stops the replica permanently and fails all pending requests.
     fn halt(&mut self, reason: &str) {
         self.requests.fail_all(&mut self.machine, reason);
         for token in self.proposals.drain_tokens() {
@@ -424,9 +418,9 @@ impl Replica {
     }
 }
 
-/// From Raft to the machine.
+/// Handling of Raft's outputs.
 impl Replica {
-    /// Lets the protocol core go on until it wants nothing more.
+    /// Flushes Raft and executes its outputs until there are none left.
     fn run_raft(&mut self, now: Time) {
         if let Some(index) = self.apply_throttle.start_step() {
             self.raft.handle(now, RaftInput::Applied { index });
@@ -441,15 +435,14 @@ impl Replica {
                 return;
             }
         }
-        // A snapshot that Raft did not want installed once it was durable takes up memory for
-        // nothing: the log had come as far meanwhile.
+        // Free a durable snapshot that Raft did not install because the log had caught up
+        // meanwhile.
         self.machine.drop_received_snapshot();
         self.update_leadership(now);
         let Self { machine, leases, raft, waiting_reads: waiting, .. } = self;
         ReadServer { machine, leases, raft }.serve_ready(now, waiting);
     }
 
-    /// Does what the protocol core wants, in order.
     fn execute_raft_outputs(&mut self, now: Time, outputs: synod_raft::RaftOutputs) {
         for output in outputs {
             match output {
@@ -532,20 +525,20 @@ impl Replica {
         }
     }
 
-    /// Answers a request that Raft was given, unless it was given up.
+    /// Responds to a request that was submitted to Raft, unless it has already failed.
     fn respond(&mut self, token: synod_raft::RaftToken, result: Result<MachineResponse, Error>) {
         if let Some((token, _)) = self.requests.remove(token) {
             self.machine.reply(token, result);
         }
     }
 
-    /// Whether this member leads, as far as it knows.
+    /// Returns whether this member considers itself the leader.
     fn is_leader(&self) -> bool {
         self.raft.role() == RaftRole::Leader
     }
 
-    /// Leases run where the leader is, from the first entry of its own that it has applied: then
-    /// its state holds every lease that was granted before.
+    /// Reacts to a change of role. A leader starts the lease timers once it has applied an entry of
+    /// its own term, since its state then includes every lease granted earlier.
     fn update_leadership(&mut self, now: Time) {
         let is_leader = self.is_leader();
         if mem::replace(&mut self.was_leader, is_leader) && !is_leader {
@@ -560,7 +553,7 @@ impl Replica {
     }
 }
 
-/// From the machine to Raft, and snapshots.
+/// Handling of the state machine's notices, and snapshots.
 impl Replica {
     fn drain_notices(&mut self, now: Time) {
         while let Some(notice) = self.machine.next_notice() {
@@ -613,12 +606,13 @@ impl Replica {
         }
     }
 
-    /// Sends what the protocol has no part in.
+    /// Sends a message between state machines, which Raft ignores.
     fn send_outside_raft(&mut self, to: MemberId, body: MessageBody) {
         self.send(to, RaftMessage { term: Term::ZERO, body }, None);
     }
 
-    /// Only a leader drops records, and only of a state that has everything that was agreed before.
+    /// Proposes dropping old records. Only a leader does so, after it has applied all earlier
+    /// commits.
     fn enforce_retention(&mut self, now: Time) {
         if self.is_leader() && self.leases.is_running() {
             for command in self.machine.due_drops(now) {
@@ -627,8 +621,8 @@ impl Replica {
         }
     }
 
-    /// Whether a snapshot can be cut on request. A new leader has yet to apply what its log holds:
-    /// one of the state before that would surprise whoever asks.
+    /// Returns whether a requested snapshot can start. A new leader must first apply its log, or
+    /// the snapshot would be older than the client expects.
     fn is_up_to_date(&self) -> bool {
         !self.is_leader() || self.leases.is_running()
     }
@@ -643,10 +637,10 @@ impl Replica {
         }
     }
 
-    /// Begins a snapshot that no one asked for. A leader may need one before it can commit, and so
-    /// apply, an entry of its own term.
+    /// Starts an automatic snapshot. A leader may need one before it can commit, and thus apply, an
+    /// entry of its own term.
     fn start_newer_snapshot(&mut self) {
-        // Not at the same entry again: Raft tells snapshots apart by their entries.
+        // Raft identifies snapshots by position, so never create two at the same entry.
         if self.raft.status().snapshot.index < self.applied() {
             self.machine.start_snapshot();
         }
@@ -657,7 +651,8 @@ impl Replica {
         self.raft.handle(now, RaftInput::SnapshotCreated { snapshot });
     }
 
-    /// Another snapshot takes the place of a damaged one. In an idle group that takes an entry to cut it at.
+    /// Prepares to replace a corrupt snapshot. An idle group first needs a new entry to create the
+    /// replacement at.
     fn on_snapshot_corrupt(&mut self, now: Time, index: LogIndex) {
         if self.applied() == index {
             self.proposal_handler().propose_local(now, Command::Noop);
@@ -667,13 +662,13 @@ impl Replica {
     fn install_snapshot(&mut self, now: Time, position: LogPosition) {
         mark!(ReplicaSnapshotInstalled);
         self.machine.install_snapshot(now, position);
-        // The snapshot has what these entries would have done.
+        // The snapshot covers the deferred entries.
         self.apply_throttle.take_deferred();
         self.leases.stop_all();
         self.mark_snapshot(now, position);
     }
 
-    /// Notes in the log that a snapshot is durable, and removes what that makes spare.
+    /// Records in the log that a snapshot is durable, and removes the files that it makes obsolete.
     fn mark_snapshot(&mut self, now: Time, LogPosition { index, term }: LogPosition) {
         self.machine.append(WalRecord::SnapshotMarker { index, term });
         self.machine.remove_old_files(now, LOG_COVERED_BY_SNAPSHOT);

@@ -1,4 +1,4 @@
-//! Requests that the protocol core has been given and has not answered yet.
+//! Tracks the reads, membership changes and leadership transfers that wait for Raft.
 
 use alloc::collections::BTreeMap;
 use core::mem;
@@ -9,7 +9,7 @@ use synod_raft::RaftError;
 use crate::output::ReplicaMachine;
 use crate::read::LinearizableRead;
 
-/// What the protocol core has been asked, by its own tokens, and who waits for each answer.
+/// Maps Raft tokens to the client requests that wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct PendingRaftRequests {
     pending: BTreeMap<synod_raft::RaftToken, (RequestToken, RaftRequest)>,
@@ -18,11 +18,9 @@ pub(crate) struct PendingRaftRequests {
 
 #[derive(Debug)]
 pub(crate) enum RaftRequest {
-    /// A change of the membership.
     ChangeMembership,
-    /// What must be applied before the read may be served.
+    /// A read that waits for its read index.
     Read(LinearizableRead),
-    /// That another member leads.
     TransferLeadership,
 }
 
@@ -31,7 +29,7 @@ impl PendingRaftRequests {
         self.pending.is_empty()
     }
 
-    /// Answers the token under which the protocol core is to be asked.
+    /// Registers a request and returns the token to submit to Raft.
     pub(crate) fn add(
         &mut self,
         token: RequestToken,
@@ -50,7 +48,7 @@ impl PendingRaftRequests {
         self.pending.remove(&token)
     }
 
-    /// Gives up everything, because the replica halts.
+    /// Fails all requests because the replica is halting.
     pub(crate) fn fail_all(&mut self, machine: &mut ReplicaMachine, reason: &str) {
         for (token, request) in mem::take(&mut self.pending).into_values() {
             let error = match request {
@@ -63,8 +61,9 @@ impl PendingRaftRequests {
         }
     }
 
-    /// Leadership was lost. Whether a change of the membership goes through is in others' hands;
-    /// the protocol core is not asked to find out. Leases run where the new leader is.
+    /// Fails the requests that need this member to lead. A membership change now depends on the
+    /// next leader, so its outcome is reported as unknown without waiting for Raft. Lease requests
+    /// must go to the new leader.
     pub(crate) fn on_leadership_lost(&mut self, machine: &mut ReplicaMachine, not_leader: &Error) {
         self.pending.retain(|_, (token, request)| {
             let error = match request {
@@ -81,7 +80,6 @@ impl PendingRaftRequests {
     }
 }
 
-/// What a client is told when the protocol core refuses.
 pub(crate) fn to_client_error(error: RaftError) -> Error {
     match error {
         RaftError::Busy => Error::Busy,

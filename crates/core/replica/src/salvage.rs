@@ -1,8 +1,9 @@
-//! Everything that one data directory holds, as a backup.
+//! Builds a backup from all data in one data directory.
 //!
-//! A member learns from a quorum which entries at the end of its log are committed. When the quorum is gone for good,
-//! any of them may have been acknowledged. So all are applied: a write whose outcome was unknown may take effect, and
-//! one that was acknowledged must. The directory is only read.
+//! A member needs a quorum to learn which entries at the end of its log are committed. If the
+//! quorum is permanently lost, any of them may have been acknowledged, so all are applied: a write
+//! with an unknown outcome may take effect, and an acknowledged one must. The directory is not
+//! modified.
 
 use alloc::vec::Vec;
 
@@ -20,51 +21,53 @@ use crate::replay::{apply_committed, apply_entry, decode_entry};
 /// The state after the last entry of a directory's log.
 #[derive(Debug)]
 pub struct SalvagedBackup {
-    /// Its membership is the newest that the log names.
+    /// Has the latest membership in the log.
     pub backup: Backup,
     pub report: SalvageReport,
 }
 
-/// How far a salvaged state reaches, and what is in doubt about it.
+/// Describes how recent and how reliable a salvaged state is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SalvageReport {
-    /// Whose data the directory holds.
+    /// The cluster and member that the directory belongs to.
     pub identity: StoreIdentity,
     /// The last entry that was applied.
     pub last: LogPosition,
-    /// The newest time that an entry names, since the Unix epoch; zero when none does.
+    /// The latest entry timestamp, since the Unix epoch, or zero if there is none.
     pub time: Time,
-    /// How many entries at the end are not known to be committed.
+    /// The number of trailing entries that are not known to be committed.
     pub uncertain: u64,
-    /// What was found damaged in the log.
     pub log_corruption: Option<RecoverError>,
-    /// The member once had entries up to here and has lost them; zero for none.
+    /// The position up to which the member has lost entries, or zero.
     pub lost_up_to: LogPosition,
-    /// Snapshots that were damaged and done without.
+    /// Snapshots that were skipped as corrupt.
     pub corrupt_snapshots: Vec<FileName>,
 }
 
-/// Why a directory gives no backup.
+/// The reason that a directory cannot be salvaged.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum SalvageError {
-    /// A file of streams' records is damaged. The files count as one, in the order of their records.
-    #[error("the files of streams' records are damaged")]
+    /// A record file is corrupt. Offsets refer to the concatenation of all record files, in record
+    /// order.
+    #[error("the stream record files are corrupt")]
     Backup(#[from] BackupError),
     /// The directory has no data, or its member never received any.
-    #[error("it holds no intact snapshot, and no log from the first entry on")]
+    #[error("the directory has no intact snapshot and no log that starts at the first entry")]
     Empty,
-    /// The directory is of another release, or can't be read.
+    /// The directory is from another release, or is unreadable.
     #[error(transparent)]
     Open(#[from] MachineOpenError),
-    /// The snapshot needs a file that is damaged.
-    #[error("{0} is damaged or missing, and only another member or a backup has its records")]
+    /// The snapshot needs a record file that is corrupt or missing.
+    #[error("{0} is corrupt or missing; only another member or a backup has its records")]
     Records(FileName),
 }
 
-/// Applies the whole log of a directory to its newest intact snapshot. A damaged log is applied up to the damage.
+/// Applies a directory's whole log to its latest intact snapshot. A corrupt log is applied up to
+/// the corruption.
 ///
 /// # Errors
-/// When the directory is empty, of another release or unreadable, or records of streams are damaged.
+/// Fails if the directory is empty, unreadable or from another release, or if its stream records
+/// are corrupt.
 pub fn salvage(
     options: &ReplicaOptions,
     image: impl DirectoryImage + 'static,
@@ -100,7 +103,7 @@ fn apply_log(
     let mut committed = committed.index;
     for entry in entries {
         apply_entry(loader, decode_entry(&entry)?, entry.payload.len())?;
-        // What a sole voter has on its disk is committed.
+        // Every durable entry of a sole voter is committed.
         if loader.membership().is_only_voter(identity.member) {
             committed = committed.max(entry.position.index);
         }

@@ -1,4 +1,4 @@
-//! Bytes of inputs and of how a replica is opened, and a checksum of what it puts out.
+//! Encodes a replica's inputs and startup arguments, and checksums its outputs.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -66,7 +66,7 @@ pub(crate) fn encode_input(input: &ReplicaInput, out: &mut Vec<u8>) {
         ReplicaInput::Receive { from, message } => {
             out.push(8);
             from.encode(out);
-            // With its length: a message fills its bytes.
+            // A message is decoded from an exact slice, so it needs a length prefix.
             encode_to_vec(message).encode(out);
         }
         ReplicaInput::Snapshot { token } => {
@@ -214,7 +214,7 @@ pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<ReplicaInput, Decod
                     stream: Bytes::decode(input)?,
                     after: Decode::decode(input)?,
                 },
-                _ => return Err(start.error("what to pick (0 to 2)")),
+                _ => return Err(start.error("a record selector (0 to 3)")),
             },
             bytes_max: decode_usize(input)?,
             consistency: decode_consistency(input)?,
@@ -310,7 +310,8 @@ pub(crate) fn encode_options(options: &ReplicaOptions, out: &mut Vec<u8>) {
         feature_level,
         segment_bytes,
         snapshot_after_bytes,
-        // The same everywhere but in simulations, which keep their scripts.
+        // Not recorded: only simulations change these two, and they are reproduced from their
+        // scripts.
         record_file_bytes: _,
         replay_bytes_max: _,
         snapshot_chunk_bytes,
@@ -417,8 +418,9 @@ fn decode_duration(input: &mut Reader<'_>) -> Result<Duration, DecodeError> {
     Ok(Duration::new(secs, nanos))
 }
 
-/// A checksum of a step's outputs. Of what is long, its own checksum counts; of answers, who is
-/// answered: what they say follows from the log, which is covered in full.
+/// Returns a checksum of a step's outputs. Disk writes contribute their own checksum. Responses
+/// contribute only their token and success, since their content follows from the log, which is
+/// covered in full.
 pub(crate) fn checksum_outputs(outputs: &[ReplicaOutput]) -> u64 {
     let mut sum = 0;
     let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! What was on a member's disk when it was opened.
+//! A copy of a member's data directory at startup.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,15 +10,15 @@ use synod_wal::FileName;
 
 use crate::{DirectoryImage, ImageReadError};
 
-/// Files are looked at in parts of this size; parts that hold nothing but zeros are left out, as
-/// preallocated segments have many.
+/// Files are captured in parts of this size. All-zero parts, which are common in preallocated
+/// segments, are omitted.
 const PART_BYTES: usize = 64 << 10;
 
-/// A directory's content.
+/// The captured files of a data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedImage {
     files: Vec<RecordedFile>,
-    /// What was read of these was in the kernel's cache only.
+    /// Files whose captured content was in the page cache but not on the disk.
     unsynced: Vec<FileName>,
 }
 
@@ -26,12 +26,12 @@ pub struct RecordedImage {
 struct RecordedFile {
     name: FileName,
     len: u64,
-    /// What is not zero, ascending.
+    /// The non-zero parts, sorted by offset.
     parts: Vec<(u64, Vec<u8>)>,
 }
 
 impl RecordedImage {
-    /// A copy of `image`, unless it is larger than `bytes_max` or can't be read.
+    /// Copies `image`. Returns `None` if it exceeds `bytes_max` or cannot be read.
     pub(crate) fn capture(image: &impl DirectoryImage, bytes_max: usize) -> Option<Self> {
         let mut budget = bytes_max;
         let files = image.files().into_iter();
@@ -70,7 +70,7 @@ impl RecordedFile {
             let until = end.min(part_offset + part.len() as u64);
             if from < until {
                 let relative = |position: u64, start: u64| {
-                    usize::try_from(position - start).expect("within what is in memory")
+                    usize::try_from(position - start).expect("offset is within the buffer")
                 };
                 bytes[relative(from, offset)..relative(until, offset)].copy_from_slice(
                     &part[relative(from, *part_offset)..relative(until, *part_offset)],
@@ -88,8 +88,11 @@ impl DirectoryImage for RecordedImage {
 
     fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
         let found = self.files.iter().find(|recorded| recorded.name == file);
-        let missing =
-            || ImageReadError { file, reason: "it was not there".into(), is_corruption: false };
+        let missing = || ImageReadError {
+            file,
+            reason: "not found in the recording".into(),
+            is_corruption: false,
+        };
         Ok(found.ok_or_else(missing)?.read(offset, len))
     }
 
@@ -114,7 +117,7 @@ impl Encode for RecordedFile {
     fn encode(&self, out: &mut Vec<u8>) {
         format!("{}", self.name).encode(out);
         self.len.encode(out);
-        let count = u32::try_from(self.parts.len()).expect("the bound keeps parts few");
+        let count = u32::try_from(self.parts.len()).expect("part count fits in u32");
         count.encode(out);
         for (part_offset, part) in &self.parts {
             part_offset.encode(out);

@@ -1,4 +1,4 @@
-//! Keeping the newest steps while a replica runs.
+//! Records steps while a replica runs.
 
 use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
@@ -16,31 +16,32 @@ use crate::{
     RequestToken,
 };
 
-/// Bytes that a step's queue entry takes beside its inputs.
+/// The memory used by each queued step in addition to its encoding.
 const STEP_OVERHEAD: usize = 64;
 
-/// Keeps the newest steps of a replica.
+/// Keeps a replica's latest steps, up to a size limit.
 #[derive(Debug)]
 pub struct FlightRecorder {
     bytes_max: usize,
     limits: RequestLimits,
-    /// How the replica was opened, encoded.
+    /// The encoded `OpenArguments`.
     open_args: Vec<u8>,
-    /// Files of which the disk then lacked what could be read.
+    /// Files with content that was only in the page cache at startup.
     unsynced: Vec<String>,
-    /// Whole steps, encoded, oldest first.
+    /// The encoded complete steps, oldest first.
     steps: VecDeque<Vec<u8>>,
     bytes: usize,
-    /// Steps that had to go.
+    /// The number of steps evicted to stay within the limit.
     dropped: u64,
-    /// The inputs of the step under way, encoded, and how many they are.
+    /// The encoded inputs of the current step.
     inputs: Vec<u8>,
     input_count: u32,
 }
 
 impl FlightRecorder {
-    /// A recorder of about `bytes_max` bytes, and as many again for what is on the disk at the
-    /// opening, unless that is more. To be made before the replica is opened with the same values.
+    /// Creates a recorder that keeps about `bytes_max` bytes of steps. It also captures the disk
+    /// content, unless that exceeds another `bytes_max`. Call this before opening the replica with
+    /// the same arguments.
     #[must_use]
     pub fn new(
         bytes_max: usize,
@@ -66,18 +67,19 @@ impl FlightRecorder {
         }
     }
 
-    /// The replica was opened, and put these out.
+    /// Records the outputs of [`Replica::open`].
     pub fn record_open(&mut self, now: Time, replica: &Replica, outputs: &[ReplicaOutput]) {
         let copied = replica.recovery_report().copied.iter();
         self.unsynced = copied.map(ToString::to_string).collect();
         self.flush(now, outputs);
     }
 
-    /// The replica is about to take this input.
+    /// Records an input. Call this before the replica handles it.
     pub fn record_input(&mut self, now: Time, input: &ReplicaInput) {
         now.encode(&mut self.inputs);
         match input {
-            // It may not even be readable, and will be refused whatever it says.
+            // An invalid request may not be decodable, and is rejected whatever its content, so
+            // record a stand-in.
             ReplicaInput::Propose { token, request }
                 if request.command.check(&self.limits).is_err() =>
             {
@@ -88,7 +90,7 @@ impl FlightRecorder {
         self.input_count += 1;
     }
 
-    /// The replica was flushed, and put these out.
+    /// Finishes the current step with the outputs of the replica's flush.
     pub fn flush(&mut self, now: Time, outputs: &[ReplicaOutput]) {
         let mut step = Vec::with_capacity(self.inputs.len() + 24);
         self.input_count.encode(&mut step);
@@ -104,14 +106,14 @@ impl FlightRecorder {
             self.bytes -= oldest.len() + STEP_OVERHEAD;
             self.dropped += 1;
         }
-        // A burst leaves no large buffer behind.
+        // Free a buffer that a burst has enlarged.
         if self.inputs.capacity() > 64 << 10 {
             mem::take(&mut self.inputs);
         }
     }
 
-    /// The recording so far, to be read with [`FlightRecording::read`](crate::FlightRecording::read). What was taken since the last
-    /// flush is not in it.
+    /// Encodes the recording for [`FlightRecording::read`](crate::FlightRecording::read). Omits the
+    /// inputs since the last flush.
     #[must_use]
     pub fn recording(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
@@ -119,7 +121,7 @@ impl FlightRecorder {
         self.open_args.encode(&mut out);
         self.unsynced.encode(&mut out);
         self.dropped.encode(&mut out);
-        let count = u32::try_from(self.steps.len()).expect("the bound keeps steps few");
+        let count = u32::try_from(self.steps.len()).expect("step count fits in u32");
         count.encode(&mut out);
         for step in &self.steps {
             out.extend_from_slice(step);
@@ -129,7 +131,7 @@ impl FlightRecorder {
     }
 }
 
-/// A proposal that is refused before anyone looks at the state: its key is empty.
+/// Returns a proposal with an empty key, which is rejected regardless of the state.
 fn invalid_proposal(token: RequestToken) -> ReplicaInput {
     let put = Put::new(KeyspaceId::new(1), "", "");
     let command = Command::Txn(Txn::new(alloc::vec![Op::Put(put)]));

@@ -1,4 +1,4 @@
-//! A recording, read back and replayed.
+//! Decodes and replays flight recordings.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -17,32 +17,30 @@ use crate::{
 
 pub(crate) const MAGIC: [u8; 8] = *b"SYNODFLT";
 
-/// The version that is written. The first one does not say what the disk lacked.
+/// The current format version. Version 1 has no list of unsynced files.
 pub(crate) const VERSION: u32 = 2;
 
-/// How a replica was opened.
+/// The arguments of [`Replica::open`].
 #[derive(Clone, Debug)]
 pub(crate) struct OpenArguments {
     pub(crate) now: Time,
     pub(crate) options: ReplicaOptions,
     pub(crate) bootstrap: BootstrapConfig,
     pub(crate) seed: u64,
-    /// What was on the disk; `None` when it was too much.
+    /// The disk content, or `None` if it could not be captured within the limit.
     pub(crate) image: Option<RecordedImage>,
 }
 
-/// What a replica took between two flushes.
+/// The inputs that a replica handled between two flushes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordedStep {
-    /// The inputs, with the time of each. The first step, the opening, has none.
+    /// The inputs and their times. The first step opens the replica and has none.
     pub inputs: Vec<(Time, ReplicaInput)>,
-    /// When it was flushed.
     pub flushed_at: Time,
-    /// A checksum of what it put out.
     output_checksum: u64,
 }
 
-/// What a recorder has kept of a replica's life.
+/// A decoded flight recording.
 #[derive(Clone, Debug)]
 pub struct FlightRecording {
     open_args: OpenArguments,
@@ -50,19 +48,19 @@ pub struct FlightRecording {
     steps: Vec<RecordedStep>,
 }
 
-/// A replay went another way than the replica did: another release, or something in the replica
-/// that does not follow from its inputs.
+/// A replay produced different outputs than the original run. Either the release differs, or the
+/// replica is not deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplayDivergence {
-    /// The first step that put out something else.
+    /// The first step whose outputs differ.
     pub step: usize,
 }
 
 impl FlightRecording {
-    /// Reads what [`FlightRecorder::recording`](crate::FlightRecorder::recording) has written.
+    /// Decodes the output of [`FlightRecorder::recording`](crate::FlightRecorder::recording).
     ///
     /// # Errors
-    /// When the bytes are none, or damaged.
+    /// Fails if the bytes are not a recording or are corrupt.
     pub fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Reader::new(bytes);
         if !Self::has_magic(bytes) {
@@ -94,51 +92,51 @@ impl FlightRecording {
         Ok(Self { open_args, dropped, steps })
     }
 
-    /// Whether a file that begins with these bytes is a recording.
+    /// Returns whether `bytes` starts with the magic number of a recording.
     #[must_use]
     pub fn has_magic(bytes: &[u8]) -> bool {
         bytes.starts_with(&MAGIC)
     }
 
-    /// Whether it reaches back to the opening and holds what was on the disk then.
+    /// Returns whether the recording has every step since startup and the initial disk content.
     #[must_use]
     pub fn is_replayable(&self) -> bool {
         self.dropped == 0 && self.open_args.image.is_some()
     }
 
-    /// Steps that are not there any more, before the first that is.
+    /// Returns the number of steps evicted before the first recorded one.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// The steps, oldest first.
+    /// Returns the steps, oldest first.
     #[must_use]
     pub fn steps(&self) -> &[RecordedStep] {
         &self.steps
     }
 
-    /// Whose recording it is, and what the member was opened with.
+    /// Returns the bootstrap configuration and options that the replica was opened with.
     #[must_use]
     pub fn opened_with(&self) -> (&BootstrapConfig, &ReplicaOptions) {
         (&self.open_args.bootstrap, &self.open_args.options)
     }
 
-    /// Opens the replica again and gives it every input. `observe` sees it after each step, with
-    /// what the step put out.
+    /// Reopens the replica and replays every input. Calls `observe` after each step with the step's
+    /// outputs.
     ///
     /// # Errors
-    /// As [`Replica::open`].
+    /// Fails if [`Replica::open`] fails.
     ///
     /// # Panics
-    /// When the recording is not [replayable](Self::is_replayable), and where the replica does.
+    /// Panics if the recording is not [replayable](Self::is_replayable), or if the replica panics.
     pub fn replay(
         &self,
         mut observe: impl FnMut(&Replica, &RecordedStep, &[ReplicaOutput]),
     ) -> Result<Result<Replica, ReplayDivergence>, MachineOpenError> {
-        assert!(self.is_replayable(), "a part of it is missing");
+        assert!(self.is_replayable(), "the recording is incomplete");
         let OpenArguments { now, options, bootstrap, seed, image } = &self.open_args;
-        let image = image.as_ref().expect("it is replayable");
+        let image = image.as_ref().expect("a replayable recording has an image");
         let (mut replica, mut outputs) =
             Replica::open(*now, *options, bootstrap.clone(), *seed, image)?;
         for (number, step) in self.steps.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! A new cluster begun with the snapshot of another.
+//! Tests of restoring a new cluster from another cluster's snapshot.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn put(key: &str) -> Command {
     Command::Txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, "value"))]))
 }
 
-/// A cluster with some keys, and the bytes of a snapshot that one of its members has cut.
+/// Returns a backup of a one-member cluster with 20 keys and 20 records.
 fn backup_bytes() -> Vec<u8> {
     let mut cluster =
         ReplicaCluster::new(1, ReplicaOptions { feature_level: 4, ..cluster_options() });
@@ -29,12 +29,12 @@ fn backup_bytes() -> Vec<u8> {
     let index = cluster.snapshot(member(1));
     let disk = &cluster.node(member(1)).disk;
     let read = |file, offset, len| DiskImage(disk).read(file, offset, len);
-    let mut bytes = read(FileName::Snapshot(index), 0, usize::MAX).expect("it is there");
+    let mut bytes = read(FileName::Snapshot(index), 0, usize::MAX).expect("read snapshot");
     let records =
         synod_replica::snapshot_records(|offset, len| read(FileName::Snapshot(index), offset, len));
-    for (file, len) in records.expect("it is whole") {
-        let len = usize::try_from(len).expect("small");
-        bytes.extend(read(file, 0, len).expect("it is there"));
+    for (file, len) in records.expect("snapshot is intact") {
+        let len = usize::try_from(len).expect("fits in usize");
+        bytes.extend(read(file, 0, len).expect("read record file"));
     }
     bytes
 }
@@ -42,13 +42,13 @@ fn backup_bytes() -> Vec<u8> {
 fn read_backup(bytes: &[u8]) -> Result<Backup, BackupError> {
     let bytes = bytes.to_vec();
     Backup::read(move |offset, len| {
-        let from = usize::try_from(offset).expect("small").min(bytes.len());
+        let from = usize::try_from(offset).expect("fits in usize").min(bytes.len());
         Ok::<_, String>(bytes[from..(from.saturating_add(len)).min(bytes.len())].to_vec())
     })
 }
 
 fn execute(disk: &mut ModelDisk, batches: impl Iterator<Item = Result<Vec<DiskOp>, BackupError>>) {
-    batches.flat_map(|ops| ops.expect("it can be read")).for_each(|op| disk.execute(&op));
+    batches.flat_map(|ops| ops.expect("read backup")).for_each(|op| disk.execute(&op));
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn restores_cluster_from_backup() {
     let mut cluster =
         ReplicaCluster::new(0, ReplicaOptions { feature_level: 4, ..cluster_options() });
     for number in [7, 8, 9] {
-        let mut backup = read_backup(&bytes).expect("whole");
+        let mut backup = read_backup(&bytes).expect("read backup");
         assert_eq!(backup.membership(), &Membership::new([member(1)]));
         backup.skip_revisions(1000);
         let identity = StoreIdentity { cluster: ClusterId::new(0xc1), member: member(number) };
@@ -72,7 +72,7 @@ fn restores_cluster_from_backup() {
     for number in [7, 8, 9] {
         assert_eq!(cluster.value(member(number), "key-19").as_deref(), Some("value"));
     }
-    // The old cluster may have had some up to there, which somebody remembers.
+    // These positions are skipped, because clients may have seen them in the old cluster.
     assert_eq!(page_after(&mut cluster, 25), (vec![], 1020));
     cluster.apply(append("stream", "new"));
     assert_eq!(page_after(&mut cluster, 25), (vec![1021], 1021));
@@ -92,7 +92,7 @@ fn restores_cluster_from_backup() {
     );
 }
 
-/// The positions of a page of records, and where the next begins.
+/// Returns the positions in one page of records, and the cursor for the next page.
 fn page_after(cluster: &mut ReplicaCluster, position: u64) -> (Vec<u64>, u64) {
     let (token, keyspace, consistency) = (cluster.token(), SYNOD, ReadConsistency::Linearizable);
     let pick = RecordSelector::After(Position::new(position));
@@ -105,7 +105,7 @@ fn page_after(cluster: &mut ReplicaCluster, position: u64) -> (Vec<u64>, u64) {
         Ok(MachineResponse::Records { records, next, .. }) => {
             (records.iter().map(|record| record.position.get()).collect(), next.get())
         }
-        other => panic!("records answered with {other:?}"),
+        other => panic!("unexpected response to a record read: {other:?}"),
     }
 }
 
@@ -119,6 +119,6 @@ fn rejects_corrupt_or_truncated_backup() {
         assert!(read_backup(&bytes[..offset]).is_err(), "cut at {offset}");
     }
     assert!(read_backup(&[&bytes[..], b"x"].concat()).is_err());
-    assert!(read_backup(&[&bytes[..], &[0; 511]].concat()).is_ok(), "a sector was filled up");
+    assert!(read_backup(&[&bytes[..], &[0; 511]].concat()).is_ok(), "sector padding is allowed");
     assert!(read_backup(&[&bytes[..], &[0; 512]].concat()).is_err());
 }

@@ -1,7 +1,7 @@
-//! Several replicas in one process, with their disks and a network that does as it is told.
+//! A test cluster of replicas in one process, with model disks and a controllable network.
 //!
-//! Disks finish and messages arrive at once unless something is stopped; time moves only when
-//! nothing else can happen.
+//! Disk jobs and messages complete immediately unless a test blocks them. Time advances only when
+//! the cluster is idle.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,14 +22,14 @@ use crate::fixture::{DiskImage, SYNOD, execute, small_options};
 
 const CLUSTER: ClusterId = ClusterId::new(0xc1);
 
-/// More rounds than anything here takes.
+/// The number of rounds after which `run_until` fails.
 const ROUNDS_MAX: usize = 20_000;
 
 pub(crate) fn member(number: u64) -> MemberId {
     MemberId::new(number)
 }
 
-/// Small sizes, short times, and little of the log in memory.
+/// Returns options with small sizes, short timeouts and a short in-memory log.
 pub(crate) fn cluster_options() -> ReplicaOptions {
     let raft = synod_raft::RaftOptions {
         election_timeout: Duration::from_millis(1000),
@@ -41,12 +41,12 @@ pub(crate) fn cluster_options() -> ReplicaOptions {
     ReplicaOptions { snapshot_after_bytes: u64::MAX, raft, ..small_options() }
 }
 
-/// One member and what belongs to it.
+/// A replica with its disk and queues.
 #[derive(Debug)]
 pub(crate) struct ReplicaNode {
-    /// What it begins with, as long as its disk is empty.
+    /// Used if the disk is empty.
     bootstrap: BootstrapConfig,
-    /// `None` while it is down.
+    /// `None` while the member is down.
     replica: Option<Replica>,
     pub(crate) disk: ModelDisk,
     jobs: VecDeque<DiskJob>,
@@ -55,26 +55,25 @@ pub(crate) struct ReplicaNode {
     inputs: Vec<ReplicaInput>,
     pub(crate) halted: Option<String>,
     pub(crate) warnings: Vec<MachineWarning>,
-    /// Bytes that its disk has for snapshots and the log.
+    /// The disk size in bytes.
     pub(crate) disk_capacity: usize,
 }
 
-/// A group of replicas.
 #[derive(Debug)]
 pub(crate) struct ReplicaCluster {
     pub(crate) now: Time,
     options: ReplicaOptions,
     nodes: BTreeMap<MemberId, ReplicaNode>,
-    /// Nothing reaches these, and nothing comes from them.
+    /// Members that can neither send nor receive messages.
     isolated: BTreeSet<MemberId>,
-    /// The disks of these have stopped.
+    /// Members whose disks execute no jobs.
     pub(crate) stalled: BTreeSet<MemberId>,
-    /// The disks of these write the log, and no snapshots.
+    /// Members whose disks execute only log jobs.
     pub(crate) stalled_snapshots: BTreeSet<MemberId>,
-    /// These have stopped altogether, and do not notice. What is sent to them waits.
+    /// Members that are frozen without noticing. Their inputs are queued.
     pub(crate) paused: BTreeSet<MemberId>,
     pub(crate) replies: BTreeMap<RequestToken, Result<MachineResponse, Error>>,
-    /// The keys' revisions delivered to each watch, and how it ended.
+    /// The revisions delivered to each watch.
     pub(crate) watch_revisions: BTreeMap<WatchId, Vec<u64>>,
     pub(crate) watch_errors: BTreeMap<WatchId, Error>,
     last_token: u64,
@@ -82,7 +81,7 @@ pub(crate) struct ReplicaCluster {
 }
 
 impl ReplicaCluster {
-    /// A cluster of members 1 to `members`.
+    /// Starts a cluster with ids `1..=members`.
     pub(crate) fn new(members: u64, options: ReplicaOptions) -> Self {
         let mut cluster = Self {
             now: Time::ZERO + Duration::from_secs(1),
@@ -105,12 +104,12 @@ impl ReplicaCluster {
         cluster
     }
 
-    /// Puts a member there that has not been one before.
+    /// Starts a new member with an empty disk.
     pub(crate) fn add(&mut self, id: MemberId, membership: &Membership) {
         self.add_with_disk(id, membership, ModelDisk::new());
     }
 
-    /// The same, whose disk holds something already.
+    /// Starts a new member with an existing disk.
     pub(crate) fn add_with_disk(&mut self, id: MemberId, membership: &Membership, disk: ModelDisk) {
         let identity = StoreIdentity { cluster: CLUSTER, member: id };
         let node = ReplicaNode {
@@ -125,10 +124,10 @@ impl ReplicaCluster {
             disk_capacity: usize::MAX,
         };
         self.nodes.insert(id, node);
-        self.start(id).expect("its directory is empty or intact");
+        self.start(id).expect("the directory is empty or intact");
     }
 
-    /// Members that are started from now on run a release that understands this feature level.
+    /// Sets the feature level supported by members that start from now on.
     pub(crate) fn set_supported_level(&mut self, feature_level: u32) {
         self.options.feature_level = feature_level;
     }
@@ -136,7 +135,7 @@ impl ReplicaCluster {
     /// Starts a member that is down.
     pub(crate) fn start(&mut self, id: MemberId) -> Result<(), MachineOpenError> {
         self.open_count += 1;
-        let node = self.nodes.get_mut(&id).expect("known");
+        let node = self.nodes.get_mut(&id).expect("member exists");
         let (bootstrap, image) = (node.bootstrap.clone(), DiskImage(&node.disk));
         let (replica, outputs) =
             Replica::open(self.now, self.options, bootstrap, self.open_count, &image)?;
@@ -145,14 +144,14 @@ impl ReplicaCluster {
         Ok(())
     }
 
-    /// Cuts a member's power: nothing that was not synced is left.
+    /// Simulates a power loss that drops all unsynced data.
     pub(crate) fn crash(&mut self, id: MemberId) {
         self.crash_keeping(id, || false);
     }
 
-    /// Cuts a member's power; of what was not synced, the disk has what `survives` says.
+    /// Simulates a power loss in which `survives` selects the unsynced data to keep.
     pub(crate) fn crash_keeping(&mut self, id: MemberId, survives: impl FnMut() -> bool) {
-        let node = self.nodes.get_mut(&id).expect("known");
+        let node = self.nodes.get_mut(&id).expect("member exists");
         node.replica = None;
         node.jobs.clear();
         node.held.clear();
@@ -160,7 +159,7 @@ impl ReplicaCluster {
         node.disk.crash(survives);
     }
 
-    /// Separates members from all others.
+    /// Partitions a member from all others.
     pub(crate) fn isolate(&mut self, id: MemberId) {
         self.isolated.insert(id);
     }
@@ -170,7 +169,7 @@ impl ReplicaCluster {
     }
 
     pub(crate) fn node(&mut self, id: MemberId) -> &mut ReplicaNode {
-        self.nodes.get_mut(&id).expect("known")
+        self.nodes.get_mut(&id).expect("member exists")
     }
 
     pub(crate) fn replica_mut(&mut self, id: MemberId) -> &mut Replica {
@@ -178,20 +177,19 @@ impl ReplicaCluster {
     }
 
     pub(crate) fn replica(&self, id: MemberId) -> &Replica {
-        self.nodes[&id].replica.as_ref().expect("it is up")
+        self.nodes[&id].replica.as_ref().expect("the member is up")
     }
 
-    /// Those that are up.
+    /// Returns the members that are up, including paused ones.
     pub(crate) fn live_members(&self) -> Vec<MemberId> {
         self.nodes.iter().filter(|(_, node)| node.replica.is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// Those that are up and run.
     fn unpaused_members(&self) -> impl Iterator<Item = MemberId> {
         self.live_members().into_iter().filter(|id| !self.paused.contains(id))
     }
 
-    /// Who leads, by its own account and a quorum's.
+    /// Returns the leader, if a quorum has confirmed it.
     pub(crate) fn leader(&self) -> Option<MemberId> {
         self.unpaused_members().find(|id| {
             let status = self.replica(*id).status();
@@ -199,7 +197,7 @@ impl ReplicaCluster {
         })
     }
 
-    /// Runs until someone leads.
+    /// Runs until a leader has applied an entry of its own term, and returns that leader.
     pub(crate) fn elect(&mut self) -> MemberId {
         self.run_until(|cluster| {
             cluster.leader().is_some_and(|id| {
@@ -207,7 +205,7 @@ impl ReplicaCluster {
                 replica.applied_position().term == replica.status().term
             })
         });
-        self.leader().expect("someone leads")
+        self.leader().expect("cluster has a leader")
     }
 
     pub(crate) fn token(&mut self) -> RequestToken {
@@ -215,7 +213,7 @@ impl ReplicaCluster {
         RequestToken::new(self.last_token)
     }
 
-    /// Gives a member an input, to be taken in the next round.
+    /// Queues an input for the member's next round.
     pub(crate) fn enqueue(&mut self, id: MemberId, input: ReplicaInput) {
         self.node(id).inputs.push(input);
     }
@@ -227,22 +225,21 @@ impl ReplicaCluster {
         token
     }
 
-    /// Runs until the request is answered.
     pub(crate) fn wait_for_response(
         &mut self,
         token: RequestToken,
     ) -> Result<MachineResponse, Error> {
         self.run_until(|cluster| cluster.replies.contains_key(&token));
-        self.replies.remove(&token).expect("it is there")
+        self.replies.remove(&token).expect("response exists")
     }
 
-    /// Proposes to whoever leads and waits for the answer.
+    /// Proposes a command on the leader and waits until it is applied.
     pub(crate) fn apply(&mut self, command: Command) -> ApplyEffects {
         let leader = self.elect();
         let token = self.propose(leader, command);
         match self.wait_for_response(token) {
             Ok(MachineResponse::Applied(applied)) => applied,
-            other => panic!("a proposal answered with {other:?}"),
+            other => panic!("unexpected response to a proposal: {other:?}"),
         }
     }
 
@@ -259,7 +256,7 @@ impl ReplicaCluster {
             MachineResponse::Range(range) => {
                 Ok(range.kvs.first().map(|kv| kv.value.to_text_lossy()))
             }
-            other => panic!("a read answered with {other:?}"),
+            other => panic!("unexpected response to a read: {other:?}"),
         }
     }
 
@@ -277,18 +274,17 @@ impl ReplicaCluster {
         self.wait_for_response(token)
     }
 
-    /// Cuts a snapshot on a member and waits until it is durable.
+    /// Creates a snapshot on a member and waits until it is durable.
     pub(crate) fn snapshot(&mut self, id: MemberId) -> LogIndex {
         let token = self.token();
         self.enqueue(id, ReplicaInput::Snapshot { token });
         match self.wait_for_response(token) {
             Ok(MachineResponse::Snapshot { index }) => index,
-            other => panic!("a snapshot answered with {other:?}"),
+            other => panic!("unexpected response to a snapshot request: {other:?}"),
         }
     }
 
-    /// Runs until every member that is up and reachable has applied what the leader has, and the
-    /// disks are done.
+    /// Runs until every reachable member has applied the leader's whole log and has no disk jobs.
     pub(crate) fn converge(&mut self) {
         self.run_until(|cluster| {
             let up = cluster.live_members();
@@ -305,7 +301,7 @@ impl ReplicaCluster {
             .filter(|id| !self.isolated.contains(id))
             .map(|id| self.replica(id).keyspaces().digest().to_string())
             .collect();
-        assert_eq!(states.len(), 1, "members at one entry have one state");
+        assert_eq!(states.len(), 1, "members at the same index must have the same state");
     }
 
     pub(crate) fn run_until(&mut self, done: impl Fn(&Self) -> bool) {
@@ -319,17 +315,16 @@ impl ReplicaCluster {
             self.live_members().into_iter().map(|id| self.replica(id).status()).collect();
         let timeouts: Vec<_> =
             self.live_members().into_iter().map(|id| self.replica(id).next_timeout()).collect();
-        panic!("it does not come to that at {} with timers {timeouts:?}: {states:#?}", self.now);
+        panic!("condition not met at {} with timers {timeouts:?}: {states:#?}", self.now);
     }
 
-    /// Lets this much time pass.
     pub(crate) fn run_for(&mut self, duration: Duration) {
         let end = self.now + duration;
         self.run_until(|cluster| cluster.now >= end);
     }
 
-    /// Each member takes what has arrived; each disk does one job; if there was nothing of either,
-    /// time moves to the next timer.
+    /// Runs one disk job and all queued inputs on each member. If there were none, advances time
+    /// toward the next timer.
     pub(crate) fn round(&mut self) {
         let awake: Vec<MemberId> = self.unpaused_members().collect();
         let mut is_idle = true;
@@ -362,7 +357,7 @@ impl ReplicaCluster {
         if inputs.is_empty() {
             return false;
         }
-        let replica = node.replica.as_mut().expect("it is up");
+        let replica = node.replica.as_mut().expect("the member is up");
         for input in inputs {
             replica.handle(now, input);
         }
@@ -371,7 +366,7 @@ impl ReplicaCluster {
         true
     }
 
-    /// Executes all of a member's disk jobs of one lane, whatever waits in the other.
+    /// Executes all of a member's disk jobs in `lane`, and none in the other lane.
     pub(crate) fn finish_lane(&mut self, id: MemberId, lane: DiskLane) {
         let jobs = std::mem::take(&mut self.node(id).jobs);
         let (selected, others) = jobs.into_iter().partition(|job| job.lane == lane);
@@ -380,7 +375,7 @@ impl ReplicaCluster {
         self.node(id).jobs = others;
     }
 
-    /// Executes a member's next disk job; answers whether there was one.
+    /// Executes a member's next disk job. Returns whether there was one.
     pub(crate) fn disk_step(&mut self, id: MemberId) -> bool {
         if self.stalled.contains(&id) {
             return false;
@@ -392,7 +387,7 @@ impl ReplicaCluster {
         let Some(DiskJob { lane, ticket, ops }) = next else { return false };
         let capacity = node.disk_capacity;
         if let Err(failure) = ops.iter().try_for_each(|op| execute(&mut node.disk, op, capacity)) {
-            assert_eq!(lane, DiskLane::Snapshot, "the log has room: {failure:?}");
+            assert_eq!(lane, DiskLane::Snapshot, "a log job must not fail: {failure:?}");
             node.inputs.push(ReplicaInput::SnapshotFailed { ticket, failure });
             return true;
         }
@@ -422,7 +417,7 @@ impl ReplicaCluster {
                 ReplicaOutput::Halt { reason } => self.node(id).halted = Some(reason),
                 ReplicaOutput::Reply { token, result } => {
                     let earlier = self.replies.insert(token, result);
-                    assert!(earlier.is_none(), "{token:?} is answered twice");
+                    assert!(earlier.is_none(), "{token:?} got two responses");
                 }
                 ReplicaOutput::Send { to, message, after: Some(ticket) } => {
                     self.node(id).held.push((ticket, to, message));
@@ -441,7 +436,7 @@ impl ReplicaCluster {
         }
     }
 
-    /// Messages travel as bytes.
+    /// Delivers a message through the codec.
     fn deliver(&mut self, from: MemberId, to: MemberId, message: &RaftMessage) {
         let is_isolated = self.isolated.contains(&from) || self.isolated.contains(&to);
         if let Some(node) = self.nodes.get_mut(&to).filter(|node| node.replica.is_some())
@@ -452,28 +447,27 @@ impl ReplicaCluster {
         }
     }
 
-    /// What is on the member's disk.
     pub(crate) fn files(&self, id: MemberId) -> Vec<FileName> {
         self.nodes[&id].disk.files()
     }
 
-    /// Whether the member's disk has something to do.
+    /// Returns whether the member has pending disk jobs.
     pub(crate) fn has_jobs(&self, id: MemberId) -> bool {
         !self.nodes[&id].jobs.is_empty()
     }
 
-    /// Whether a lane of the member's disk has something to do.
+    /// Returns whether the member has pending disk jobs in `lane`.
     pub(crate) fn has_lane_jobs(&self, id: MemberId, lane: DiskLane) -> bool {
         self.nodes[&id].jobs.iter().any(|job| job.lane == lane)
     }
 
-    /// How many snapshots are to be on the member's disk once that has done what it is to do.
+    /// Returns the number of snapshots that the member's pending disk jobs will complete.
     pub(crate) fn unwritten_snapshots(&self, id: MemberId) -> usize {
         let ops = self.nodes[&id].jobs.iter().flat_map(|job| &job.ops);
         ops.filter(|op| matches!(op, DiskOp::Rename { to: FileName::Snapshot(_), .. })).count()
     }
 
-    /// The member's snapshots, oldest first.
+    /// Returns the member's snapshot files, oldest first.
     pub(crate) fn snapshots(&self, id: MemberId) -> Vec<FileName> {
         let files = self.nodes[&id].disk.files();
         files.into_iter().filter(|file| matches!(file, FileName::Snapshot(_))).collect()

@@ -1,4 +1,4 @@
-//! A member knows what is committed across starts, and drops none of it for any leader.
+//! Tests that a member remembers commits across restarts and never drops them for a leader.
 
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use synod_wal::ModelDisk;
 use crate::cluster::{ReplicaCluster, cluster_options};
 use crate::fixture::{SYNOD, put};
 
-/// A cluster whose leader alone has 20 acknowledged writes. The others have elected one of them, who lacks them.
-/// Answers the old leader, which is cut off, and the words that name the revisions.
+/// Builds a cluster in which only the isolated old leader has 20 acknowledged writes, and the
+/// others have elected a leader without them. Also returns the old leader and the message text for
+/// the lost revisions.
 fn rolled_back_cluster() -> (ReplicaCluster, MemberId, String) {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
     let before = cluster.apply(put("before", "x")).changed[0].1;
@@ -22,10 +23,10 @@ fn rolled_back_cluster() -> (ReplicaCluster, MemberId, String) {
     for n in 0..20 {
         cluster.apply(put(&format!("key-{n}"), "x"));
     }
-    // The ring tells of a write with the batch after it.
+    // The log records a commit only with the next batch.
     cluster.apply(synod_keyspace::Command::Noop);
     cluster.converge();
-    let last = cluster.replica(old_leader).keyspaces().revision(SYNOD).expect("it is there");
+    let last = cluster.replica(old_leader).keyspaces().revision(SYNOD).expect("keyspace exists");
     cluster.isolate(old_leader);
     cluster.crash(others[0]);
     cluster.node(others[0]).disk = copy;
@@ -45,12 +46,12 @@ fn halts_instead_of_dropping_committed_entries() {
             cluster.start(old_leader).expect("intact");
         }
         cluster.heal();
-        // It stops as often as it is started.
+        // The member halts again after each restart.
         for is_first in [true, false] {
             cluster.run_until(|cluster| cluster.replica(old_leader).is_halted());
-            let message = cluster.node(old_leader).halted.take().expect("it has halted");
+            let message = cluster.node(old_leader).halted.take().expect("member has halted");
             assert!(message.contains(&revisions), "{message}");
-            // Later the leader no longer asks where the logs meet.
+            // Only the first time does the leader probe for the exact point of divergence.
             assert!(!is_first || !message.contains("earlier"), "{message}");
             cluster.crash_keeping(old_leader, || true);
             cluster.start(old_leader).expect("intact");

@@ -1,5 +1,6 @@
-//! Power is lost at any moment, with any part of what was not synced; or the process is killed,
-//! and what it wrote stays in the page cache until the power is lost after all.
+//! Crash recovery tests. A power loss can happen at any point and drop any subset of unsynced data.
+//! A killed process leaves its writes in the page cache, where a later power loss can still drop
+//! them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::fixture::{
     ReplicaFixture, SYNOD, append, put, small_options, stored_records, without_snapshots,
 };
 
-/// A generator for choices within a run (PCG-XSH-RR's predecessor, a plain 64-bit LCG).
+/// A 64-bit linear congruential generator for the choices within a run.
 struct Lcg64(u64);
 
 impl Lcg64 {
@@ -33,7 +34,7 @@ impl Lcg64 {
     }
 }
 
-/// Answers given before any crash: they must hold forever after.
+/// Responses that must stay valid after any crash.
 type AcknowledgedResponses = BTreeMap<RequestToken, Result<MachineResponse, Error>>;
 
 fn collect_responses(node: &mut ReplicaFixture, acknowledged: &mut AcknowledgedResponses) {
@@ -49,14 +50,14 @@ fn collect_responses(node: &mut ReplicaFixture, acknowledged: &mut AcknowledgedR
     }
 }
 
-/// Checks what a world that has just been opened will have, once its disk is done, against every
-/// promise made so far.
+/// Checks that a reopened replica, once its disk jobs finish, is consistent with all acknowledged
+/// responses.
 fn check_recovery(node: &ReplicaFixture, acknowledged: &AcknowledgedResponses) {
     let opened = node.replica.recovery_report().clone();
-    let node = &node.fork(node.disk.clone()).expect("it has just been opened");
+    let node = &node.fork(node.disk.clone()).expect("reopen replica");
     let applied = node.replica.applied();
     let (model, responses) = node.replay(applied);
-    assert_eq!(model.applied_index(), applied, "the replica has entries nobody proposed");
+    assert_eq!(model.applied_index(), applied, "the replica has entries that were never proposed");
     assert_eq!(node.replica.keyspaces().digest(), model.digest(), "at entry {applied}");
     let report = &opened;
     assert!(report.corrupt_snapshots.is_empty(), "a crash left a broken snapshot: {report:?}");
@@ -68,7 +69,7 @@ fn check_recovery(node: &ReplicaFixture, acknowledged: &AcknowledgedResponses) {
         }
         let actual = responses.get(&token.get()).unwrap_or_else(|| panic!("{token:?} is gone"));
         let actual = actual.clone().map(MachineResponse::Applied).map_err(Error::Rejected);
-        assert_eq!(&actual, expected, "{token:?} was promised");
+        assert_eq!(&actual, expected, "{token:?} was acknowledged with a different result");
     }
     let appended = responses.values().flatten().flat_map(|applied| applied.appended.clone());
     let mut appended: Vec<_> = appended.collect();
@@ -91,7 +92,8 @@ fn random_command(rng: &mut Lcg64, node: &ReplicaFixture) -> Command {
             Command::Txn(Txn::new(vec![Op::Put(put)]))
         }
         3 => {
-            let revision = node.replica.keyspaces().revision(SYNOD).expect("born with it").get();
+            let revision =
+                node.replica.keyspaces().revision(SYNOD).expect("default keyspace exists").get();
             let revision = Revision::new(rng.below(revision) + 1);
             Command::Compact { keyspace: SYNOD, revision }
         }
@@ -105,7 +107,6 @@ fn random_command(rng: &mut Lcg64, node: &ReplicaFixture) -> Command {
     }
 }
 
-/// One thing that may happen next.
 fn random_step(node: &mut ReplicaFixture, rng: &mut Lcg64) {
     match rng.below(20) {
         0..6 => {
@@ -124,7 +125,7 @@ fn random_step(node: &mut ReplicaFixture, rng: &mut Lcg64) {
     }
 }
 
-/// The next sync of the log fails. The kernel takes the rest for written, and forgets it some time.
+/// Fails a sync of the log. The kernel marks the unwritten pages as clean and may evict them later.
 fn fail_log_sync(disk: &mut ModelDisk, rng: &mut Lcg64) {
     let is_segment = |file: &FileName| matches!(file, FileName::Segment { .. });
     let Some(file) = disk.files().into_iter().rfind(is_segment) else { return };
@@ -136,14 +137,14 @@ fn fail_log_sync(disk: &mut ModelDisk, rng: &mut Lcg64) {
 
 fn run(seed: u64) {
     let mut rng = Lcg64(seed);
-    // Every other time, what is committed is applied while the log is read.
+    // Half of the seeds apply committed entries while reading the log.
     let replay_bytes_max = if seed.is_multiple_of(2) { 0 } else { u64::MAX };
     let level = 4;
-    // And in every other pair the disk can follow with snapshots.
+    // Independently, half use chunks that are large enough for snapshots to keep up with writes.
     let snapshot_chunk_bytes = if seed % 4 < 2 { 300 } else { 6000 };
     let options = ReplicaOptions { replay_bytes_max, snapshot_chunk_bytes, ..small_options() };
     let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: level, ..options });
-    node.apply(Command::RaiseFeatures { level }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level }).expect("raise feature level");
     let mut acknowledged = AcknowledgedResponses::new();
     for _ in 0..12 {
         for _ in 0..rng.below(120) {
@@ -160,12 +161,12 @@ fn run(seed: u64) {
                 _ => rng.below(8) > 0,
             });
         }
-        node = node.reopen().expect("a crash is never damage");
+        node = node.reopen().expect("a crash must not corrupt data");
         check_recovery(&node, &acknowledged);
     }
 }
 
-/// 150 unless `PROPTEST_CASES` says otherwise.
+/// Runs 150 cases unless `PROPTEST_CASES` is set.
 fn config() -> ProptestConfig {
     let default = ProptestConfig::default();
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() { default.cases } else { 150 };
@@ -175,15 +176,16 @@ fn config() -> ProptestConfig {
 proptest! {
     #![proptest_config(config())]
 
-    /// E1, etcd #13766: what was applied was kept apart from how far applying had come, and a crash
-    /// between the two skipped entries. E4, etcd #14685: so did one while the member tidied up.
+    /// E1, etcd #13766: the applied index was stored apart from the state, and a crash between the
+    /// two writes skipped entries. E4, etcd #14685: a crash during defragmentation did the same.
     #[test]
     fn acknowledged_writes_survive_any_crash(seed in any::<u64>()) {
         run(seed);
     }
 }
 
-/// A short run with everything in it, cut off after `stop` disk operations.
+/// Runs a short mixed workload for at most `stop` disk operations. The flag reports whether it
+/// completed.
 fn short_run(stop: usize) -> (ReplicaFixture, AcknowledgedResponses, bool) {
     let mut node = ReplicaFixture::new(without_snapshots());
     let mut acknowledged = AcknowledgedResponses::new();
@@ -228,8 +230,8 @@ fn survives_crash_after_every_disk_operation() {
             true
         });
         longest = longest.max(pending);
-        // Every subset of up to 7 things that can be lost; of more, every prefix, and as many
-        // subsets at random.
+        // With up to 7 unsynced changes, try every subset. With more, try every prefix and 128
+        // random subsets.
         let subsets = 1_u64 << pending.min(7);
         let prefixes = if pending <= 7 { 0 } else { pending + 1 };
         for choice in 0..subsets + prefixes {
@@ -248,7 +250,7 @@ fn survives_crash_after_every_disk_operation() {
             });
             let (mut restarted, _, _) = short_run(stop);
             restarted.disk = disk;
-            let restarted = restarted.reopen().expect("a crash is never damage");
+            let restarted = restarted.reopen().expect("a crash must not corrupt data");
             check_recovery(&restarted, &acknowledged);
             crashes += 1;
         }
@@ -256,7 +258,7 @@ fn survives_crash_after_every_disk_operation() {
             break;
         }
     }
-    assert!(crashes > 300 && longest > 3, "{crashes} crashes, up to {longest} things lost");
+    assert!(crashes > 300 && longest > 3, "{crashes} crashes, up to {longest} unsynced changes");
 }
 
 #[test]
@@ -268,7 +270,7 @@ fn applies_long_log_while_reading() {
     }
     let applied = node.replica.applied();
     let mut node = node.reopen().expect("intact");
-    // Before anything is known of a new term: all but the newest segments.
+    // All but the newest segments are applied before the new term commits anything.
     assert!(node.replica.applied().get() > 150, "{}", node.replica.applied());
     assert_eq!(node.replica.recovery_report().replayed, applied.get());
     node.finish_jobs();

@@ -1,5 +1,5 @@
-//! Snapshots on disks that are too small or too slow for them: the member works on, and its log does not
-//! grow for ever.
+//! Tests of snapshots on full or slow disks. The member must keep working, and its log must stay
+//! bounded.
 
 use std::time::Duration;
 
@@ -38,25 +38,27 @@ fn retries_snapshot_with_backoff_on_full_disk() {
     node.disk_capacity = used_bytes(&node) + 2000;
     let token = node.snapshot();
     node.finish_jobs();
-    let Err(Error::Unknown { reason }) = &node.replies[&token] else { panic!("it did not fit") };
+    let Err(Error::Unknown { reason }) = &node.replies[&token] else {
+        panic!("the snapshot should fail")
+    };
     assert!(reason.contains("no space left"), "{reason}");
-    assert_eq!(count_files(&node, |file| file.is_draft()), 0, "what was written of it is gone");
+    assert_eq!(count_files(&node, |file| file.is_draft()), 0, "the partial file is removed");
     assert!(
         matches!(node.warnings[..], [MachineWarning::SnapshotWriteFailed { .. }]),
         "{:?}",
         node.warnings
     );
 
-    // The log has grown enough for one, too; that one waits.
+    // An automatic snapshot fails too, and backs off.
     node.options.snapshot_after_bytes = 1;
-    let mut node = node.reopen().expect("a start on a full disk");
+    let mut node = node.reopen().expect("open on a full disk");
     node.disk_capacity = used_bytes(&node) + 2500;
     node.finish_jobs();
     write(&mut node, 50, 2);
     let attempts = node.warnings.len();
     assert_eq!((attempts, count_snapshots(&node)), (1, 0));
     write(&mut node, 50, 2);
-    assert_eq!(node.warnings.len(), attempts, "not at every write");
+    assert_eq!(node.warnings.len(), attempts, "writes do not trigger a retry");
     for backoff in [10, 20, 40] {
         let Some(MachineWarning::SnapshotWriteFailed { retry_after: again_after, .. }) =
             node.warnings.last()
@@ -78,7 +80,7 @@ fn retries_snapshot_with_backoff_on_full_disk() {
     assert_eq!(node.halted, None);
 }
 
-/// Two snapshots and the log from the older one on do not fit beside a third, but one and its log do.
+/// A new snapshot fits beside one snapshot and its log, but not beside two.
 #[test]
 fn keeps_one_snapshot_on_small_disk() {
     let mut node = ReplicaFixture::new(small_options());
@@ -86,7 +88,7 @@ fn keeps_one_snapshot_on_small_disk() {
     assert_eq!(count_snapshots(&node), 2);
     let snapshot =
         node.disk.files().into_iter().rfind(|file| matches!(file, FileName::Snapshot(_)));
-    let len = snapshot.and_then(|file| node.disk.len(file)).expect("it is there");
+    let len = snapshot.and_then(|file| node.disk.len(file)).expect("a snapshot exists");
     node.disk_capacity = 3 * len + 10 * 2048;
     write(&mut node, 50, 2000);
     assert!(node.warnings.contains(&MachineWarning::FallbackRemoved), "{:?}", node.warnings);
@@ -111,7 +113,7 @@ fn snapshot_job_halts_only_on_directory_or_log_errors() {
         write(&mut node, 5, 5);
         let token = node.snapshot();
         let failure = DiskJobFailure { file, is_full, reason: "it is broken".into() };
-        let ticket = node.pop_snapshot_job().expect("the cut has begun");
+        let ticket = node.pop_snapshot_job().expect("the snapshot has started");
         node.step(ReplicaInput::SnapshotFailed { ticket, failure });
         assert_eq!(node.halted.is_some(), is_fatal, "{file:?}");
         assert!(node.replies[&token].is_err());
@@ -124,7 +126,7 @@ fn snapshot_job_halts_only_on_directory_or_log_errors() {
     }
 }
 
-/// How long a job takes on a disk that needs 10 ms for each sync and writes 1 byte in 1 us.
+/// Returns a job's duration on a disk that takes 10 ms per sync and 1 µs per byte.
 fn job_micros(ops: &[DiskOp]) -> u64 {
     let cost = |op: &DiskOp| match op {
         DiskOp::Sync { .. } | DiskOp::SyncDirectory => 10_000,
@@ -134,8 +136,8 @@ fn job_micros(ops: &[DiskOp]) -> u64 {
     ops.iter().map(cost).sum()
 }
 
-/// Both lanes of one slow disk at work while somebody writes as fast as that lets him, until so many
-/// snapshots were stored. Answers the most bytes of log files that there were.
+/// Writes as fast as a slow disk allows until `snapshot_count` snapshots were stored. Returns the
+/// peak size of the log files.
 fn write_until(node: &mut ReplicaFixture, snapshot_count: u64) -> usize {
     let (mut time, mut free_at) = (0, [0, 0]);
     let (mut n, mut peak_log_bytes) = (0, 0);
@@ -154,11 +156,11 @@ fn write_until(node: &mut ReplicaFixture, snapshot_count: u64) -> usize {
                 "{found} snapshots after {n} writes, {peak_log_bytes} bytes of log"
             );
         }
-        // One head serves both lanes: each job takes its time from when the disk is free.
+        // Both lanes share one device, so each job starts when the previous one finishes.
         let lanes = [DiskLane::Log, DiskLane::Snapshot];
         let next =
             (0..2).filter(|index| node.has_work(lanes[*index])).min_by_key(|index| free_at[*index]);
-        let Some(index) = next else { panic!("nothing happens after {n} writes") };
+        let Some(index) = next else { panic!("no disk jobs after {n} writes") };
         time = free_at[index].max(time) + job_micros(&node.next_ops(lanes[index]));
         free_at[index] = time;
         node.disk_job(lanes[index]);
@@ -168,8 +170,8 @@ fn write_until(node: &mut ReplicaFixture, snapshot_count: u64) -> usize {
     peak_log_bytes
 }
 
-/// Every write overwrites, and a snapshot under way holds on to what was there. On a disk this slow it took
-/// longer than there was room for that, again and again.
+/// Regression test: a running snapshot retains overwritten values. On a disk this slow, every
+/// snapshot exceeded that retention limit and was aborted.
 #[test]
 fn snapshots_finish_and_bound_log_on_slow_disk() {
     let history = HistoryBudget { bytes: 1, revisions_min: 1, ..HistoryBudget::default() };
@@ -187,7 +189,8 @@ fn snapshots_finish_and_bound_log_on_slow_disk() {
         node.apply(put(&format!("key-{n:05}"), &format!("{n:0300}"))).expect("served");
     }
     let peak_log_bytes = write_until(&mut node, 5);
-    // Two snapshots of 140 KB each have twice as much log behind them, and some more while the next is cut.
+    // Each of the two 140 KB snapshots is followed by twice its size in log, plus the writes during
+    // the next snapshot.
     assert!(peak_log_bytes < 1_200_000, "{peak_log_bytes} bytes of log");
     assert_eq!(node.halted, None);
     let slowed =
@@ -199,8 +202,11 @@ fn snapshots_finish_and_bound_log_on_slow_disk() {
 fn follower_survives_snapshot_that_does_not_fit() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
-    let lagging =
-        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let lagging = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     cluster.isolate(lagging);
     for n in 0..60 {
         cluster.apply(put(&format!("key-{}", n % 20), &format!("{n:0100}")));
@@ -215,7 +221,7 @@ fn follower_survives_snapshot_that_does_not_fit() {
     assert!(node.disk.files().iter().all(|file| !matches!(file, FileName::SnapshotIncoming(_))));
     let attempts = node.warnings.len();
     assert!((1..=3).contains(&attempts), "{:?}", node.warnings);
-    assert_eq!(cluster.leader(), Some(leader), "nobody else minds");
+    assert_eq!(cluster.leader(), Some(leader), "the leader is unaffected");
     cluster.node(lagging).disk_capacity = usize::MAX;
     cluster.converge();
     assert_eq!(cluster.value(lagging, "after").as_deref(), Some("x"));
@@ -242,21 +248,21 @@ fn snapshots_free_space_for_blocked_log() {
     };
     let (after_cleanup, after_snapshot) = (free_space(&mut node), free_space(&mut node));
     assert!(after_cleanup.0 < before.0 && after_cleanup.1 == 1, "{before:?} to {after_cleanup:?}");
-    assert_eq!(after_snapshot.1, 2, "the new one needs nothing of the log");
+    assert_eq!(after_snapshot.1, 2, "a snapshot can be created while the log is blocked");
     let final_counts = free_space(&mut node);
     assert!(
         final_counts.0 < after_cleanup.0 && final_counts.1 == 1,
         "{after_cleanup:?} to {final_counts:?}"
     );
-    assert_eq!(free_space(&mut node), final_counts, "nothing else can go");
+    assert_eq!(free_space(&mut node), final_counts, "no more files can be removed");
     assert_eq!(node.value("waits").as_deref(), Some("for room"));
     let digest = node.replica.keyspaces().digest();
-    let mut node = node.reopen().expect("one snapshot and the log behind it are all it takes");
+    let mut node = node.reopen().expect("one snapshot and the log after it are enough");
     node.finish_jobs();
     assert_eq!(node.replica.keyspaces().digest(), digest);
 }
 
-/// There is nothing older than its first snapshot but the log.
+/// There is no older snapshot to remove, only log segments.
 #[test]
 fn first_snapshot_frees_space_for_blocked_log() {
     let mut node = ReplicaFixture::new(without_snapshots());
@@ -275,7 +281,7 @@ fn first_snapshot_frees_space_for_blocked_log() {
     assert_eq!(count_snapshots(&node), 1);
     assert_eq!(node.value("waits").as_deref(), Some("for room"));
     let digest = node.replica.keyspaces().digest();
-    let mut node = node.reopen().expect("the snapshot and the log behind it are all it takes");
+    let mut node = node.reopen().expect("the snapshot and the log after it are enough");
     node.finish_jobs();
     assert_eq!(node.replica.keyspaces().digest(), digest);
 }

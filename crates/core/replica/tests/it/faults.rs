@@ -1,4 +1,4 @@
-//! Broken disks and directories.
+//! Tests of disk failures and corrupt directories.
 
 use synod_replica::{BootstrapConfig, Error, MachineOpenError, Membership, ReplicaInput};
 use synod_wal::{FileName, ModelDisk};

@@ -1,4 +1,4 @@
-//! Feature levels: members of two releases in one cluster, and no entry that one of them can't read.
+//! Tests that a cluster of mixed releases never logs an entry that a member cannot decode.
 
 use synod_base::Revision;
 use synod_keyspace::{Command, Error as Refusal};
@@ -9,7 +9,6 @@ use crate::fixture::{SYNOD, put};
 
 const SKIP_PAST: Revision = Revision::new(1000);
 
-/// A command that the second level brought.
 fn level_2_command() -> Command {
     Command::SkipRevisions { keyspace: SYNOD, past: SKIP_PAST }
 }
@@ -32,17 +31,21 @@ fn rejects_command_above_feature_level() {
         assert!(message.contains("needs feature level 2, and the cluster has 1"), "{message}");
     }
     cluster.converge();
-    assert_eq!(cluster.replica(member(1)).applied(), last, "nothing came into the log");
+    assert_eq!(cluster.replica(member(1)).applied(), last, "no entry was appended");
 }
 
-/// It might be right; but only what has been applied is known to be before it in every log.
+/// The cluster may allow the command, but only an applied level change is known to precede it in
+/// every log.
 #[test]
 fn lagging_member_uses_its_applied_level() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
     cluster.converge();
-    let lagging =
-        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let lagging = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     cluster.isolate(lagging);
     cluster.apply(Command::RaiseFeatures { level: 2 });
     let token = cluster.propose(lagging, level_2_command());
@@ -60,8 +63,11 @@ fn forwarded_command_stays_valid_after_leader_change() {
     cluster.apply(Command::RaiseFeatures { level: 2 });
     cluster.converge();
     let leader = cluster.elect();
-    let other =
-        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let other = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     cluster.isolate(leader);
     let token = cluster.propose(other, level_2_command());
     assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Applied(_))));
@@ -69,12 +75,12 @@ fn forwarded_command_stays_valid_after_leader_change() {
     cluster.heal();
     cluster.converge();
     for id in cluster.live_members() {
-        let revision = cluster.replica(id).keyspaces().revision(SYNOD).expect("it is there");
+        let revision = cluster.replica(id).keyspaces().revision(SYNOD).expect("keyspace exists");
         assert!(revision > SKIP_PAST, "{revision} on {id}");
     }
 }
 
-/// One member after the other gets the new release, in a cluster that is in use.
+/// A rolling upgrade under load.
 #[test]
 fn mixed_releases_work_until_level_is_raised() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -88,21 +94,22 @@ fn mixed_releases_work_until_level_is_raised() {
         cluster.crash(member(number));
         cluster.start(member(number)).expect("intact");
         cluster.elect();
-        // What old members hand on, new leaders take, and the other way round.
+        // Forwarding works from old members to new leaders, and the reverse.
         for id in cluster.live_members() {
             let token = cluster.propose(id, put("k", &format!("{id} in round {number}")));
             assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Applied(_))));
         }
         cluster.converge();
     }
-    // One goes back, too late: it keeps its data and says what it needs.
+    // A downgraded member halts when the level rises. It keeps its data and reports the level that
+    // it needs.
     cluster.set_supported_level(1);
     cluster.crash(member(3));
     cluster.start(member(3)).expect("the level has not risen yet");
     let token = cluster.propose(member(3), Command::RaiseFeatures { level: 2 });
     let response = cluster.wait_for_response(token);
     assert!(matches!(response, Err(Error::Unknown { .. })), "{response:?}");
-    let reason = cluster.node(member(3)).halted.clone().expect("it said why");
+    let reason = cluster.node(member(3)).halted.clone().expect("member has halted");
     assert!(reason.contains("has feature level 2, and this release understands 1"), "{reason}");
     cluster.set_supported_level(2);
     cluster.crash(member(3));

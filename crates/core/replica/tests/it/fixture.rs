@@ -1,4 +1,4 @@
-//! A replica with its disk, driven step by step.
+//! A test fixture that drives one replica and its disk step by step.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,12 +25,13 @@ pub(crate) const SYNOD: KeyspaceId = KeyspaceId::new(1);
 pub(crate) const IDENTITY: StoreIdentity =
     StoreIdentity { cluster: ClusterId::new(0xc1), member: MemberId::new(1) };
 
-/// A cluster of one.
+/// Returns the bootstrap configuration of a one-member cluster.
 pub(crate) fn sole_voter() -> BootstrapConfig {
     BootstrapConfig { identity: IDENTITY, membership: Membership::new([IDENTITY.member]) }
 }
 
-/// Small sizes, so that a short run crosses segments, snapshots and chunks.
+/// Returns options with small sizes, so that a short run spans several segments, snapshots and
+/// chunks.
 pub(crate) fn small_options() -> ReplicaOptions {
     ReplicaOptions {
         group: GroupId::new(1),
@@ -44,7 +45,7 @@ pub(crate) fn small_options() -> ReplicaOptions {
     }
 }
 
-/// As [`small_options`], but snapshots are cut only when asked for.
+/// Like [`small_options`], without automatic snapshots.
 pub(crate) fn without_snapshots() -> ReplicaOptions {
     ReplicaOptions { snapshot_after_bytes: u64::MAX, ..small_options() }
 }
@@ -53,7 +54,7 @@ pub(crate) fn seconds(seconds: u64) -> Time {
     Time::ZERO + Duration::from_secs(seconds)
 }
 
-/// The model disk as the replica reads it.
+/// Lets a replica read a model disk at startup.
 pub(crate) struct DiskImage<'a>(pub(crate) &'a ModelDisk);
 
 impl DirectoryImage for DiskImage<'_> {
@@ -71,7 +72,7 @@ impl DirectoryImage for DiskImage<'_> {
     }
 }
 
-/// A replica, its disk, and everything it has said.
+/// A replica, its disk, and its collected outputs.
 #[derive(Debug)]
 pub(crate) struct ReplicaFixture {
     pub(crate) now: Time,
@@ -85,14 +86,14 @@ pub(crate) struct ReplicaFixture {
     pub(crate) replies: BTreeMap<RequestToken, Result<MachineResponse, Error>>,
     pub(crate) watch_batches: Vec<(WatchId, Vec<Arc<Event>>, Revision)>,
     pub(crate) watch_errors: Vec<(WatchId, Error)>,
-    /// Which keyspaces had new records, and up to where.
+    /// Notifications of new records: the keyspace and its last position.
     pub(crate) record_notifications: Vec<(KeyspaceId, Position)>,
     pub(crate) halted: Option<String>,
     pub(crate) warnings: Vec<MachineWarning>,
-    /// Bytes that the disk has for snapshots and the log.
+    /// The disk size in bytes.
     pub(crate) disk_capacity: usize,
     last_token: u64,
-    /// Everything that was written to the log.
+    /// All requests written to the log.
     pub(crate) entries: BTreeMap<LogIndex, CommandRequest>,
 }
 
@@ -117,7 +118,7 @@ impl ReplicaFixture {
         disk: ModelDisk,
         now: Time,
     ) -> Result<Self, MachineOpenError> {
-        // Another one each time, as the replica asks for.
+        // `Replica::open` requires a different seed on every call.
         let seed = OPEN_COUNT.with(|opened| opened.replace(opened.get() + 1));
         let (replica, outputs) =
             Replica::open(now, options, sole_voter(), seed, &DiskImage(&disk))?;
@@ -144,8 +145,7 @@ impl ReplicaFixture {
         Ok(node)
     }
 
-    /// Starts again from what the disk holds. What the entries were is remembered as far as the
-    /// new replica has them.
+    /// Restarts from the disk, keeping the items of `entries` that the new replica recovered.
     pub(crate) fn reopen(self) -> Result<Self, MachineOpenError> {
         let mut entries = self.entries;
         let last_token = self.last_token;
@@ -158,7 +158,7 @@ impl ReplicaFixture {
         Ok(node)
     }
 
-    /// What this disk would give, once the disk is done after a start: this world goes on.
+    /// Opens a second replica on `disk` and finishes its disk jobs. Leaves this replica unchanged.
     pub(crate) fn fork(&self, disk: ModelDisk) -> Result<Self, MachineOpenError> {
         let mut fork = Self::open(self.options, disk, self.now)?;
         fork.last_token = self.last_token;
@@ -180,7 +180,8 @@ impl ReplicaFixture {
         RequestToken::new(self.last_token)
     }
 
-    /// Proposes a command under a new token, by which its entry can be told: it is the signature.
+    /// Proposes a command with a new token. The token is also stored as the signature, to identify
+    /// the entry.
     pub(crate) fn propose(&mut self, command: Command) -> RequestToken {
         let token = self.token();
         let signature = Some(Bytes::from(&token.get().to_le_bytes()));
@@ -194,13 +195,13 @@ impl ReplicaFixture {
         self.propose(put(key, value))
     }
 
-    /// Proposes and lets the disk finish.
+    /// Proposes a command, finishes all disk jobs and returns the result.
     pub(crate) fn apply(&mut self, command: Command) -> Result<ApplyEffects, Error> {
         let token = self.propose(command);
         self.finish_jobs();
-        match self.replies.remove(&token).expect("it is answered once the disk is done") {
+        match self.replies.remove(&token).expect("response exists once the disk is idle") {
             Ok(MachineResponse::Applied(applied)) => Ok(applied),
-            Ok(other) => panic!("a proposal answered with {other:?}"),
+            Ok(other) => panic!("unexpected response to a proposal: {other:?}"),
             Err(error) => Err(error),
         }
     }
@@ -209,7 +210,7 @@ impl ReplicaFixture {
         let command = Command::LeaseGrant { id: LeaseId::new(id), ttl: Duration::from_secs(ttl) };
         match self.apply(command).expect("granted").outcome {
             CommandOutcome::LeaseGranted(lease) => lease.id,
-            other => panic!("a grant answered with {other:?}"),
+            other => panic!("unexpected outcome of a lease grant: {other:?}"),
         }
     }
 
@@ -224,7 +225,7 @@ impl ReplicaFixture {
         token
     }
 
-    /// The value of `key`, once the disk is done.
+    /// Finishes all disk jobs and reads `key`.
     pub(crate) fn value(&mut self, key: &str) -> Option<String> {
         self.finish_jobs();
         let token = self.read(key);
@@ -232,11 +233,11 @@ impl ReplicaFixture {
             Some(Ok(MachineResponse::Range(range))) => {
                 range.kvs.first().map(|kv| kv.value.to_text_lossy())
             }
-            other => panic!("a read answered with {other:?}"),
+            other => panic!("unexpected response to a read: {other:?}"),
         }
     }
 
-    /// Reads records, and lets the disk have done so.
+    /// Reads one page of records, completing any disk reads.
     pub(crate) fn records(
         &mut self,
         pick: RecordSelector,
@@ -250,7 +251,7 @@ impl ReplicaFixture {
             Some(Ok(MachineResponse::Records { records, next, .. })) => {
                 (records.iter().map(|record| (**record).clone()).collect(), next)
             }
-            other => panic!("records answered with {other:?}"),
+            other => panic!("unexpected response to a record read: {other:?}"),
         }
     }
 
@@ -266,7 +267,7 @@ impl ReplicaFixture {
         token
     }
 
-    /// Whether the disk has something to do in this lane.
+    /// Returns whether `lane` has pending disk jobs.
     pub(crate) fn has_work(&self, lane: DiskLane) -> bool {
         !self.jobs(lane).is_empty()
     }
@@ -278,7 +279,7 @@ impl ReplicaFixture {
         }
     }
 
-    /// Executes one disk operation of the lane, and reports the job when it was its last.
+    /// Executes one disk operation in `lane`, and reports the job's completion after its last one.
     pub(crate) fn disk_step(&mut self, lane: DiskLane) {
         let jobs = match lane {
             DiskLane::Log => &mut self.log_jobs,
@@ -288,14 +289,14 @@ impl ReplicaFixture {
         if let Some(op) = job.ops.pop_front()
             && let Err(failure) = execute(&mut self.disk, &op, self.disk_capacity)
         {
-            let ticket = jobs.pop_front().expect("there is one").ticket;
+            let ticket = jobs.pop_front().expect("queue is not empty").ticket;
             return self.step(match lane {
                 DiskLane::Log => ReplicaInput::DiskFailed { reason: failure.reason },
                 DiskLane::Snapshot => ReplicaInput::SnapshotFailed { ticket, failure },
             });
         }
         if job.ops.is_empty() {
-            let job = jobs.pop_front().expect("there is one");
+            let job = jobs.pop_front().expect("queue is not empty");
             self.step(ReplicaInput::DiskDone { lane: job.lane, ticket: job.ticket });
         }
     }
@@ -307,17 +308,17 @@ impl ReplicaFixture {
         }
     }
 
-    /// What the next job of the lane is to do.
+    /// Returns the operations of the next job in `lane`.
     pub(crate) fn next_ops(&self, lane: DiskLane) -> Vec<DiskOp> {
         self.jobs(lane).front().map(|job| job.ops.iter().cloned().collect()).unwrap_or_default()
     }
 
-    /// Takes the next job of the snapshots' lane away from the disk.
+    /// Removes the next snapshot job without executing it.
     pub(crate) fn pop_snapshot_job(&mut self) -> Option<synod_base::Ticket> {
         self.snapshot_jobs.pop_front().map(|job| job.ticket)
     }
 
-    /// Lets the disk finish everything.
+    /// Executes disk jobs until both lanes are idle.
     pub(crate) fn finish_jobs(&mut self) {
         while self.has_work(DiskLane::Log) || self.has_work(DiskLane::Snapshot) {
             self.disk_step(DiskLane::Log);
@@ -325,13 +326,14 @@ impl ReplicaFixture {
         }
     }
 
-    /// Moves time to the replica's next timeout and reports it.
+    /// Advances time to the replica's next timeout and fires it.
     pub(crate) fn run_timeout(&mut self) {
-        self.now = self.replica.next_timeout().expect("a timer runs").max(self.now);
+        self.now = self.replica.next_timeout().expect("a timer is set").max(self.now);
         self.step(ReplicaInput::Timeout);
     }
 
-    /// The state that the entries up to `index` give, and the answer to each.
+    /// Applies the entries up to `index` to an empty state. Returns that state and each proposal's
+    /// result by token.
     pub(crate) fn replay(
         &self,
         index: LogIndex,
@@ -372,9 +374,9 @@ impl ReplicaFixture {
                 ReplicaOutput::Halt { reason } => self.halted = Some(reason),
                 ReplicaOutput::Reply { token, result } => {
                     let earlier = self.replies.insert(token, result);
-                    assert!(earlier.is_none(), "{token:?} is answered twice");
+                    assert!(earlier.is_none(), "{token:?} got two responses");
                 }
-                ReplicaOutput::Send { message, .. } => panic!("nobody to tell {message:?}"),
+                ReplicaOutput::Send { message, .. } => panic!("a sole member sent {message:?}"),
                 ReplicaOutput::Warn(warning) => self.warnings.push(warning),
                 ReplicaOutput::WatchBatch { watch, events, revision } => {
                     self.watch_batches.push((watch, events, revision));
@@ -404,7 +406,7 @@ impl ReplicaFixture {
     }
 }
 
-/// Executes an operation on a disk that has room for so many bytes.
+/// Executes an operation on a disk of `capacity` bytes.
 pub(crate) fn execute(
     disk: &mut ModelDisk,
     op: &DiskOp,
@@ -412,7 +414,7 @@ pub(crate) fn execute(
 ) -> Result<(), DiskJobFailure> {
     if let DiskOp::Write { file, offset, bytes } = op {
         let len = |file| disk.len(file).unwrap_or(0);
-        let end = usize::try_from(*offset).expect("short files") + bytes.len();
+        let end = usize::try_from(*offset).expect("fits in usize") + bytes.len();
         let used: usize = disk.files().into_iter().map(len).sum();
         if end > len(*file) && used + end - len(*file) > capacity {
             let reason = format!("{file}: no space left");
@@ -423,16 +425,15 @@ pub(crate) fn execute(
     Ok(())
 }
 
-/// Every record in the files of a disk, in order.
+/// Returns all records in the disk's record files, in order.
 pub(crate) fn stored_records(disk: &ModelDisk) -> Vec<StoredRecord> {
     let mut stored = Vec::new();
     for file in disk.files() {
         let FileName::Records { keyspace, first } = file else { continue };
         let (stream, bytes) = (FrameCodec::records(keyspace, first), disk.content(file));
-        let (bytes, mut cursor) = (bytes.expect("it can be read"), 0);
+        let (bytes, mut cursor) = (bytes.expect("read record file"), 0);
         while cursor < bytes.len() {
-            let frame =
-                stream.decode(&bytes[cursor..], cursor as u64).expect("nothing but records");
+            let frame = stream.decode(&bytes[cursor..], cursor as u64).expect("decode frame");
             cursor += frame.end;
             if frame.head.kind != FrameKind::Record {
                 continue;
@@ -443,13 +444,13 @@ pub(crate) fn stored_records(disk: &ModelDisk) -> Vec<StoredRecord> {
     stored
 }
 
-/// Appends a record to a stream.
+/// Returns a command that appends a record to `stream`.
 pub(crate) fn append(stream: &str, body: &str) -> Command {
     let record = StreamRecord { kind: "said".into(), body: body.into(), ..StreamRecord::default() };
     Command::Txn(Txn::new(vec![Op::Append(Append::new(SYNOD, stream, vec![record]))]))
 }
 
-/// What an entry does to the state.
+/// Returns the request that an entry applies to the state.
 pub(crate) fn decode_request(payload: &EntryPayload) -> CommandRequest {
     match payload {
         EntryPayload::Command(command) => {

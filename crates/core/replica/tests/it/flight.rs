@@ -1,4 +1,4 @@
-//! The flight recorder: what was recorded can be done again, and a recording says when it can't.
+//! Tests that flight recordings replay exactly, or report that they cannot.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use synod_wal::{DiskOp, ModelDisk, SyncFailureMode};
 
 use crate::fixture::{DiskImage, SYNOD, put, seconds, small_options, sole_voter};
 
-/// A replica on a disk that does everything at once, with a recorder beside it.
+/// A replica with a flight recorder and a disk that completes jobs instantly.
 struct RecordedReplica {
     replica: Replica,
     recorder: FlightRecorder,
@@ -107,12 +107,13 @@ fn complete_recording_replays_to_same_state() {
     let restarted = RecordedReplica::open(node.disk.clone(), LARGE_LIMIT);
     for mut node in [node, restarted] {
         node.run_workload(20);
-        let recording = FlightRecording::read(&node.recorder.recording()).expect("whole");
+        let recording =
+            FlightRecording::read(&node.recorder.recording()).expect("decode recording");
         assert!(recording.is_replayable());
         assert_eq!(recording.opened_with().0, &sole_voter());
         let mut steps = 0;
-        let replayed = recording.replay(|_, _, _| steps += 1).expect("it opens again");
-        let replayed = replayed.expect("the same path");
+        let replayed = recording.replay(|_, _, _| steps += 1).expect("reopen replica");
+        let replayed = replayed.expect("replay does not diverge");
         assert_eq!(steps, recording.steps().len());
         assert_eq!(replayed.keyspaces().digest(), node.replica.keyspaces().digest());
         assert_eq!(replayed.applied_position(), node.replica.applied_position());
@@ -131,7 +132,7 @@ fn replays_startup_after_failed_sync() {
         let ReplicaOutput::Disk(job) = output else { continue };
         for op in &job.ops {
             match op {
-                // The kernel goes on as if it had not failed.
+                // The page cache keeps the data despite the failed sync.
                 DiskOp::Sync { file } => {
                     disk.fail_sync(*file, SyncFailureMode::Kept, |_| false);
                     unsynced = Some(*file);
@@ -143,9 +144,10 @@ fn replays_startup_after_failed_sync() {
     let mut restarted = RecordedReplica::open(disk, LARGE_LIMIT);
     restarted.run_workload(1);
     assert_eq!(restarted.replica.recovery_report().copied, Vec::from_iter(unsynced));
-    let recording = FlightRecording::read(&restarted.recorder.recording()).expect("whole");
-    let replayed = recording.replay(|_, _, _| ()).expect("it opens again");
-    let replayed = replayed.expect("the same path");
+    let recording =
+        FlightRecording::read(&restarted.recorder.recording()).expect("decode recording");
+    let replayed = recording.replay(|_, _, _| ()).expect("reopen replica");
+    let replayed = replayed.expect("replay does not diverge");
     assert_eq!(replayed.keyspaces().digest(), restarted.replica.keyspaces().digest());
 }
 
@@ -153,13 +155,13 @@ fn replays_startup_after_failed_sync() {
 fn replay_reports_divergence() {
     let mut node = RecordedReplica::open(ModelDisk::new(), LARGE_LIMIT);
     node.run_workload(5);
-    // Something was done that the replica did not put out.
+    // Record outputs that the replica did not produce.
     let input = node.propose(put("a", "b"));
     node.recorder.record_input(node.now, &input);
     node.recorder.flush(node.now, &[]);
-    let recording = FlightRecording::read(&node.recorder.recording()).expect("whole");
+    let recording = FlightRecording::read(&node.recorder.recording()).expect("decode recording");
     let step = recording.steps().len() - 1;
-    let replayed = recording.replay(|_, _, _| ()).expect("it opens again");
+    let replayed = recording.replay(|_, _, _| ()).expect("reopen replica");
     assert_eq!(replayed.err(), Some(ReplayDivergence { step }));
 }
 
@@ -169,16 +171,17 @@ fn full_recorder_drops_oldest_steps() {
     node.run_workload(200);
     let bytes = node.recorder.recording();
     assert!(bytes.len() < 11_000, "{} bytes", bytes.len());
-    let recording = FlightRecording::read(&bytes).expect("whole");
+    let recording = FlightRecording::read(&bytes).expect("decode recording");
     assert!(!recording.is_replayable() && recording.dropped() > 0);
     let (_, last) =
         recording.steps().iter().rev().find_map(|step| step.inputs.last()).expect("one");
     assert!(matches!(last, ReplicaInput::DiskDone { .. } | ReplicaInput::Timeout), "{last:?}");
 
-    // A disk that holds more than the bound is left out.
+    // A disk image over the limit is omitted.
     let mut restarted = RecordedReplica::open(node.disk.clone(), 1000);
     restarted.run_workload(1);
-    let recording = FlightRecording::read(&restarted.recorder.recording()).expect("whole");
+    let recording =
+        FlightRecording::read(&restarted.recorder.recording()).expect("decode recording");
     assert!(!recording.is_replayable());
 }
 
@@ -196,7 +199,6 @@ fn rejects_corrupt_recording() {
     }
 }
 
-/// One of each kind.
 fn sample_inputs() -> Vec<ReplicaInput> {
     let (token, watch) = (RequestToken::new(1), WatchId::new(2));
     let member = MemberId::new(3);
@@ -292,7 +294,7 @@ fn inputs_round_trip() {
         recorder.record_input(seconds(2), &input);
     }
     recorder.flush(seconds(3), &[]);
-    let recording = FlightRecording::read(&recorder.recording()).expect("whole");
+    let recording = FlightRecording::read(&recorder.recording()).expect("decode recording");
     let [step] = recording.steps() else { panic!("one step") };
     let read: Vec<ReplicaInput> = step.inputs.iter().map(|(_, input)| input.clone()).collect();
     assert_eq!(read, sample_inputs());

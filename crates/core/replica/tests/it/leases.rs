@@ -20,9 +20,9 @@ fn lease_request(
     let token = node.token();
     node.step(input(token));
     node.finish_jobs();
-    match node.replies.remove(&token).expect("answered") {
+    match node.replies.remove(&token).expect("response exists") {
         Ok(MachineResponse::Lease(status)) => Ok(status),
-        Ok(other) => panic!("a lease answered with {other:?}"),
+        Ok(other) => panic!("unexpected response to a lease request: {other:?}"),
         Err(error) => Err(error),
     }
 }
@@ -55,17 +55,17 @@ fn renewal_resets_timer_without_log_write() {
     put_with_lease(&mut node, "a", lease);
     let entries = node.entries.len();
     node.now = node.now + Duration::from_secs(9);
-    let renewed = keep_alive(&mut node, lease).expect("it lives");
+    let renewed = keep_alive(&mut node, lease).expect("lease exists");
     assert_eq!(renewed.remaining, Duration::from_secs(10));
     node.now = node.now + Duration::from_secs(4);
     node.step(ReplicaInput::Timeout);
     node.finish_jobs();
-    assert_eq!(status(&mut node, lease).expect("it lives").remaining, Duration::from_secs(6));
+    assert_eq!(status(&mut node, lease).expect("lease exists").remaining, Duration::from_secs(6));
     assert_eq!(node.entries.len(), entries);
     assert_eq!(node.value("a").as_deref(), Some("v"));
 }
 
-/// E14, etcd #14758 and #20615: a lease was renewed whose keys were going already.
+/// E14, etcd #14758 and #20615: a lease was renewed while its keys were already being deleted.
 #[test]
 fn rejects_renewal_of_expiring_lease() {
     let mut node = ReplicaFixture::new(small_options());

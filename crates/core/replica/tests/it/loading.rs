@@ -11,7 +11,8 @@ use crate::fixture::{SYNOD, put};
 
 const WATCH: WatchId = WatchId::new(1);
 
-/// A cluster, and its member that has begun to load a snapshot of 17 MiB. It has a watch of the key `watched`.
+/// Returns a cluster and a follower that has started to load a 17 MiB snapshot. The follower has a
+/// watch on the key `watched`.
 fn cluster_with_loading_follower() -> (ReplicaCluster, MemberId) {
     let raft =
         synod_raft::RaftOptions { retained_bytes_max: 1000, ..synod_raft::RaftOptions::default() };
@@ -25,8 +26,11 @@ fn cluster_with_loading_follower() -> (ReplicaCluster, MemberId) {
     cluster.apply(put("watched", "old"));
     cluster.converge();
     let leader = cluster.elect();
-    let lagging =
-        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let lagging = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     let (token, range) = (cluster.token(), KeyRange::key("watched"));
     let open = ReplicaInput::WatchOpen {
         token,
@@ -37,7 +41,7 @@ fn cluster_with_loading_follower() -> (ReplicaCluster, MemberId) {
         credit: 1,
     };
     cluster.enqueue(lagging, open);
-    cluster.wait_for_response(token).expect("it opens");
+    cluster.wait_for_response(token).expect("open watch");
     cluster.isolate(lagging);
     cluster.apply(put("watched", "in the snapshot"));
     let value = "x".repeat(1 << 20);
@@ -63,7 +67,7 @@ fn frees_old_state_and_delays_requests_while_loading() {
     let replica = cluster.replica(lagging);
     assert_eq!(replica.applied(), LogIndex::ZERO);
     assert_eq!(replica.keyspaces().applied_index(), LogIndex::ZERO);
-    assert_eq!(cluster.snapshots(lagging).len(), 1, "it is stored first");
+    assert_eq!(cluster.snapshots(lagging).len(), 1, "the snapshot is stored before it is loaded");
 
     let serializable = read(&mut cluster, lagging, ReadConsistency::Serializable);
     let linearizable = read(&mut cluster, lagging, ReadConsistency::Linearizable);
@@ -72,11 +76,11 @@ fn frees_old_state_and_delays_requests_while_loading() {
     for (token, value) in [(serializable, "in the snapshot"), (linearizable, "behind the snapshot")]
     {
         let Ok(MachineResponse::Range(range)) = cluster.wait_for_response(token) else {
-            panic!("it is read")
+            panic!("read failed")
         };
         assert_eq!(range.kvs[0].value.to_text_lossy(), value);
     }
-    cluster.wait_for_response(write).expect("it is applied");
+    cluster.wait_for_response(write).expect("write succeeds");
     cluster.converge();
     assert_eq!(cluster.watch_revisions[&WATCH].len(), 2, "both writes, once each");
 }
@@ -86,7 +90,7 @@ fn crash_while_loading_recovers_from_snapshot() {
     let (mut cluster, lagging) = cluster_with_loading_follower();
     cluster.round();
     cluster.crash(lagging);
-    cluster.start(lagging).expect("a crash is never damage");
+    cluster.start(lagging).expect("a crash must not corrupt data");
     assert!(cluster.replica(lagging).recovery_report().snapshot.get() > 17);
     cluster.converge();
 }
@@ -101,6 +105,6 @@ fn corruption_while_loading_halts_until_restart() {
     let Err(Error::Stopped { reason }) = response else { panic!("{response:?}") };
     assert!(reason.contains(&format!("{file} was received and can't be loaded")), "{reason}");
     cluster.crash(lagging);
-    cluster.start(lagging).expect("the others have what it lacks");
+    cluster.start(lagging).expect("peers can repair the member");
     cluster.converge();
 }

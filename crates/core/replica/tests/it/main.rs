@@ -1,4 +1,4 @@
-//! The replica through its public interface, over a model disk.
+//! Tests of the replica's public API on a model disk.
 
 mod backup;
 mod cluster;

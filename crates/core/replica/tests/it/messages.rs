@@ -1,4 +1,4 @@
-//! What peers send is not believed further than it can be checked.
+//! Tests of invalid peer messages.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use synod_replica::{Membership, RaftMessage, ReplicaInput};
 use crate::cluster::{ReplicaCluster, cluster_options, member};
 use crate::fixture::put;
 
-/// A message that may say anything.
+/// Generates an arbitrary message. Most of its numbers are at most slightly above `near`.
 fn random_message(rng: &mut Xoshiro256, near: u64) -> RaftMessage {
     let number = |rng: &mut Xoshiro256| match rng.below(8) {
         0 => rng.next_u64(),
@@ -109,7 +109,7 @@ fn random_message(rng: &mut Xoshiro256, near: u64) -> RaftMessage {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// They may stop a member, but never make it panic.
+    /// Arbitrary messages may halt a member, but must not make it panic.
     #[test]
     fn random_messages_never_panic(seed in any::<u64>()) {
         let mut rng = Xoshiro256::new(seed);
@@ -119,7 +119,7 @@ proptest! {
         }
         let leader = cluster.elect();
         cluster.snapshot(leader);
-        // The victim hears nothing true any more; its peers' names say all that it hears.
+        // From here on, the victim receives only random messages under its peers' ids.
         let victim = member(1 + rng.below(3));
         cluster.isolate(victim);
         for _ in 0..60 {
@@ -140,7 +140,11 @@ fn halts_on_undecodable_committed_entry() {
     cluster.apply(put("k", "1"));
     cluster.converge();
     let leader = cluster.elect();
-    let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
+    let victim = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     let status = cluster.replica(victim).status();
     let index = status.last.index.next();
     let entry = LogEntry {
@@ -159,6 +163,6 @@ fn halts_on_undecodable_committed_entry() {
     for _ in 0..10 {
         cluster.round();
     }
-    let halted = cluster.node(victim).halted.clone().expect("it can't go on");
-    assert!(halted.contains(&format!("entry {index} can't be read")), "{halted}");
+    let halted = cluster.node(victim).halted.clone().expect("member has halted");
+    assert!(halted.contains(&format!("failed to decode committed entry {index}")), "{halted}");
 }

@@ -1,5 +1,5 @@
-//! Three members in a storm of crashes, cuts and snapshots: what was acknowledged stays, and when
-//! it is over they agree.
+//! Runs three members through random crashes, partitions and snapshots. Acknowledged writes must
+//! survive, and the members must converge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use synod_replica::{
 use crate::cluster::{ReplicaCluster, cluster_options, member};
 use crate::fixture::{SYNOD, put};
 
-/// What became of the writes, each of a key of its own.
+/// The outcomes of the writes, each of which uses a unique key.
 #[derive(Debug, Default)]
 struct WriteOutcomes {
     pending: BTreeMap<RequestToken, u64>,
@@ -35,7 +35,7 @@ impl WriteOutcomes {
                 false
             }
             Some(Err(Error::Unknown { .. })) => false,
-            Some(other) => panic!("a write answered with {other:?}"),
+            Some(other) => panic!("unexpected response to a write: {other:?}"),
             None => true,
         });
     }
@@ -61,7 +61,7 @@ fn compare_checksums(cluster: &mut ReplicaCluster, reported: &mut BTreeMap<LogIn
 
 fn run(seed: u64) {
     let mut rng = Xoshiro256::new(seed);
-    let after = [1500, 4000, u64::MAX][usize::try_from(rng.below(3)).expect("small")];
+    let after = [1500, 4000, u64::MAX][usize::try_from(rng.below(3)).expect("fits in usize")];
     let options = ReplicaOptions { snapshot_after_bytes: after, ..cluster_options() };
     let mut cluster = ReplicaCluster::new(3, options);
     let mut writes = WriteOutcomes::default();
@@ -80,7 +80,7 @@ fn run(seed: u64) {
                     _ => choices.chance(900_000),
                 });
             }
-            1 | 2 if !is_up => cluster.start(id).expect("a crash is never damage"),
+            1 | 2 if !is_up => cluster.start(id).expect("a crash must not corrupt data"),
             3 => cluster.isolate(id),
             4 | 5 => cluster.heal(),
             6 => drop(cluster.stalled.insert(id)),
@@ -96,7 +96,7 @@ fn run(seed: u64) {
             11 => cluster.run_for(Duration::from_millis(rng.below(3000))),
             12..26 if is_up => {
                 serial += 1;
-                let value = "v".repeat(usize::try_from(rng.below(80)).expect("small"));
+                let value = "v".repeat(usize::try_from(rng.below(80)).expect("fits in usize"));
                 let token = cluster.propose(id, put(&key(serial), &value));
                 writes.pending.insert(token, serial);
             }
@@ -109,10 +109,10 @@ fn run(seed: u64) {
     cluster.heal();
     for number in 1..=3 {
         if !cluster.live_members().contains(&member(number)) {
-            cluster.start(member(number)).expect("a crash is never damage");
+            cluster.start(member(number)).expect("a crash must not corrupt data");
         }
     }
-    // A transfer that is under way has its time, then writes are taken again.
+    // Let any leadership transfer finish or time out, so that writes are accepted again.
     cluster.run_for(Duration::from_secs(3));
     cluster.apply(put("end", "x"));
     cluster.converge();
@@ -122,14 +122,14 @@ fn run(seed: u64) {
     let state = cluster.replica(member(1)).keyspaces().range(&request).expect("readable");
     let keys: BTreeSet<String> = state.kvs.iter().map(|kv| kv.key.to_text_lossy()).collect();
     for serial in writes.acknowledged {
-        assert!(keys.contains(&key(serial)), "write {serial} was acknowledged and is gone");
+        assert!(keys.contains(&key(serial)), "write {serial} was acknowledged but lost");
     }
     for serial in writes.rejected {
-        assert!(!keys.contains(&key(serial)), "write {serial} was refused and is there");
+        assert!(!keys.contains(&key(serial)), "write {serial} was rejected but applied");
     }
 }
 
-/// 40 unless `PROPTEST_CASES` says otherwise.
+/// Runs 40 cases unless `PROPTEST_CASES` is set.
 fn config() -> ProptestConfig {
     let default = ProptestConfig::default();
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() { default.cases } else { 40 };

@@ -1,4 +1,4 @@
-//! The records of streams, in files that are alike on all members.
+//! Tests of stream record files, which must be identical on all members.
 
 use synod_base::{MemberId, Position, Revision};
 use synod_keyspace::{Command, Error as Refusal, RecordRetention, RecordSelector, StoredRecord};
@@ -15,15 +15,18 @@ use crate::fixture::{
 
 const LEVEL: u32 = 4;
 
-/// A cluster of three with some records, a snapshot and more records, one of whose members was away from the
-/// `gone`th on.
+/// Builds a three-member cluster with 60 records, a snapshot and one more record. One follower is
+/// isolated from record `isolated_at` on. Returns the cluster, the leader and that follower.
 fn cluster_with_lagging_follower(isolated_at: usize) -> (ReplicaCluster, MemberId, MemberId) {
     let mut cluster =
         ReplicaCluster::new(3, ReplicaOptions { feature_level: LEVEL, ..cluster_options() });
     cluster.apply(Command::RaiseFeatures { level: LEVEL });
     let leader = cluster.elect();
-    let lagging =
-        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let lagging = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     for nth in 0..60 {
         if nth == isolated_at {
             cluster.converge();
@@ -57,7 +60,7 @@ fn lagging_follower_receives_identical_files() {
             assert!(leader_bytes == follower_bytes, "{file} after the record {isolated_at}");
         }
         assert_eq!(stored_records(&cluster.node(lagging).disk).len(), 61);
-        // Nothing of it is lost with the power: the snapshot relies on it.
+        // The snapshot depends on these files, so they must survive a power loss.
         cluster.crash(lagging);
         cluster.start(lagging).expect("intact");
         cluster.converge();
@@ -71,16 +74,16 @@ fn receives_files_when_chunks_arrive_in_bursts() {
         let (mut cluster, leader, lagging) = cluster_with_lagging_follower(isolated_at);
         cluster.heal();
         for nth in 1..3_000 {
-            // Parts are on their way when it finds that it has what they bring.
+            // Chunks are still in flight when the follower finds that it already has their data.
             cluster.paused = if nth % 10 == 0 { [].into() } else { [lagging].into() };
             cluster.round();
         }
         let [ahead, behind] = [leader, lagging].map(|id| cluster.replica(id).applied());
-        assert_eq!(behind, ahead, "away from the record {isolated_at} on");
+        assert_eq!(behind, ahead, "isolated at record {isolated_at}");
     }
 }
 
-/// What damages a file of records on a disk.
+/// Corrupts or removes a record file.
 type CorruptFile = fn(&mut ModelDisk, FileName);
 
 #[test]
@@ -127,14 +130,14 @@ fn repairs_corrupt_records_from_peer() {
 fn sole_member_reports_lost_records_and_continues() {
     let mut node =
         ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..without_snapshots() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
     for nth in 0..60 {
         node.apply(append("stream", &format!("{nth:0300}"))).expect("served");
     }
     node.snapshot();
     node.finish_jobs();
     let file = node.disk.files().into_iter().find(|file| matches!(file, FileName::Records { .. }));
-    let file = file.expect("there are some");
+    let file = file.expect("a record file exists");
     node.disk.flip_bits(file, 200, 1, 7);
     let mut node = node.reopen().expect("only the last file is needed");
     node.finish_jobs();
@@ -155,7 +158,7 @@ fn sole_member_reports_lost_records_and_continues() {
 #[test]
 fn snapshot_without_its_records_is_corrupt() {
     let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..small_options() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
     for nth in 0..60 {
         node.apply(append("stream", &format!("{nth:0300}"))).expect("served");
     }
@@ -163,23 +166,23 @@ fn snapshot_without_its_records_is_corrupt() {
     node.finish_jobs();
     let files = node.disk.files().into_iter();
     let files: Vec<_> = files.filter(|file| matches!(file, FileName::Records { .. })).collect();
-    let last = *files.last().expect("there are some");
+    let last = *files.last().expect("a record file exists");
     let reopen_after = |ops: [DiskOp; 2]| {
         let mut disk = node.disk.clone();
         ops.iter().for_each(|op| disk.execute(op));
         node.fork(disk)
     };
-    // The older snapshot does without the end, and the log has it.
+    // The older snapshot does not need the last file, and the log still has those records.
     let damage = DiskOp::Write { file: last, offset: 100, bytes: vec![7] };
-    let repaired =
-        reopen_after([damage, DiskOp::Sync { file: last }]).expect("the log reaches back");
+    let repaired = reopen_after([damage, DiskOp::Sync { file: last }])
+        .expect("the log covers the corrupt records");
     assert_eq!(stored_records(&repaired.disk).len(), 60);
     let error = reopen_after([DiskOp::Remove { file: files[0] }, DiskOp::SyncDirectory]).err();
-    let error = error.expect("nothing has the beginning");
+    let error = error.expect("the first file cannot be rebuilt");
     assert!(matches!(error, MachineOpenError::Snapshot { .. }), "{error}");
 }
 
-/// Everything that `pick` leads to, page by page.
+/// Reads all pages of records that `pick` selects.
 pub(crate) fn read_all(
     node: &mut ReplicaFixture,
     mut pick: RecordSelector,
@@ -199,7 +202,7 @@ pub(crate) fn read_all(
                 RecordSelector::BackwardFrom(next)
             }
             RecordSelector::Stream { stream, .. } => {
-                let after = all.last().expect("it is no end").revision;
+                let after = all.last().expect("page is not empty").revision;
                 RecordSelector::Stream { stream, after }
             }
         };
@@ -211,9 +214,9 @@ fn reads_records_from_memory_and_files() {
     let options =
         ReplicaOptions { feature_level: LEVEL, record_file_bytes: 400_000, ..small_options() };
     let mut node = ReplicaFixture::new(ReplicaOptions { request_bytes_max: 1 << 20, ..options });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
     for nth in 0..120 {
-        // One is longer than what is read of a file at once.
+        // One record is larger than a single file read.
         let len = if nth == 70 { 300_000 } else { 9_000 };
         node.apply(append(["a", "b", "c"][nth % 3], &"x".repeat(len))).expect("served");
     }
@@ -222,7 +225,7 @@ fn reads_records_from_memory_and_files() {
         all.iter().rev().filter(|record| *record.stream == *b"b").cloned().collect();
     for is_reopened in [false, true] {
         if is_reopened {
-            // A snapshot, so that the log does not bring them back into memory.
+            // Create a snapshot, so that log replay does not load the records into memory.
             node.snapshot();
             node.finish_jobs();
             node = node.reopen().expect("intact");
@@ -246,9 +249,9 @@ fn reads_records_from_memory_and_files() {
 #[test]
 fn notifies_only_keyspace_with_new_records() {
     let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..small_options() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
     let create = |name: &str| Command::CreateKeyspace { name: name.into(), quota_bytes: 0 };
-    node.apply(create("app")).expect("there is room");
+    node.apply(create("app")).expect("create keyspace");
     node.apply(put("key", "value")).expect("served");
     assert_eq!(node.record_notifications, []);
     node.apply(append("stream", "one")).expect("served");
@@ -265,7 +268,7 @@ fn seeks_in_long_stream_without_scanning_others() {
         ReplicaOptions { feature_level: LEVEL, record_file_bytes: 30_000, ..small_options() };
     let mut node =
         ReplicaFixture::new(ReplicaOptions { snapshot_after_bytes: u64::MAX, ..options });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
     for nth in 0..LEN * 10 {
         let stream = if nth % 10 == 7 { "long".into() } else { format!("stream-{}", nth / 3) };
         node.apply(append(&stream, &format!("{nth:0300}"))).expect("served");
@@ -287,7 +290,7 @@ fn seeks_in_long_stream_without_scanning_others() {
         assert_eq!(next, if is_end { Position::new(LEN * 10) } else { last });
         assert!(node.bytes_read < 300_000, "{} bytes after {after}", node.bytes_read);
     }
-    // The way is known by now.
+    // The stream's record locations are cached by now.
     node.bytes_read = 0;
     node.records(forward(7), 2_000);
     assert!(node.bytes_read < 100_000, "{} bytes", node.bytes_read);
@@ -323,18 +326,19 @@ fn retention_respects_lowest_hold() {
 fn removes_old_record_files_once_no_snapshot_needs_them() {
     let mut node =
         ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..without_snapshots() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
     let retention = Some(RecordRetention { records: 20, ..RecordRetention::default() });
     let set = Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention };
-    node.apply(set).expect("it is there");
+    node.apply(set).expect("set retention");
     for nth in 0..60 {
         let stream = if nth < 3 { "ended".into() } else { format!("stream-{}", nth % 7) };
         node.apply(append(&stream, &format!("{nth:0100}"))).expect("ok");
     }
     node.snapshot();
     node.finish_jobs();
-    let oldest =
-        |node: &ReplicaFixture| node.replica.keyspaces().oldest_record(SYNOD).expect("there");
+    let oldest = |node: &ReplicaFixture| {
+        node.replica.keyspaces().oldest_record(SYNOD).expect("keyspace exists")
+    };
     while oldest(&node) == Position::ZERO {
         node.run_timeout();
         node.finish_jobs();
@@ -400,11 +404,11 @@ fn removes_old_record_files_once_no_snapshot_needs_them() {
 
 #[test]
 fn buffers_records_while_disk_is_full() {
-    // The log has room: its segment is there.
+    // The log's segment is preallocated, so only the record files run out of space.
     let options =
         ReplicaOptions { feature_level: LEVEL, segment_bytes: 1 << 20, ..without_snapshots() };
     let mut node = ReplicaFixture::new(options);
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
     let write = |node: &mut ReplicaFixture, count| {
         for nth in 0..count {
             node.apply(append(&format!("stream-{}", nth % 7), &"x".repeat(100))).expect("served");
@@ -424,7 +428,7 @@ fn buffers_records_while_disk_is_full() {
         node.run_timeout();
         node.finish_jobs();
     }
-    assert!(!node.replies.contains_key(&token), "it would rely on what is not there");
+    assert!(!node.replies.contains_key(&token), "the snapshot must wait for the unwritten records");
     assert_eq!(read_all(&mut node, RecordSelector::After(Position::ZERO), usize::MAX).len(), 40);
     node.disk_capacity = usize::MAX;
     while !node.replies.contains_key(&token) {

@@ -1,5 +1,5 @@
-//! Damage in what a member has acknowledged: its peers repair it, and until then it does not speak
-//! as if it had never had it.
+//! Tests of corruption in acknowledged data. Peers repair it, and until then the member accounts
+//! for the lost entries when it votes.
 
 use synod_base::{LogPosition, MemberId};
 use synod_replica::{MachineOpenError, ReplicaOptions};
@@ -27,11 +27,15 @@ fn cluster_with_writes(count: u32) -> (ReplicaCluster, MemberId) {
 fn peers_repair_corrupt_log() {
     for offset in (60..1500).step_by(97) {
         let (mut cluster, leader) = cluster_with_writes(30);
-        let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
+        let victim = cluster
+            .live_members()
+            .into_iter()
+            .find(|id| *id != leader)
+            .expect("cluster has a follower");
         cluster.crash(victim);
         let file = first_segment(&mut cluster, victim);
         cluster.node(victim).disk.damage(file, |bytes| bytes[offset] ^= 1);
-        cluster.start(victim).expect("peers can repair it");
+        cluster.start(victim).expect("peers can repair the member");
         let report = cluster.replica(victim).recovery_report().clone();
         assert!(report.log_damage.is_some(), "byte {offset}");
         cluster.apply(put("k", "1"));
@@ -55,12 +59,16 @@ fn peers_repair_unreadable_log() {
         }
         cluster.converge();
         let leader = cluster.elect();
-        let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
+        let victim = cluster
+            .live_members()
+            .into_iter()
+            .find(|id| *id != leader)
+            .expect("cluster has a follower");
         cluster.crash(victim);
         let file = first_segment(&mut cluster, victim);
         cluster.node(victim).disk.make_unreadable(file, page << 12);
         for _ in 0..2 {
-            cluster.start(victim).expect("peers can repair it");
+            cluster.start(victim).expect("peers can repair the member");
             cluster.apply(put("k", "1"));
             cluster.converge();
             assert_eq!(cluster.value(victim, "key-59").map(|value| value.len()), Some(200));
@@ -86,7 +94,7 @@ fn sole_voter_tolerates_unreadable_page_only_if_unused() {
     let error = cluster.start(id).expect_err("acknowledged entries are gone").to_string();
     assert!(error.contains(&file.to_string()) && error.contains("at byte 4096"), "{error}");
 
-    // Behind the end of the log.
+    // This page is past the end of the log.
     cluster.node(id).disk = intact;
     cluster.node(id).disk.make_unreadable(file, 16 << 10);
     for _ in 0..2 {
@@ -100,7 +108,11 @@ fn sole_voter_tolerates_unreadable_page_only_if_unused() {
 #[test]
 fn skips_unreadable_snapshot() {
     let (mut cluster, leader) = cluster_with_writes(30);
-    let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
+    let victim = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     cluster.snapshot(victim);
     cluster.apply(put("k", "last"));
     cluster.converge();
@@ -118,7 +130,7 @@ fn does_not_vote_for_candidate_missing_lost_entries() {
     let (mut cluster, leader) = cluster_with_writes(10);
     let others: Vec<MemberId> =
         cluster.live_members().into_iter().filter(|id| *id != leader).collect();
-    let [behind, victim] = others[..] else { panic!("three") };
+    let [behind, victim] = others[..] else { panic!("expected two followers") };
     cluster.isolate(behind);
     for n in 0..20 {
         cluster.apply(put("k", &n.to_string()));
@@ -129,11 +141,11 @@ fn does_not_vote_for_candidate_missing_lost_entries() {
     let file = first_segment(&mut cluster, victim);
     cluster.node(victim).disk.damage(file, |bytes| bytes[800] ^= 1);
     cluster.heal();
-    cluster.start(victim).expect("peers can repair it");
+    cluster.start(victim).expect("peers can repair the member");
     let lost_up_to = cluster.replica(victim).recovery_report().unknown;
     assert!(lost_up_to > LogPosition::ZERO);
     cluster.run_for(std::time::Duration::from_secs(30));
-    assert_eq!(cluster.leader(), None, "the writes are known to nobody who is there");
+    assert_eq!(cluster.leader(), None, "no running member has the writes");
     cluster.start(leader).expect("intact");
     cluster.elect();
     cluster.converge();
@@ -143,7 +155,11 @@ fn does_not_vote_for_candidate_missing_lost_entries() {
 #[test]
 fn peers_repair_corrupt_snapshot() {
     let (mut cluster, leader) = cluster_with_writes(30);
-    let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
+    let victim = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     for round in 0..3 {
         cluster.snapshot(victim);
         cluster.apply(put("k", &round.to_string()));
@@ -156,7 +172,7 @@ fn peers_repair_corrupt_snapshot() {
     for file in cluster.snapshots(victim) {
         cluster.node(victim).disk.damage(file, |bytes| bytes[100] ^= 1);
     }
-    cluster.start(victim).expect("peers can repair it");
+    cluster.start(victim).expect("peers can repair the member");
     assert_eq!(cluster.replica(victim).recovery_report().corrupt_snapshots.len(), 2);
     cluster.converge();
     assert_eq!(cluster.value(victim, "k").as_deref(), Some("last"));
@@ -168,7 +184,11 @@ fn peers_repair_corrupt_snapshot() {
 #[test]
 fn refetches_corrupt_received_snapshot() {
     let (mut cluster, leader) = cluster_with_writes(10);
-    let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
+    let victim = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     cluster.snapshot(victim);
     cluster.isolate(victim);
     for n in 0..60 {
@@ -180,9 +200,9 @@ fn refetches_corrupt_received_snapshot() {
     cluster.apply(put("k", "1"));
     cluster.converge();
     cluster.crash(victim);
-    let file = *cluster.snapshots(victim).last().expect("it was sent one");
+    let file = *cluster.snapshots(victim).last().expect("a snapshot was received");
     cluster.node(victim).disk.damage(file, |bytes| bytes[100] ^= 1);
-    cluster.start(victim).expect("peers can repair it");
+    cluster.start(victim).expect("peers can repair the member");
     cluster.converge();
     assert_eq!(cluster.value(victim, "key-7").as_deref(), Some("value 47"));
 }
@@ -204,7 +224,7 @@ fn open_fails_on_unrepairable_log_or_missing_format() {
     cluster.crash(leader);
     let files = cluster.node(leader).disk.files();
     cluster.node(leader).disk.lose_file(FileName::Format);
-    let error = cluster.start(leader).expect_err("nothing says whose data it is");
+    let error = cluster.start(leader).expect_err("the directory has no identity");
     assert!(matches!(error, MachineOpenError::MissingFormat { .. }), "{error}");
     let left = cluster.node(leader).disk.files();
     assert!(files.iter().all(|file| *file == FileName::Format || left.contains(file)));
@@ -213,7 +233,8 @@ fn open_fails_on_unrepairable_log_or_missing_format() {
 #[test]
 fn rejects_snapshot_from_unknown_term() {
     let (mut cluster, old) = cluster_with_writes(3);
-    let behind = cluster.live_members().into_iter().find(|id| *id != old).expect("three");
+    let behind =
+        cluster.live_members().into_iter().find(|id| *id != old).expect("cluster has a follower");
     cluster.crash(behind);
     cluster.crash(old);
     cluster.start(old).expect("intact");
@@ -225,7 +246,7 @@ fn rejects_snapshot_from_unknown_term() {
     let disk = &mut cluster.node(behind).disk;
     disk.execute(&DiskOp::Create { file, len: bytes.len() as u64 });
     disk.execute(&DiskOp::Write { file, offset: 0, bytes });
-    let error = cluster.start(behind).expect_err("no crash leaves that");
+    let error = cluster.start(behind).expect_err("the snapshot's term is ahead of the log");
     assert!(matches!(error, MachineOpenError::ForeignSnapshot { .. }), "{error}");
     assert!(error.to_string().starts_with(&file.to_string()), "{error}");
 }

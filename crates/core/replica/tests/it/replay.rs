@@ -1,4 +1,4 @@
-//! The records of a long log, which a start applies while it reads.
+//! Tests of record files when startup applies a long log while reading it.
 
 use synod_base::Position;
 use synod_keyspace::{Command, RecordSelector};
@@ -12,12 +12,12 @@ use crate::records::read_all;
 
 const LEVEL: u32 = 4;
 
-/// A member with so many records of `len` bytes in several files, and no snapshot.
+/// Returns a replica with `count` records of `len` bytes in several files, and no snapshot.
 fn replica_with_records(count: usize, len: usize) -> ReplicaFixture {
     let record_file_bytes = (count * len / 5) as u64;
     let options = ReplicaOptions { replay_bytes_max: 0, record_file_bytes, ..without_snapshots() };
     let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..options });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
     for nth in 0..count {
         node.apply(append(&format!("stream-{}", nth % 7), &format!("{nth:0len$}"))).expect("ok");
     }
@@ -28,7 +28,7 @@ fn record_files(disk: &ModelDisk) -> Vec<FileName> {
     disk.files().into_iter().filter(|file| matches!(file, FileName::Records { .. })).collect()
 }
 
-/// What a start has done to files of records first.
+/// Returns the writes and syncs of record files that opening `disk` produces.
 fn startup_record_ops(node: &ReplicaFixture, disk: &ModelDisk) -> Vec<DiskOp> {
     let opened = Replica::open(node.now, node.options, sole_voter(), 1, &DiskImage(disk));
     let jobs = opened.expect("intact").1.into_iter().filter_map(|output| match output {
@@ -61,7 +61,7 @@ fn does_not_rewrite_or_cache_stored_records() {
         bytes_max: 1,
         consistency,
     });
-    assert!(node.bytes_read > 0, "the oldest have left memory");
+    assert!(node.bytes_read > 0, "the oldest records are read from disk");
     node.finish_jobs();
     assert!(read_all(&mut node, RecordSelector::After(Position::ZERO), usize::MAX) == all);
 }
@@ -85,9 +85,9 @@ fn rewrites_missing_or_corrupt_records() {
         |disk, file| disk.damage(file, |bytes| bytes.truncate(bytes.len() - 1)),
         |disk, file| disk.damage(file, |bytes| bytes[512..1024].fill(0)),
         |disk, file| disk.flip_bits(file, 200, 1, 7),
-        // It can be read as it should be, until the power is lost.
+        // The content is correct in the page cache, but not on the disk.
         |disk, file| {
-            let bytes = disk.content(file).expect("it is there");
+            let bytes = disk.content(file).expect("file exists");
             disk.damage(file, |bytes| bytes.fill(0));
             disk.execute(&DiskOp::Write { file, offset: 0, bytes });
             disk.fail_sync(file, SyncFailureMode::Kept, |_| false);
@@ -99,7 +99,7 @@ fn rewrites_missing_or_corrupt_records() {
         for victim in &files {
             let mut disk = node.disk.clone();
             corrupt(&mut disk, *victim);
-            let mut reopened = node.fork(disk).expect("the log has them");
+            let mut reopened = node.fork(disk).expect("the log has the records");
             assert!(
                 read_all(&mut reopened, RecordSelector::After(Position::ZERO), usize::MAX) == all
             );
@@ -108,7 +108,7 @@ fn rewrites_missing_or_corrupt_records() {
             reopened.disk.crash(|| false);
             for file in &files {
                 let is_identical = reopened.disk.content(*file) == node.disk.content(*file);
-                assert!(is_identical, "{file} after harm {nth} to {victim}");
+                assert!(is_identical, "{file} after corruption {nth} of {victim}");
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Several members: what was acknowledged survives its leader, and every member tells the truth.
+//! Multi-member tests: acknowledged writes survive leader failures, and reads are consistent on
+//! every member.
 
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ fn isolated_member_serves_only_serializable_reads() {
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| id != leader));
     cluster.apply(put("k", "new"));
     let read = cluster.read_value(leader, "k", ReadConsistency::Linearizable);
-    assert_eq!(read, Err(Error::NotLeader { leader: None }), "it has waited for one");
+    assert_eq!(read, Err(Error::NotLeader { leader: None }), "the read times out without a leader");
     let read = cluster.read_value(leader, "k", ReadConsistency::Serializable);
     assert_eq!(read, Ok(Some("old".into())));
     cluster.heal();
@@ -85,15 +86,18 @@ fn isolated_member_serves_only_serializable_reads() {
     assert_eq!(cluster.value(leader, "k").as_deref(), Some("new"));
 }
 
-/// E13, etcd #20418: a member that came back answered from what it had known before.
+/// E13, etcd #20418: a restarted member served reads from its stale state.
 #[test]
 fn restarted_member_serves_no_stale_read() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "old"));
     cluster.converge();
     let leader = cluster.elect();
-    let other =
-        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let other = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     cluster.crash(other);
     cluster.apply(put("k", "new"));
     cluster.start(other).expect("intact");
@@ -119,15 +123,18 @@ fn follower_redirects_lease_requests() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
     cluster.converge();
-    let follower =
-        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let follower = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     let token = cluster.token();
     cluster.enqueue(follower, ReplicaInput::LeaseStatus { token, lease: LeaseId::new(1) });
     assert_eq!(cluster.wait_for_response(token), Err(Error::NotLeader { leader: Some(leader) }));
 }
 
-/// E13, etcd #20418 and #21378: a leader that had been paused took what its followers had said before
-/// for a confirmation of reads that came later, and answered from the past.
+/// E13, etcd #20418 and #21378: a leader that had been paused used old follower replies to confirm
+/// later reads, and returned stale data.
 #[test]
 fn paused_leader_serves_no_stale_read() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -144,7 +151,7 @@ fn paused_leader_serves_no_stale_read() {
     let early = start_read(&mut cluster);
     cluster.round();
     cluster.paused.insert(leader);
-    // The followers confirm the early read. It is the last that the leader will hear of them.
+    // The followers confirm the early read. These are their last replies before the partition.
     cluster.round();
     cluster.isolate(leader);
     cluster.apply(put("k", "new"));
@@ -154,14 +161,14 @@ fn paused_leader_serves_no_stale_read() {
     cluster.heal();
     let value = |response: Result<MachineResponse, Error>| match response {
         Ok(MachineResponse::Range(range)) => range.kvs[0].value.to_text_lossy(),
-        other => panic!("a read answered with {other:?}"),
+        other => panic!("unexpected response to a read: {other:?}"),
     };
     assert_eq!(value(cluster.wait_for_response(late)), "new");
-    // Whoever asked before the write may see either.
+    // A read that started before the write may return either value.
     assert!(["old", "new"].contains(&&*value(cluster.wait_for_response(early))));
 }
 
-/// How often each key was written.
+/// Returns the number of writes to each key.
 fn versions(cluster: &ReplicaCluster, id: MemberId) -> Vec<u64> {
     let request = RangeRequest::new(SYNOD, KeyRange::all());
     let found = cluster.replica(id).keyspaces().range(&request).expect("readable");
@@ -202,7 +209,7 @@ fn follower_requests_survive_leader_crash() {
         assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Applied(_))));
     }
     cluster.converge();
-    assert_eq!(versions(&cluster, member(1)), [1; 80], "each is done once");
+    assert_eq!(versions(&cluster, member(1)), [1; 80], "each write is applied once");
 }
 
 #[test]
@@ -215,7 +222,10 @@ fn deposed_leader_retries_proposals_on_new_leader() {
     cluster.round();
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| id != leader));
     cluster.apply(put("k", "1"));
-    assert!(pending.iter().all(|token| !cluster.replies.contains_key(token)), "nobody knows yet");
+    assert!(
+        pending.iter().all(|token| !cluster.replies.contains_key(token)),
+        "the outcomes are not known yet"
+    );
     cluster.heal();
     for token in pending {
         assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Applied(_))));
@@ -255,7 +265,7 @@ fn concurrent_proposals_share_a_batch() {
     assert!(jobs <= 3, "{jobs} batches");
 }
 
-/// E14, etcd #17132: how much time a lease had again depended on how many elections there had been.
+/// E14, etcd #17132: a lease's remaining time depended on the number of past elections.
 #[test]
 fn new_leader_resets_lease_ttl() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -266,7 +276,7 @@ fn new_leader_resets_lease_ttl() {
     let token = cluster.token();
     cluster.enqueue(leader, ReplicaInput::LeaseStatus { token, lease });
     let Ok(MachineResponse::Lease(status)) = cluster.wait_for_response(token) else {
-        panic!("it lives")
+        panic!("expected a live lease")
     };
     assert!(status.remaining <= Duration::from_secs(5), "{status:?}");
     cluster.crash(leader);
@@ -274,7 +284,7 @@ fn new_leader_resets_lease_ttl() {
     let token = cluster.token();
     cluster.enqueue(next, ReplicaInput::LeaseStatus { token, lease });
     let Ok(MachineResponse::Lease(status)) = cluster.wait_for_response(token) else {
-        panic!("it lives")
+        panic!("expected a live lease")
     };
     assert!(status.remaining > Duration::from_secs(15), "{status:?}");
     let token = cluster.token();
@@ -285,8 +295,8 @@ fn new_leader_resets_lease_ttl() {
     assert_eq!(cluster.replica(next).keyspaces().lease(lease), None);
 }
 
-/// E14, etcd #15247 and #16822: a leader that had been paused ended leases by its own clock, though
-/// clients had renewed them with the next leader.
+/// E14, etcd #15247 and #16822: a leader that had been paused expired leases by its own clock,
+/// although clients had renewed them with the next leader.
 #[test]
 fn paused_leader_does_not_expire_renewed_lease() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
@@ -301,7 +311,7 @@ fn paused_leader_does_not_expire_renewed_lease() {
     cluster.enqueue(next, ReplicaInput::LeaseKeepAlive { token, lease });
     assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Lease(_))));
     cluster.run_for(Duration::from_secs(10));
-    // First it finds that the lease ran out long ago, and only then that others went on.
+    // The old leader's lease timer fires before it learns of the new leader.
     cluster.enqueue(leader, ReplicaInput::Timeout);
     cluster.paused.clear();
     cluster.round();
@@ -311,7 +321,11 @@ fn paused_leader_does_not_expire_renewed_lease() {
     assert!(cluster.replica(leader).keyspaces().lease(lease).is_some());
     cluster.run_for(Duration::from_secs(10));
     cluster.converge();
-    assert_eq!(cluster.replica(leader).keyspaces().lease(lease), None, "in its own time it ends");
+    assert_eq!(
+        cluster.replica(leader).keyspaces().lease(lease),
+        None,
+        "the lease expires after its renewed TTL"
+    );
 }
 
 #[test]
@@ -346,13 +360,16 @@ fn adds_promotes_and_removes_members() {
         cluster.change(leader, MembershipChange::Promote(new)),
         Err(Error::ChangeRejected(_))
     ));
-    let old =
-        cluster.live_members().into_iter().find(|id| *id != leader && *id != new).expect("four");
+    let old = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader && *id != new)
+        .expect("cluster has another follower");
     assert_eq!(cluster.change(leader, MembershipChange::Remove(old)), changed);
     cluster.crash(old);
     let voters = cluster.replica(leader).raft().membership().voters().to_vec();
     assert!(voters.contains(&new) && !voters.contains(&old), "{voters:?}");
-    // The new member counts: with another one gone, nothing goes without it.
+    // With the leader down, the quorum needs the new member.
     cluster.crash(leader);
     cluster.apply(put("after", "x"));
     cluster.crash(new);
@@ -366,7 +383,11 @@ fn transfers_leadership() {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "1"));
     let leader = cluster.elect();
-    let to = cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let to = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     let token = cluster.token();
     cluster.enqueue(leader, ReplicaInput::TransferLeadership { token, to: Some(to) });
     assert_eq!(cluster.wait_for_response(token), Ok(MachineResponse::LeadershipTransferred { to }));
@@ -374,7 +395,8 @@ fn transfers_leadership() {
     cluster.apply(put("k", "2"));
     cluster.converge();
 
-    let crashed = cluster.live_members().into_iter().find(|id| *id != to).expect("there are three");
+    let crashed =
+        cluster.live_members().into_iter().find(|id| *id != to).expect("cluster has a follower");
     cluster.crash(crashed);
     let token = cluster.token();
     cluster.enqueue(to, ReplicaInput::TransferLeadership { token, to: Some(crashed) });
@@ -418,7 +440,7 @@ fn removed_member_leads_until_removal_commits() {
         cluster.replica(leader).raft().membership().voters() == voters
             && !cluster.replica(leader).raft().membership().is_joint()
     });
-    // Only its disk gets to keep the entry.
+    // Only the leader persists the final membership.
     cluster.finish_lane(leader, DiskLane::Log);
     for id in cluster.live_members() {
         cluster.crash(id);
@@ -427,7 +449,7 @@ fn removed_member_leads_until_removal_commits() {
         cluster.start(id).expect("intact");
         assert_eq!(cluster.replica(id).raft().membership().is_joint(), id != leader);
     }
-    // The others' joint membership asks for its vote, and it votes for nobody with less.
+    // The others' joint membership needs the old leader's vote, which it grants to no shorter log.
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| voters.contains(&id)));
     cluster.crash(leader);
     cluster.apply(put("k", "2"));
@@ -440,23 +462,26 @@ fn syncs_recovered_log_before_sending() {
     cluster.converge();
     let leader = cluster.elect();
     let mut others = cluster.live_members().into_iter().filter(|id| *id != leader);
-    let (restarted, isolated) =
-        (others.next().expect("of three"), others.next().expect("of three"));
+    let (restarted, isolated) = (
+        others.next().expect("cluster has two followers"),
+        others.next().expect("cluster has two followers"),
+    );
     cluster.isolate(isolated);
     cluster.crash_keeping(restarted, || true);
     cluster.stalled.insert(restarted);
     cluster.start(restarted).expect("intact");
-    // Heartbeats need nothing new from the disk; yet the only other voter must not answer them.
+    // Heartbeats need no new write, but the only reachable follower must not reply before its first
+    // sync.
     let token = cluster.token();
     let request = RangeRequest::new(SYNOD, KeyRange::key("k"));
     let consistency = ReadConsistency::Linearizable;
     cluster.enqueue(leader, ReplicaInput::Read { token, request, consistency });
     cluster.run_for(Duration::from_millis(500));
-    assert!(!cluster.replies.contains_key(&token), "a read that nobody could confirm");
+    assert!(!cluster.replies.contains_key(&token), "no follower can confirm the read yet");
     cluster.stalled.clear();
     cluster.run_for(Duration::from_millis(300));
     assert!(
         matches!(cluster.replies.get(&token), Some(Ok(MachineResponse::Range(_)))),
-        "now it is"
+        "the read completes after the sync"
     );
 }

@@ -1,4 +1,4 @@
-//! A backup of one directory, with its whole log.
+//! Tests of salvaging a backup from one directory and its whole log.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn options() -> ReplicaOptions {
     ReplicaOptions { feature_level: 4, ..cluster_options() }
 }
 
-/// The disk of a leader that was cut off. Its log ends with a key and a record that nobody else has.
+/// Returns the disk of an isolated leader whose log ends with an unreplicated record and key.
 fn isolated_leader_disk() -> ModelDisk {
     let mut cluster = ReplicaCluster::new(3, options());
     cluster.apply(Command::RaiseFeatures { level: 4 });
@@ -54,7 +54,7 @@ fn restore_cluster(backup: Backup) -> ReplicaCluster {
     let bootstrap = BootstrapConfig { identity, membership: Membership::new([member(7)]) };
     let mut disk = ModelDisk::new();
     for ops in backup.into_restore_ops(&options(), bootstrap) {
-        ops.expect("it can be read").iter().for_each(|op| disk.execute(op));
+        ops.expect("read backup").iter().for_each(|op| disk.execute(op));
     }
     let mut cluster = ReplicaCluster::new(0, options());
     cluster.add_with_disk(member(7), &Membership::default(), disk);
@@ -72,7 +72,7 @@ fn assert_complete(backup: Backup) {
 #[test]
 fn applies_whole_log_and_reports_uncertain_tail() {
     let SalvagedBackup { backup, report } =
-        salvage(&options(), OwnedDiskImage(isolated_leader_disk())).expect("it is whole");
+        salvage(&options(), OwnedDiskImage(isolated_leader_disk())).expect("directory is intact");
     assert_eq!((report.last, backup.membership().voters().len()), (backup.position(), 3));
     assert!((2..=20).contains(&report.uncertain), "{report:?}");
     assert_eq!((report.log_corruption, report.lost_up_to), (None, LogPosition::ZERO));
@@ -82,22 +82,23 @@ fn applies_whole_log_and_reports_uncertain_tail() {
 #[test]
 fn salvaged_backup_round_trips_through_file() {
     let SalvagedBackup { backup, .. } =
-        salvage(&options(), OwnedDiskImage(isolated_leader_disk())).expect("it is whole");
+        salvage(&options(), OwnedDiskImage(isolated_leader_disk())).expect("directory is intact");
     let (len, parts) = backup.into_file((&options()).into());
-    let bytes: Vec<u8> = parts.flat_map(|part| part.expect("it can be read")).collect();
+    let bytes: Vec<u8> = parts.flat_map(|part| part.expect("read backup")).collect();
     assert_eq!(bytes.len() as u64, len);
     let read = Backup::read(move |offset, len| {
-        let rest = bytes.iter().skip(usize::try_from(offset).expect("small"));
+        let rest = bytes.iter().skip(usize::try_from(offset).expect("fits in usize"));
         Ok::<_, String>(rest.take(len).copied().collect())
     });
-    assert_complete(read.expect("it is a backup"));
+    assert_complete(read.expect("decode backup"));
 }
 
-/// A start refuses this directory, since term and vote may be lost.
+/// A normal startup rejects this directory, since the term and vote may be lost.
 #[test]
 fn salvages_log_without_newest_segment() {
     let mut disk = isolated_leader_disk();
-    let intact = salvage(&options(), OwnedDiskImage(disk.clone())).expect("it is whole").report;
+    let intact =
+        salvage(&options(), OwnedDiskImage(disk.clone())).expect("directory is intact").report;
     let sequence = |file: FileName| match file {
         FileName::Segment { sequence, .. } => Some((sequence, file)),
         _ => None,
@@ -112,6 +113,6 @@ fn salvages_log_without_newest_segment() {
 #[test]
 fn rejects_empty_directory() {
     let error =
-        salvage(&options(), OwnedDiskImage(ModelDisk::new())).expect_err("nothing is there");
+        salvage(&options(), OwnedDiskImage(ModelDisk::new())).expect_err("directory is empty");
     assert_eq!(error, SalvageError::Empty);
 }

@@ -1,4 +1,5 @@
-//! A member that is too far behind for the log gets a snapshot, whatever happens on the way.
+//! Tests that a follower that needs compacted entries gets a snapshot, despite failures during the
+//! transfer.
 
 use std::time::Duration;
 
@@ -13,14 +14,17 @@ use synod_wal::FileName;
 use crate::cluster::{ReplicaCluster, cluster_options, member};
 use crate::fixture::{SYNOD, put};
 
-/// A cluster whose member `laggard` is cut off and needs a snapshot to catch up.
+/// Returns a cluster, its leader, and an isolated follower that needs a snapshot to catch up.
 fn cluster_with_lagging_follower() -> (ReplicaCluster, MemberId, MemberId) {
     let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("before", "x"));
     cluster.converge();
     let leader = cluster.elect();
-    let lagging =
-        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    let lagging = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != leader)
+        .expect("cluster has a follower");
     cluster.isolate(lagging);
     for n in 0..60 {
         cluster.apply(put(&format!("key-{}", n % 20), &format!("value {n}")));
@@ -47,7 +51,7 @@ fn lagging_follower_catches_up_from_snapshot() {
     let drafts: Vec<FileName> = cluster.node(lagging).disk.files();
     assert!(drafts.iter().all(|file| !file.is_draft()), "{drafts:?}");
 
-    // It starts from what it was sent, and can hand it on.
+    // The follower restarts from the received snapshot.
     cluster.crash(lagging);
     cluster.start(lagging).expect("intact");
     assert!(cluster.replica(lagging).recovery_report().snapshot.get() > 60);
@@ -70,7 +74,7 @@ fn new_member_catches_up_from_snapshot() {
     assert!(cluster.replica(new).raft().membership().learners().contains(&new));
 }
 
-/// E4, etcd #20650: what else the member did while it took over a snapshot spoiled the data.
+/// E4, etcd #20650: concurrent work during a snapshot install corrupted the data.
 #[test]
 fn survives_crash_after_any_disk_job() {
     for stop in 0.. {
@@ -92,7 +96,7 @@ fn survives_crash_after_any_disk_job() {
         let is_complete = is_finished(&cluster);
         cluster.stalled.clear();
         cluster.crash(lagging);
-        cluster.start(lagging).expect("a crash is never damage");
+        cluster.start(lagging).expect("a crash must not corrupt data");
         cluster.apply(put("again", &stop.to_string()));
         cluster.converge();
         assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("value 47"), "{stop} jobs");
@@ -117,7 +121,7 @@ fn catches_up_after_leader_crashes_mid_transfer() {
     assert_eq!(cluster.value(lagging, "k").as_deref(), Some("new leader"));
 }
 
-/// E6, etcd #15271: a member that had caught up by a snapshot told its watchers the past once more.
+/// E6, etcd #15271: a member that had caught up from a snapshot resent old events to its watchers.
 #[test]
 fn watch_resumes_after_snapshot_unless_compacted() {
     for compacted in [false, true] {
@@ -136,7 +140,7 @@ fn watch_resumes_after_snapshot_unless_compacted() {
         };
         cluster.enqueue(lagging, open);
         let Ok(MachineResponse::WatchOpened { start }) = cluster.wait_for_response(token) else {
-            panic!("it opens")
+            panic!("failed to open the watch")
         };
         cluster.isolate(lagging);
         for n in 0..60 {
@@ -146,7 +150,7 @@ fn watch_resumes_after_snapshot_unless_compacted() {
         if compacted {
             let revision = Revision::new(last - 10);
             cluster.apply(Command::Compact { keyspace: SYNOD, revision });
-            // What was compacted is trimmed before the snapshot is cut.
+            // Let the compacted history be freed before the snapshot.
             cluster.run_for(Duration::from_secs(1));
         }
         cluster.snapshot(leader);
@@ -178,26 +182,29 @@ fn idle_watch_resumes_at_last_applied_revision() {
         let (keyspace, range) = (SYNOD, KeyRange::key("quiet"));
         let open = ReplicaInput::WatchOpen { token, watch, keyspace, range, from: None, credit: 1 };
         cluster.enqueue(lagging, open);
-        cluster.wait_for_response(token).expect("it opens");
+        cluster.wait_for_response(token).expect("open watch");
         for n in 0..20 {
             cluster.apply(put("other", &n.to_string()));
         }
         cluster.converge();
-        let seen = cluster.replica(lagging).keyspaces().revision(SYNOD).expect("it is there");
+        let seen = cluster.replica(lagging).keyspaces().revision(SYNOD).expect("keyspace exists");
         cluster.isolate(lagging);
         for n in 0..60 {
             cluster.apply(put("other", &n.to_string()));
         }
         let revision = Revision::new(seen.get() + 1 + missed);
         cluster.apply(Command::Compact { keyspace, revision });
-        // What was compacted is trimmed before the snapshot is cut.
+        // Let the compacted history be freed before the snapshot.
         cluster.run_for(Duration::from_secs(1));
         cluster.snapshot(leader);
         cluster.heal();
         cluster.converge();
         cluster.apply(put("quiet", "now"));
         cluster.converge();
-        assert!(cluster.replica(lagging).status().snapshot.index.get() > 80, "it was sent one");
+        assert!(
+            cluster.replica(lagging).status().snapshot.index.get() > 80,
+            "a snapshot was received"
+        );
         assert_eq!(
             cluster.watch_errors.contains_key(&watch),
             missed > 0,
@@ -207,13 +214,13 @@ fn idle_watch_resumes_at_last_applied_revision() {
     }
 }
 
-/// E11, etcd #18055: a second snapshot came while the first was being written, whose file was then
-/// taken for a leftover; the member fell over that.
+/// E11, etcd #18055: a second snapshot arrived while the first was being written. The first file
+/// was treated as a leftover, and the member crashed.
 #[test]
 fn second_snapshot_supersedes_one_being_written() {
     for stop in 0.. {
         let (mut cluster, lagging) = cluster_with_two_unwritten_snapshots();
-        // The disk does so many jobs more, and then the power is cut.
+        // Run `stop` more disk jobs, then cut the power.
         cluster.stalled.insert(lagging);
         for _ in 0..stop {
             cluster.stalled.clear();
@@ -224,7 +231,7 @@ fn second_snapshot_supersedes_one_being_written() {
         let is_complete = !cluster.has_jobs(lagging);
         cluster.stalled.clear();
         cluster.crash(lagging);
-        cluster.start(lagging).expect("a crash is never damage");
+        cluster.start(lagging).expect("a crash must not corrupt data");
         cluster.converge();
         assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("later"), "{stop} jobs");
         if is_complete {
@@ -234,13 +241,13 @@ fn second_snapshot_supersedes_one_being_written() {
     }
 }
 
-/// A cluster whose member `laggard` has received two snapshots, from two leaders, and has not written
-/// the first yet.
+/// Returns a cluster and a follower that has received two snapshots from two leaders, and has
+/// written neither.
 fn cluster_with_two_unwritten_snapshots() -> (ReplicaCluster, MemberId) {
     let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
     let mut others =
         cluster.live_members().into_iter().filter(|id| ![leader, lagging].contains(id));
-    let next = others.next().expect("of three");
+    let next = others.next().expect("cluster has a third member");
     cluster.snapshot(next);
     cluster.stalled_snapshots.insert(lagging);
     cluster.heal();
@@ -274,7 +281,7 @@ fn proposal_superseded_by_snapshot_has_unknown_outcome() {
     cluster.heal();
     cluster.converge();
     assert!(cluster.replica(leader).recovery_report().is_new);
-    assert_eq!(cluster.snapshots(leader).len(), 1, "it was sent a snapshot");
+    assert_eq!(cluster.snapshots(leader).len(), 1, "a snapshot was received");
     let response = cluster.wait_for_response(lost);
     assert!(
         matches!(response, Err(Error::Unknown { .. } | Error::NotLeader { .. })),
@@ -289,14 +296,14 @@ fn replaces_snapshot_found_corrupt_while_sending() {
         if is_idle {
             cluster.snapshot(leader);
         }
-        let bad = *cluster.snapshots(leader).last().expect("it was cut");
-        let len = cluster.node(leader).disk.len(bad).expect("it is there");
+        let bad = *cluster.snapshots(leader).last().expect("a snapshot exists");
+        let len = cluster.node(leader).disk.len(bad).expect("file exists");
         cluster.node(leader).disk.damage(bad, |bytes| bytes[len / 2] ^= 4);
         cluster.heal();
         cluster.converge();
         assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("value 47"));
         cluster.crash(leader);
-        cluster.start(leader).expect("the new one is intact");
+        cluster.start(leader).expect("the new snapshot is intact");
         assert!(cluster.replica(leader).recovery_report().corrupt_snapshots.is_empty() || is_idle);
         cluster.converge();
     }
@@ -317,8 +324,8 @@ fn every_member_snapshots_as_log_grows() {
         assert!(status.first_retained.get() > 100, "{status:?}");
     }
     let follower = cluster.live_members().into_iter().find(|id| Some(*id) != cluster.leader());
-    let follower = follower.expect("there are three");
-    // The lanes of a disk are independent of each other: a stopped one stops only itself.
+    let follower = follower.expect("cluster has a follower");
+    // Disk lanes are independent: a stalled lane does not block the other.
     cluster.crash(follower);
     cluster.start(follower).expect("intact");
     cluster.converge();
@@ -341,8 +348,8 @@ fn removes_partial_snapshots_after_crash() {
         cluster.run_until(|cluster| cluster.files(id).iter().any(is_draft));
         cluster.crash_keeping(id, || true);
         assert!(cluster.files(id).iter().any(is_draft));
-        cluster.start(id).expect("a crash is never damage");
-        // The lanes are independent: one that is slow is no reason to remove what is new.
+        cluster.start(id).expect("a crash must not corrupt data");
+        // Cleanup must run in the snapshot lane. In a slow log lane, it could remove a newer file.
         cluster.finish_lane(id, DiskLane::Snapshot);
         assert!(!cluster.files(id).iter().any(is_draft), "{:?}", cluster.files(id));
         cluster.converge();

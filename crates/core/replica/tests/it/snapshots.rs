@@ -1,4 +1,5 @@
-//! Snapshots: cut while writes go on, kept in twos, done without when damaged.
+//! Tests that snapshots run concurrently with writes, that two are kept, and that corrupt ones are
+//! skipped.
 
 use synod_keyspace::{Command, HistoryBudget, HoldLimits};
 use synod_replica::{
@@ -50,7 +51,7 @@ fn writes_continue_during_snapshot() {
     assert_eq!(node.replica.keyspaces().digest(), digest);
 }
 
-/// Each write overwrites and is compacted at once, but a snapshot under way holds on to all of them.
+/// Each overwritten value is compacted immediately, but a running snapshot retains all of them.
 #[test]
 fn throttles_writes_after_aborted_snapshot() {
     let history = HistoryBudget { bytes: 1, revisions_min: 1, ..HistoryBudget::default() };
@@ -58,7 +59,7 @@ fn throttles_writes_after_aborted_snapshot() {
     let mut node = ReplicaFixture::new(ReplicaOptions { history, held, ..without_snapshots() });
     fill(&mut node, 0..100);
     let aborted = node.snapshot();
-    // The snapshots' lane stands still while the log goes on.
+    // Run only the log lane, so that the snapshot stalls.
     for _ in 0..20 {
         let write = node.put("key-00000", "again");
         while !node.replies.contains_key(&write) {
@@ -69,7 +70,7 @@ fn throttles_writes_after_aborted_snapshot() {
     assert_eq!(node.replies[&aborted], Err(Error::Busy));
     assert_eq!(node.warnings, [MachineWarning::SnapshotAborted]);
 
-    // The next one takes the disk first, and writes wait for it.
+    // The next snapshot gets priority on the disk, and writes wait for it.
     let token = node.snapshot();
     let mut writes = 0;
     while !node.replies.contains_key(&token) {
@@ -86,7 +87,7 @@ fn throttles_writes_after_aborted_snapshot() {
     assert!(node.warnings.contains(&MachineWarning::WritesSlowed));
 }
 
-/// Streams are no keys, and may be nearly all of a snapshot.
+/// Streams do not count as keys, but may make up most of a snapshot.
 #[test]
 fn snapshot_of_streams_throttles_writes_evenly() {
     const STREAMS: usize = 4000;
@@ -102,7 +103,8 @@ fn snapshot_of_streams_throttles_writes_evenly() {
     let order = |nth: usize| append(&format!("order-{}", nth % STREAMS), "placed");
     (0..STREAMS).for_each(|nth| drop(node.apply(order(nth)).expect("applied")));
     let token = node.snapshot();
-    // For how many jobs of the snapshots' lane each write waited. That lane gets little of the disk.
+    // The number of snapshot jobs that each write waited for. The snapshot lane gets little disk
+    // time.
     let mut waits = Vec::new();
     while !node.replies.contains_key(&token) {
         let (write, mut jobs) = (node.propose(order(waits.len())), 0);
@@ -118,15 +120,16 @@ fn snapshot_of_streams_throttles_writes_evenly() {
     }
     assert!(
         matches!(node.replies[&token], Ok(MachineResponse::Snapshot { .. })),
-        "it is not given up"
+        "the snapshot completes"
     );
-    let (longest, all) = (waits.iter().max().expect("some came"), waits.iter().sum::<usize>());
+    let (longest, all) =
+        (waits.iter().max().expect("at least one write"), waits.iter().sum::<usize>());
     assert!(4 * longest < all, "{waits:?}");
 }
 
 #[test]
 fn snapshots_bound_log_growth() {
-    // What is overwritten goes at once, so that the state stays small while the log grows.
+    // Compact overwritten values immediately, so that the state stays small while the log grows.
     let history = HistoryBudget { bytes: 1, revisions_min: 1, ..HistoryBudget::default() };
     let mut node = ReplicaFixture::new(ReplicaOptions { history, ..small_options() });
     for _ in 0..8 {
@@ -169,7 +172,7 @@ fn skips_corrupt_snapshot_covered_by_log() {
     opened.finish_jobs();
     fill(&mut opened, 95..96);
     create_snapshot(&mut opened);
-    assert!(!opened.disk.files().contains(&newer), "the damaged one goes with the next cut");
+    assert!(!opened.disk.files().contains(&newer), "the next snapshot removes the corrupt one");
     assert!(opened.disk.files().contains(&older));
 }
 
@@ -225,7 +228,7 @@ fn creates_one_snapshot_at_a_time() {
     node.finish_jobs();
     let index = |token| match node.replies[&token] {
         Ok(MachineResponse::Snapshot { index }) => index,
-        ref other => panic!("a snapshot answered with {other:?}"),
+        ref other => panic!("unexpected response to a snapshot request: {other:?}"),
     };
     assert_eq!(index(first), index(same));
     assert_eq!(index(second), index(first).next());
@@ -241,7 +244,7 @@ fn snapshot_interval_grows_with_state_size() {
         snapshots(node).iter().filter_map(|file| node.disk.len(*file)).max()
     };
     create_snapshot(&mut node);
-    let (before, len) = (snapshots(&node), len(&node).expect("one was cut"));
+    let (before, len) = (snapshots(&node), len(&node).expect("a snapshot exists"));
     assert!(len > 4 * 4096, "{len} bytes");
     let mut written = 0;
     while snapshots(&node) == before {

@@ -1,4 +1,4 @@
-//! Watches: complete, ordered, never more than the watcher has room for.
+//! Tests that watches are complete, ordered and limited by the watcher's credit.
 
 use std::time::Duration;
 
@@ -27,14 +27,14 @@ fn open_watch(
         credit,
     });
     node.finish_jobs();
-    match node.replies.remove(&token).expect("answered") {
+    match node.replies.remove(&token).expect("response exists") {
         Ok(MachineResponse::WatchOpened { start }) => Some(start),
-        Ok(other) => panic!("a watch answered with {other:?}"),
+        Ok(other) => panic!("unexpected response to a watch request: {other:?}"),
         Err(_) => None,
     }
 }
 
-/// The revisions delivered so far.
+/// Returns the revisions delivered so far.
 fn delivered(node: &ReplicaFixture) -> Vec<u64> {
     let events = node.watch_batches.iter().flat_map(|(_, events, _)| events);
     events.map(|event| event.kv.mod_revision.get()).collect()
@@ -90,7 +90,7 @@ fn rejects_compacted_start_revision() {
     assert_eq!(open_watch(&mut node, KeyRange::all(), Some(3), 1), None);
 }
 
-/// E8, etcd #17612: compaction overtook a slow watcher, which was told nothing of it.
+/// E8, etcd #17612: compaction passed a slow watcher, which got no error.
 #[test]
 fn long_stalled_watch_fails_as_compacted() {
     let mut node = ReplicaFixture::new(small_options());
@@ -145,7 +145,7 @@ fn steadily_lagging_watch_survives_compaction() {
     let mut node =
         ReplicaFixture::new(ReplicaOptions { snapshot_after_bytes: u64::MAX, ..options });
     open_watch(&mut node, KeyRange::all(), None, 0);
-    // Two such values fill a batch, so that it stays two events behind for ten rounds.
+    // Two such values fill a batch, so the watch stays two events behind for ten rounds.
     let value = "x".repeat(600 << 10);
     for n in 0..10 {
         for half in 0..2 {
@@ -196,10 +196,10 @@ fn scans_long_history_in_multiple_steps() {
     }
     node.apply(put("wanted", "x")).expect("applied");
     open_watch(&mut node, KeyRange::key("wanted"), Some(2), 1);
-    assert!(node.watch_batches.is_empty(), "25,600 events were looked at in one step");
+    assert!(node.watch_batches.is_empty(), "25,600 events were scanned in one step");
     let mut steps = 0;
     while node.watch_batches.is_empty() {
-        assert_eq!(node.replica.next_timeout(), Some(node.now), "it goes on at once");
+        assert_eq!(node.replica.next_timeout(), Some(node.now), "the scan resumes immediately");
         node.step(ReplicaInput::Timeout);
         steps += 1;
     }
@@ -234,7 +234,7 @@ fn idle_replica_frees_compacted_history() {
     }
     node.apply(compact(2001)).expect("compacted");
     let retained_bytes = |node: &ReplicaFixture| {
-        node.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes
+        node.replica.keyspaces().stats(SYNOD).expect("default keyspace exists").held_bytes
     };
     assert!(retained_bytes(&node) > 0, "one entry frees only a part");
     let mut steps = 0;
@@ -256,13 +256,13 @@ fn frees_history_of_stalled_watch_after_grace_period() {
     node.apply(compact(101)).expect("compacted");
     let start = node.now;
     let retained_bytes = |node: &ReplicaFixture| {
-        node.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes
+        node.replica.keyspaces().stats(SYNOD).expect("default keyspace exists").held_bytes
     };
     while retained_bytes(&node) > 0 {
-        assert!(node.now.since(start) < Duration::from_secs(120), "it is held for ever");
+        assert!(node.now.since(start) < Duration::from_secs(120), "the history was never freed");
         node.run_timeout();
     }
-    assert!(node.now.since(start) >= Duration::from_secs(60), "it was spared for too short");
+    assert!(node.now.since(start) >= Duration::from_secs(60), "the history was freed too early");
     assert_eq!(node.replica.next_timeout(), None);
 }
 
@@ -278,7 +278,7 @@ fn frees_retained_history_after_snapshot() {
         node.disk_step(DiskLane::Log);
     }
     let retained_bytes = |node: &ReplicaFixture| {
-        node.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes
+        node.replica.keyspaces().stats(SYNOD).expect("default keyspace exists").held_bytes
     };
     assert!(retained_bytes(&node) > 0);
     node.finish_jobs();

@@ -9,14 +9,14 @@ use synod_wal::{DamagePolicy, WalConfig, WalRecovery};
 
 use crate::fixture::{IDENTITY, ReplicaFixture, SYNOD, put, small_options, without_snapshots};
 
-/// E2, etcd #14370: a member without others answered before its own disk had synced.
+/// E2, etcd #14370: a sole member acknowledged a write before its disk had synced.
 #[test]
 fn acknowledges_write_only_when_durable() {
     let mut node = ReplicaFixture::new(small_options());
     node.finish_jobs();
     let first = node.put("a", "1");
     let second = node.put("b", "2");
-    // The first went out alone; the second waits for the next batch.
+    // The first write has its own batch, and the second waits for the next one.
     while node.replies.is_empty() {
         assert!(node.has_work(DiskLane::Log));
         node.disk_step(DiskLane::Log);
@@ -33,7 +33,7 @@ fn read_does_not_see_unsynced_write() {
     node.put("a", "1");
     let read = node.read("a");
     let Some(Ok(MachineResponse::Range(range))) = node.replies.get(&read) else {
-        panic!("not answered")
+        panic!("expected a range response")
     };
     assert!(range.kvs.is_empty());
     assert_eq!(node.value("a").as_deref(), Some("1"));
@@ -45,7 +45,7 @@ fn reads_wait_for_log_sync_after_restart() {
     node.apply(put("a", "1")).expect("applied");
     let mut node = node.reopen().expect("intact");
     let read = node.read("a");
-    assert!(node.replies.is_empty(), "what was read back may be in the page cache only");
+    assert!(node.replies.is_empty(), "the recovered log may be in the page cache only");
     node.finish_jobs();
     assert!(
         matches!(node.replies.get(&read), Some(Ok(MachineResponse::Range(range))) if range.count == 1)
@@ -129,19 +129,19 @@ fn each_restart_persists_new_term_and_vote() {
         segment_bytes: node.options.segment_bytes,
     };
     let files = node.disk.files();
-    let mut recovery =
-        WalRecovery::new(config, LogPosition::ZERO, &files, DamagePolicy::Refuse).expect("whole");
+    let mut recovery = WalRecovery::new(config, LogPosition::ZERO, &files, DamagePolicy::Refuse)
+        .expect("recover log");
     while let Some(file) = recovery.next_file() {
         recovery.on_segment(&node.disk.content(file).expect("listed")).expect("intact");
     }
-    let recovered = recovery.finish().expect("whole");
+    let recovered = recovery.finish().expect("recover log");
     let terms: Vec<u64> = recovered.entries.iter().map(|entry| entry.position.term.get()).collect();
     assert_eq!(terms, [1, 1, 2, 2, 3, 3, 4]);
     let vote = Some(IDENTITY.member);
     assert_eq!(recovered.hard_state, HardState { term: Term::new(4), vote });
 }
 
-/// Whoever reads everything is answered with the state as it was, and holds nobody up.
+/// A full scan returns the state as of its start.
 #[test]
 fn long_read_does_not_block_other_requests() {
     const KEYS: u32 = 25_000;
@@ -166,7 +166,7 @@ fn long_read_does_not_block_other_requests() {
     });
     let mut steps = 0;
     while !node.replies.contains_key(&long) {
-        assert_eq!(node.replica.next_timeout(), Some(node.now), "it goes on at once");
+        assert_eq!(node.replica.next_timeout(), Some(node.now), "the scan resumes immediately");
         assert!(!node.replica.is_settled());
         assert_eq!(node.value("24999"), Some(if steps == 0 { "old" } else { "new" }.to_owned()));
         node.apply(put("24999", "new")).expect("applied");
@@ -175,7 +175,7 @@ fn long_read_does_not_block_other_requests() {
     }
     assert_eq!(steps, 2);
     let Some(Ok(MachineResponse::Range(range))) = node.replies.get(&long) else {
-        panic!("not answered")
+        panic!("expected a range response")
     };
     assert_eq!(range.count, KEYS as usize);
     assert!(range.kvs.iter().all(|kv| *kv.value == *b"old"));
