@@ -1,15 +1,16 @@
-//! Who may read why a request failed.
+//! Decides which clients may see the details of a failed request.
 //!
-//! Reasons quote instances: their names, exit codes, answers to probes, errors at the start. That
-//! helps whoever develops the service, and is nobody else's business.
+//! The details include instance names, exit codes, probe results and startup errors. They help the
+//! service's developer, but must not leak to other clients.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::RequestHost;
 
-/// Whether a caller works on this machine, and so may read the reasons: it connects over the
-/// loopback, asks for `localhost`, a name below it or a loopback address, and brings no header of a
-/// proxy, which would speak for somebody else.
+/// Returns whether the client is on this machine and may see error details.
+///
+/// It must connect over loopback and request `localhost`, a subdomain of it or a loopback address.
+/// It must send no forwarding header, which would indicate a proxy acting for another client.
 #[must_use]
 pub fn is_local_caller(peer: IpAddr, host: &RequestHost<'_>, is_forwarded: bool) -> bool {
     peer.to_canonical().is_loopback() && !is_forwarded && is_local_host(host.name())
@@ -36,9 +37,9 @@ mod tests {
             ("127.0.0.1", "127.0.0.1:20001", false, true),
             ("::1", "[::1]:8080", false, true),
             ("::ffff:127.0.0.1", "localhost", false, true),
-            // A proxy on this machine speaks for others.
+            // A local proxy forwards for other clients.
             ("127.0.0.1", "localhost", true, false),
-            // A name that somebody has pointed at this machine.
+            // A public name that resolves to this machine.
             ("127.0.0.1", "shop.example.org", false, false),
             ("127.0.0.1", "localhost.example.org", false, false),
             ("127.0.0.1", "notlocalhost", false, false),
@@ -49,7 +50,7 @@ mod tests {
         ] {
             let parsed_host = RequestHost::parse(host).unwrap();
             let actual = is_local_caller(peer.parse().unwrap(), &parsed_host, is_forwarded);
-            assert_eq!(actual, expected, "{peer} asks for {host}, forwarded: {is_forwarded}");
+            assert_eq!(actual, expected, "{peer} requests {host}, forwarded: {is_forwarded}");
         }
     }
 }

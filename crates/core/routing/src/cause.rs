@@ -1,14 +1,14 @@
-//! Why a request was not served, in terms that its sender can act on.
+//! The errors that the proxy reports to its clients.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::BadRequestError;
 
-/// Why a request was not served.
+/// The reason why the proxy failed to serve a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErrorCause {
-    /// An instance is ready but took no connection.
+    /// Connecting to a ready instance failed.
     ConnectFailed {
         /// `<app>/<service>`.
         service: String,
@@ -19,29 +19,28 @@ pub enum ErrorCause {
     NoEndpoints {
         /// `<app>/<service>`.
         service: String,
-        /// Why each instance is not, a line each.
+        /// One line per instance that explains why it is not ready.
         unready_reasons: Vec<String>,
     },
     NoRoute {
         host: String,
         path: String,
     },
-    /// The instance already serves as many requests at once as it is given.
+    /// The instance has reached its limit of concurrent requests.
     Overloaded {
         /// `<app>/<service>`.
         service: String,
         instance: String,
     },
-    /// The request itself is at fault.
     BadRequest(BadRequestError),
-    /// The route's time was over.
+    /// The route's timeout expired.
     Timeout {
         /// `<app>/<service>`.
         service: String,
-        /// The time that the route gives.
+        /// The route's timeout.
         after: Duration,
     },
-    /// The instance broke off before it answered.
+    /// The connection to the instance failed before a valid response arrived.
     UpstreamFailed {
         /// `<app>/<service>`.
         service: String,
@@ -51,7 +50,7 @@ pub enum ErrorCause {
 }
 
 impl ErrorCause {
-    /// The status code of the answer.
+    /// Returns the HTTP status code of the error response.
     #[must_use]
     pub fn status(&self) -> u16 {
         match self {
@@ -63,7 +62,7 @@ impl ErrorCause {
         }
     }
 
-    /// A stable word for programs.
+    /// Returns the stable, machine-readable error code.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -77,27 +76,26 @@ impl ErrorCause {
         }
     }
 
-    /// A short summary that is the same for every request with this cause.
+    /// Returns a short summary without request-specific details.
     #[must_use]
     pub fn title(&self) -> &'static str {
         match self {
             Self::ConnectFailed { .. } => "the instance cannot be reached",
             Self::NoEndpoints { .. } => "no instance is ready",
-            Self::NoRoute { .. } => "no route answers",
+            Self::NoRoute { .. } => "no route matches",
             Self::Overloaded { .. } => "the instance is overloaded",
-            Self::BadRequest(_) => "the request is refused",
+            Self::BadRequest(_) => "the request is invalid",
             Self::Timeout { .. } => "the request took too long",
-            Self::UpstreamFailed { .. } => "the instance failed to answer",
+            Self::UpstreamFailed { .. } => "the instance failed to respond",
         }
     }
 }
 
-/// The whole story in one line.
 impl fmt::Display for ErrorCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ConnectFailed { service, instance, reason } => {
-                write!(f, "{instance} of {service} took no connection: {reason}")
+                write!(f, "failed to connect to {instance} of {service}: {reason}")
             }
             Self::NoEndpoints { service, unready_reasons } if unready_reasons.is_empty() => {
                 write!(f, "no ready instance of {service}: none is running")
@@ -105,16 +103,16 @@ impl fmt::Display for ErrorCause {
             Self::NoEndpoints { service, unready_reasons } => {
                 write!(f, "no ready instance of {service}: {}", unready_reasons.join("; "))
             }
-            Self::NoRoute { host, path } => write!(f, "no route answers to http://{host}{path}"),
+            Self::NoRoute { host, path } => write!(f, "no route matches http://{host}{path}"),
             Self::Overloaded { service, instance } => {
-                write!(f, "{instance} of {service} serves as many requests at once as it is given")
+                write!(f, "{instance} of {service} has reached its limit of concurrent requests")
             }
             Self::BadRequest(error) => error.fmt(f),
             Self::Timeout { service, after } => {
-                write!(f, "{service} did not answer within {after:?}")
+                write!(f, "{service} did not respond within {after:?}")
             }
             Self::UpstreamFailed { service, instance, reason } => {
-                write!(f, "{instance} of {service} broke off: {reason}")
+                write!(f, "{instance} of {service} failed to respond: {reason}")
             }
         }
     }

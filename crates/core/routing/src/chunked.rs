@@ -1,14 +1,14 @@
-//! Where a chunked body ends, read strictly (RFC 9112 §7.1).
+//! Strictly validates a chunked body and finds its end (RFC 9112 §7.1).
 
 use crate::BadRequestError;
 use crate::head::{is_field_byte, split_field};
 
-/// The most bytes of chunk extensions in one body. Nobody uses them; they are dropped.
+/// Maximum total size of a body's chunk extensions, in bytes. The proxy drops extensions.
 const EXTENSIONS_MAX: usize = 4 * 1024;
-/// The most bytes of one trailer line, and of all.
+/// Maximum total size of a body's trailer lines, in bytes.
 const TRAILERS_MAX: usize = 16 * 1024;
 
-/// Follows a chunked body through reads of any size.
+/// Scans a chunked body incrementally, across reads of any size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkedScanner {
     state: ChunkState,
@@ -19,7 +19,7 @@ pub(crate) struct ChunkedScanner {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChunkState {
-    /// `size` so far, and how many of its digits were seen.
+    /// Reading the chunk size: its value and number of digits so far.
     Size {
         size: u64,
         digits: u8,
@@ -45,8 +45,8 @@ impl ChunkedScanner {
         Self { state, extension_bytes: 0, trailer_bytes: 0, trailer_line: Vec::new() }
     }
 
-    /// Reads on. `Ok(Some(n))`: the body ends after `n` of these bytes; `Ok(None)`: all of them
-    /// belong to it and more follow.
+    /// Scans `bytes`. Returns `Some(n)` if the body ends after `n` of them, or `None` if it
+    /// continues.
     pub(crate) fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, BadRequestError> {
         let mut offset = 0;
         while offset < bytes.len() {
@@ -69,7 +69,7 @@ impl ChunkedScanner {
         Ok(None)
     }
 
-    /// Takes one byte outside of the data; true after the last one of the body.
+    /// Consumes one framing byte. Returns `true` if it was the last byte of the body.
     fn step(&mut self, byte: u8) -> Result<bool, BadRequestError> {
         self.state = match (self.state, byte) {
             (ChunkState::Size { size, digits }, _) if byte.is_ascii_hexdigit() && digits < 16 => {

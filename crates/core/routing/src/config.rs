@@ -1,7 +1,7 @@
-//! What a proxy does, as one immutable value: listeners → routes → clusters → endpoints.
+//! A proxy's immutable configuration: listeners → routes → clusters → endpoints.
 //!
-//! A [`RoutingConfig`] is compiled away from the requests, checked whole by [`RoutingConfig::new`], and swapped
-//! in at once. A request keeps the value it began with.
+//! A [`RoutingConfig`] is compiled off the request path, validated by [`RoutingConfig::new`], and
+//! swapped in atomically. A request keeps the configuration that it started with.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,10 +18,10 @@ pub struct RoutingConfig {
 }
 
 impl RoutingConfig {
-    /// A configuration made from the store's state at `revision`.
+    /// Creates a configuration that reflects the store at `revision`.
     ///
     /// # Errors
-    /// When a listener or route leads to a cluster that does not exist.
+    /// Fails if a listener or route refers to a cluster that does not exist.
     pub fn new(
         revision: u64,
         listeners: BTreeMap<String, ListenerConfig>,
@@ -42,7 +42,7 @@ impl RoutingConfig {
         Ok(Self { revision, listeners, clusters })
     }
 
-    /// The revision of the state that it was made from.
+    /// Returns the store revision that this configuration was compiled from.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
@@ -57,63 +57,62 @@ impl RoutingConfig {
         self.listeners.values()
     }
 
-    /// The clusters, by [`ClusterIndex`].
+    /// Returns the clusters, indexed by [`ClusterIndex`].
     #[must_use]
     pub fn clusters(&self) -> &[UpstreamCluster] {
         &self.clusters
     }
 
-    /// One cluster.
+    /// Returns the cluster at `id`.
     ///
     /// # Panics
-    /// When the id is of another configuration.
+    /// May panic if `id` belongs to another configuration.
     #[must_use]
     pub fn cluster(&self, id: ClusterIndex) -> &UpstreamCluster {
         &self.clusters[id.0]
     }
 }
 
-/// Why parts do not make a configuration.
+/// A configuration is inconsistent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RoutingConfigError {
-    /// A listener leads to a cluster that does not exist.
-    #[error("listener `{listener}` leads to a cluster that does not exist")]
+    #[error("listener `{listener}` refers to a cluster that does not exist")]
     UnknownCluster { listener: String },
 }
 
-/// What is done with what arrives at a listener.
+/// The handling of a listener's connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListenerConfig {
     /// HTTP/1.1 and HTTP/2, routed by the table.
     Http(RouteTable),
-    /// Bytes, to a cluster.
+    /// Raw TCP, relayed to a cluster.
     Tcp(ClusterIndex),
 }
 
-/// A port of a service and who serves it.
+/// One port of a service, and the instances that serve it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpstreamCluster {
-    /// How people know it: `<app>/<service>`.
+    /// `<app>/<service>`.
     pub service: String,
     pub protocol: UpstreamProtocol,
-    /// The instances that take requests.
+    /// The ready instances.
     pub endpoints: Vec<UpstreamEndpoint>,
-    /// Where instances listen that are about to be told to end.
+    /// Addresses of instances that are about to be stopped.
     pub draining: Vec<SocketAddr>,
-    /// The instances that take no requests, and why, a line each.
+    /// One line per unready instance that explains its state.
     pub unready_reasons: Vec<String>,
-    /// Whether one of the absent is being replaced, so that requests may wait for the next one
-    /// rather than fail.
+    /// Whether an unready instance is being replaced, so that requests may wait for its successor
+    /// instead of failing.
     pub is_being_replaced: bool,
 }
 
 impl UpstreamCluster {
-    /// The place in `endpoints` of the next one by `cursor`, which the caller advances by one per
-    /// call.
+    /// Returns the next index into `endpoints`, round-robin. The caller increments `cursor` for
+    /// each call.
     ///
     /// # Errors
-    /// [`ErrorCause::NoEndpoints`] when there is none.
+    /// Fails with [`ErrorCause::NoEndpoints`] if there are no endpoints.
     pub fn pick(&self, cursor: usize) -> Result<usize, ErrorCause> {
         cursor.checked_rem(self.endpoints.len()).ok_or_else(|| ErrorCause::NoEndpoints {
             service: self.service.clone(),
@@ -125,13 +124,12 @@ impl UpstreamCluster {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum UpstreamProtocol {
     Http1,
-    /// HTTP/2 cleartext with prior knowledge, as gRPC does.
+    /// Cleartext HTTP/2 with prior knowledge, as used by gRPC.
     Http2,
-    /// Bytes.
     Tcp,
 }
 
-/// An instance that takes requests.
+/// A ready instance and its address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UpstreamEndpoint {
     pub instance: String,

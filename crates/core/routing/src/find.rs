@@ -1,17 +1,17 @@
-//! Finds a byte, eight at a time.
+//! Byte search that tests eight bytes at a time.
 //!
-//! Heads are searched for their line ends twice, so that this is worth more than
-//! `iter().position`, which takes one byte after the other.
+//! Each request head is searched twice for line ends, so it pays to be faster than
+//! `iter().position`.
 
-/// The place of the first `byte` in `bytes`.
+/// Returns the index of the first `byte` in `bytes`.
 pub(crate) fn find(byte: u8, bytes: &[u8]) -> Option<usize> {
     const LOW_BITS: u64 = 0x0101_0101_0101_0101;
     const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
     let pattern = LOW_BITS * u64::from(byte);
     let (chunks, rest) = bytes.as_chunks::<8>();
     for (index, chunk) in chunks.iter().enumerate() {
-        // A byte is 0 where it is the wanted one. Subtracting borrows from the high bit of the
-        // lowest such byte; bytes above it may be marked by mistake, those below it never are.
+        // The XOR zeroes each matching byte, and the subtraction sets the high bit of the lowest
+        // one. Higher bytes may be false positives, but lower bytes never are.
         let diff = u64::from_le_bytes(*chunk) ^ pattern;
         let match_bits = diff.wrapping_sub(LOW_BITS) & !diff & HIGH_BITS;
         if match_bits != 0 {

@@ -1,13 +1,13 @@
-//! How callers by gRPC learn that a call was not served.
+//! Reports proxy errors to gRPC clients.
 //!
-//! They read `grpc-status` and `grpc-message`. From a plain HTTP status their libraries make a status
-//! themselves, and the reason is lost.
+//! gRPC clients read `grpc-status` and `grpc-message`. Given only an HTTP status, their libraries
+//! derive a gRPC status from it and the reason is lost.
 
 use std::fmt::Write;
 
 use crate::ErrorCause;
 
-/// Whether a message of this `Content-Type` is gRPC, also as pages speak it (gRPC-Web).
+/// Returns whether this `Content-Type` is gRPC or gRPC-Web.
 #[must_use]
 pub fn is_grpc(media_type: &[u8]) -> bool {
     let grpc = b"application/grpc";
@@ -15,8 +15,8 @@ pub fn is_grpc(media_type: &[u8]) -> bool {
     prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(grpc))
 }
 
-/// Whether the status of an answer of this `Content-Type` stands in its trailers. Pages, which can't read those,
-/// find it in the body.
+/// Returns whether a response of this `Content-Type` carries its gRPC status in trailers. gRPC-Web
+/// puts it in the body, because browsers cannot read trailers.
 #[must_use]
 pub fn has_grpc_trailers(media_type: &[u8]) -> bool {
     let web = b"application/grpc-web";
@@ -24,8 +24,8 @@ pub fn has_grpc_trailers(media_type: &[u8]) -> bool {
     is_grpc(media_type) && !prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(web))
 }
 
-/// The `grpc-status` for `cause`: what libraries make of its HTTP status, so that callers try again when
-/// they did before.
+/// Returns the `grpc-status` for `cause`. It is the one that gRPC libraries derive from the HTTP
+/// status, so clients retry in the same cases.
 #[must_use]
 pub fn grpc_status(cause: &ErrorCause) -> u8 {
     const UNKNOWN: u8 = 2;
@@ -40,14 +40,14 @@ pub fn grpc_status(cause: &ErrorCause) -> u8 {
     }
 }
 
-/// `text` as it stands in `grpc-message`: printable ASCII as it is, the rest as escapes of its bytes.
+/// Percent-encodes `text` for the `grpc-message` header.
 #[must_use]
 pub fn grpc_message(text: &str) -> String {
     let mut message = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {
             b'%' | ..b' ' | 0x7f.. => {
-                write!(message, "%{byte:02X}").expect("a string takes everything");
+                write!(message, "%{byte:02X}").expect("writing to a String cannot fail");
             }
             _ => message.push(char::from(byte)),
         }

@@ -1,24 +1,22 @@
-//! One HTTP/1.1 request head, read strictly.
+//! Strict validation of an HTTP/1.1 request head.
 //!
-//! The proxy's HTTP library parses heads too, and forgives more than is safe between two parsers:
-//! it takes bare line feeds, repeated lengths, `Transfer-Encoding` beside `Content-Length`, and
-//! requests without a host. What passes here leaves no two readings of where the request ends and
-//! whom it is for (RFC 9112 §3, §5, §6; RFC 9110 §5.6.2).
+//! hyper also parses heads, but is too lenient for a proxy: it accepts bare line feeds, repeated
+//! lengths, `Transfer-Encoding` together with `Content-Length`, and requests without a host. A head
+//! that passes here has an unambiguous length and host (RFC 9112 §3, §5, §6; RFC 9110 §5.6.2).
 
 use crate::find::find;
 use crate::{BadRequestError, RequestHost};
 
-/// What a head says about the bytes after it.
+/// The properties of a request head that determine the meaning of the bytes after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestHead {
-    /// How the body is framed.
     pub body: BodyLength,
-    /// Asks to speak WebSocket from here on: the bytes after the head belong to the next request
-    /// only if the answer is not 101.
+    /// Whether the client requests a WebSocket upgrade. The following bytes then belong to the next
+    /// request only if the response is not 101.
     pub is_websocket: bool,
 }
 
-/// How a request body is framed.
+/// The framing of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyLength {
     Chunked,
@@ -26,26 +24,25 @@ pub enum BodyLength {
     Exactly(u64),
 }
 
-/// How much a head may hold.
+/// Size limits for a request head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadLimits {
-    /// The most header lines.
+    /// Maximum number of header lines.
     pub headers_max: usize,
-    /// The most bytes of request line and header section together.
+    /// Maximum combined size of the request line and header section, in bytes.
     pub head_size_max: usize,
 }
 
 impl Default for HeadLimits {
-    /// 100 headers, 64 KiB.
     fn default() -> Self {
         Self { headers_max: 100, head_size_max: 64 * 1024 }
     }
 }
 
-/// Reads a head: the request line, the header lines and the empty line, each ending in CR LF.
+/// Validates a head: the request line, the header lines and the empty line, each ending in CR LF.
 ///
 /// # Errors
-/// The first rule that the head breaks.
+/// Fails with the first rule that the head violates.
 pub fn inspect_head(head: &[u8], limits: HeadLimits) -> Result<RequestHead, BadRequestError> {
     if head.len() > limits.head_size_max {
         return Err(BadRequestError::HeadersTooLarge);
@@ -69,7 +66,7 @@ pub fn inspect_head(head: &[u8], limits: HeadLimits) -> Result<RequestHead, BadR
     Err(BadRequestError::RequestLineInvalid)
 }
 
-/// Lines without their CR LF; an error where one ends otherwise.
+/// Yields lines without their CR LF, or an error for a bare line feed.
 struct CrlfLines<'a>(&'a [u8]);
 
 impl<'a> Iterator for CrlfLines<'a> {
@@ -86,7 +83,7 @@ impl<'a> Iterator for CrlfLines<'a> {
 struct RequestLine<'a> {
     is_get: bool,
     is_http_1_0: bool,
-    /// The host of an absolute target, with its scheme's port.
+    /// The host of an absolute-form target, and its scheme's default port.
     host: Option<(RequestHost<'a>, u16)>,
 }
 
@@ -148,7 +145,7 @@ fn check_target<'a>(
     RequestHost::parse(authority).map(|host| Some((host, default_port)))
 }
 
-/// The fields that frame or route a request, as met so far.
+/// The framing and routing headers seen so far.
 #[derive(Default)]
 struct HeadFields<'a> {
     host: Option<&'a [u8]>,
@@ -180,7 +177,7 @@ impl<'a> HeadFields<'a> {
             let mut tokens = value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii);
             self.is_upgrade_nominated |= tokens.any(|t| t.eq_ignore_ascii_case(b"upgrade"));
         } else if name.eq_ignore_ascii_case(b"upgrade") {
-            // Two lines are one list, and a list is never exactly `websocket`.
+            // Repeated lines form a list, which never equals `websocket`.
             self.upgrade = Some(if self.upgrade.is_some() { b"" } else { value });
         }
         Ok(())
@@ -206,15 +203,15 @@ impl<'a> HeadFields<'a> {
     }
 }
 
-/// How the body is framed. Exactly one row matches:
+/// Determines the body's framing. Exactly one row matches:
 ///
 /// | transfer-encoding | content-length | version | |
 /// |---|---|---|---|
-/// | given | given | any | refused: two lengths |
+/// | given | given | any | rejected: two lengths |
 /// | `chunked` | none | 1.1 | chunked |
-/// | any other, or 1.0 | none | | refused |
+/// | any other, or 1.0 | none | | rejected |
 /// | none | one number | any | that many bytes |
-/// | none | anything else | any | refused |
+/// | none | anything else | any | rejected |
 /// | none | none | any | no body |
 fn body_length(
     is_http_1_0: bool,
@@ -240,18 +237,18 @@ fn parse_content_length(digits: &[u8]) -> Result<u64, BadRequestError> {
     Ok(digits.iter().fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0')))
 }
 
-/// Splits `name: value` and checks both. Also what a trailer line must satisfy.
+/// Splits a header or trailer line into name and value, and validates both.
 pub(crate) fn split_field(line: &[u8]) -> Result<(&[u8], &[u8]), BadRequestError> {
     let colon = find(b':', line).ok_or(BadRequestError::HeaderInvalid)?;
     let (name, value) = (&line[..colon], trim(&line[colon + 1..]));
     let is_valid = !name.is_empty()
         && name.iter().all(|&byte| is_token(byte))
-        // To the end even after a bad one, which the processor does for many bytes at once.
+        // Does not short-circuit, so that the loop vectorizes.
         && value.iter().fold(true, |valid, &byte| valid & is_field_byte(byte));
     if is_valid { Ok((name, value)) } else { Err(BadRequestError::HeaderInvalid) }
 }
 
-/// Without the spaces and tabs around it. Other white space is not trimmed but refused.
+/// Trims spaces and tabs. Other whitespace stays, and fails validation.
 fn trim(mut value: &[u8]) -> &[u8] {
     while let [b' ' | b'\t', rest @ ..] | [rest @ .., b' ' | b'\t'] = value {
         value = rest;
@@ -259,12 +256,13 @@ fn trim(mut value: &[u8]) -> &[u8] {
     value
 }
 
-/// Visible characters, space, tab, and bytes from 0x80, which have no agreed meaning.
+/// Returns whether `byte` is valid in a header value: visible ASCII, space, tab, or an opaque byte
+/// from 0x80 up.
 pub(crate) fn is_field_byte(byte: u8) -> bool {
     (byte == b'\t') | ((byte >= b' ') & (byte != 0x7f))
 }
 
-/// A character of a method or header name (RFC 9110 §5.6.2).
+/// Returns whether `byte` is valid in a method or header name (RFC 9110 §5.6.2).
 fn is_token(byte: u8) -> bool {
     const TOKEN: [bool; 256] = {
         let mut table = [false; 256];

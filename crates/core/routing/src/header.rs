@@ -1,32 +1,32 @@
-//! Which headers of a message go on, decided by name.
+//! Decides by name which headers are forwarded.
 //!
-//! Hop-by-hop headers speak of one connection and end there (RFC 9110 §7.6.1). What `Connection`
-//! nominates ends there too, with two exceptions that attacks are built on: nominating a header
-//! that routes or frames the request is refused, and nominating one that carries identity is
-//! ignored, so that a client cannot have the gateway strip what the back end trusts.
+//! Hop-by-hop headers apply to one connection and are removed (RFC 9110 §7.6.1). So are the headers
+//! that `Connection` nominates, with two exceptions that prevent attacks. Nominating a routing or
+//! framing header is an error. Nominating an identity header has no effect, so a client cannot make
+//! the gateway strip a header that the backend trusts.
 
 use crate::BadRequestError;
 use crate::find::find;
 
-/// What becomes of a header.
+/// The proxy's treatment of a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderRule {
-    /// Nominates others and is then removed.
+    /// Removed, along with the headers that it nominates.
     Connection,
-    /// Removed from requests, unless a trusted proxy sent them: only a gateway may say it. What we know
-    /// of it we set ourselves.
+    /// Removed from requests unless a trusted proxy sent it. The gateway sets its own values
+    /// instead.
     Forwarding,
-    /// Removed: it speaks of this connection only.
+    /// Removed, because it applies only to this connection.
     HopByHop,
-    /// Goes on.
+    /// Forwarded unchanged.
     Keep,
-    /// Goes on as `trailers`, or not at all.
+    /// Forwarded as `trailers` if it lists that value, otherwise removed.
     Te,
-    /// Removed from requests: `a_b` and `a-b` are one variable to CGI-style back ends.
+    /// Removed from requests, because CGI-style backends map `a_b` and `a-b` to the same variable.
     Underscore,
 }
 
-/// What becomes of the header `name`, in lower case.
+/// Returns the rule for the header `name`, which must be lowercase.
 #[must_use]
 pub fn header_rule(name: &str) -> HeaderRule {
     match name {
@@ -45,8 +45,8 @@ pub fn header_rule(name: &str) -> HeaderRule {
     }
 }
 
-/// Whether services take the header for a gateway's word about the client. Some servers fold every
-/// mark of a name into one, so `x.forwarded_for` is `x-forwarded-for` here, too.
+/// Returns whether services would read `name` as a forwarding header. Some servers treat all
+/// punctuation alike, so `x.forwarded_for` counts as `x-forwarded-for`.
 fn is_forwarding(name: &str) -> bool {
     let byte_after = |prefix: &str| {
         let is_same = |(byte, expected): (u8, u8)| match expected {
@@ -63,26 +63,28 @@ fn is_forwarding(name: &str) -> bool {
         || matches!(byte_after("x-real-ip"), Some(None))
 }
 
-/// Whether a proxy writes the names of its headers like this. It passes on what it does not know, so that
-/// another spelling, which some servers take for the same, is its client's.
+/// Returns whether `name` consists only of letters, digits and hyphens.
+///
+/// Proxies spell their own headers this way and pass unknown headers through. Any other spelling,
+/// which some servers treat as equivalent, therefore comes from the proxy's client.
 #[must_use]
 pub fn is_canonical_name(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
-/// What becomes of a header that `Connection` nominates.
+/// The action to take on a header that `Connection` nominates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NominationRule {
-    /// Nothing: an option of the connection itself, or a header that may not be lost.
+    /// The token is a connection option, or names a header that must be kept.
     Ignore,
-    /// It is removed.
+    /// Remove the header.
     Strip,
 }
 
-/// What becomes of the header that a token of `Connection` names.
+/// Returns the rule for one token of the `Connection` header.
 ///
 /// # Errors
-/// `NominationForbidden` when the header routes or frames the message.
+/// Fails with `NominationForbidden` if the token names a routing or framing header.
 pub fn nomination_rule(token: &str) -> Result<NominationRule, BadRequestError> {
     let token = token.trim_matches([' ', '\t']).to_ascii_lowercase();
     match token.as_str() {
@@ -95,7 +97,8 @@ pub fn nomination_rule(token: &str) -> Result<NominationRule, BadRequestError> {
     }
 }
 
-/// Whether a trailer may go on: none that frames, routes or authenticates (RFC 9110 §6.5.1).
+/// Returns whether a trailer may be forwarded. Framing, routing and authentication fields may not
+/// (RFC 9110 §6.5.1).
 #[must_use]
 pub fn is_trailer_allowed(name: &str) -> bool {
     let is_framing_or_routing = matches!(

@@ -1,15 +1,15 @@
-//! The host a request is for: `host[:port]` and nothing else.
+//! Parses a request's host, which must be `host[:port]`.
 //!
-//! Back ends disagree on user info, odd ports and doubled hosts, so only the plain form passes
-//! (RFC 9110 §7.2, RFC 3986 §3.2.2): a name of letters, digits, `-`, `.`, `_` and `~`, an IPv4
-//! address, or an IPv6 address in brackets; then optionally a port from 0 to 65535.
+//! Backends disagree on user info, malformed ports and repeated hosts, so only the plain form is
+//! accepted (RFC 9110 §7.2, RFC 3986 §3.2.2): a name of letters, digits, `-`, `.`, `_` and `~`, an
+//! IPv4 address, or an IPv6 address in brackets; then optionally a port from 0 to 65535.
 
 use std::borrow::Cow;
 use std::net::Ipv6Addr;
 
 use crate::BadRequestError;
 
-/// A checked host, as routes compare it.
+/// A validated host, normalized for route matching.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHost<'a> {
     name: Cow<'a, str>,
@@ -17,10 +17,10 @@ pub struct RequestHost<'a> {
 }
 
 impl<'a> RequestHost<'a> {
-    /// Checks the value of a Host header or an authority.
+    /// Parses a `Host` header value or a URI authority.
     ///
     /// # Errors
-    /// `HostInvalid` for anything but `host[:port]`.
+    /// Fails with `HostInvalid` unless `text` is `host[:port]`.
     pub fn parse(text: &'a str) -> Result<Self, BadRequestError> {
         let (name, port) = split_port(text)?;
         let name = name.strip_suffix('.').unwrap_or(name);
@@ -35,7 +35,8 @@ impl<'a> RequestHost<'a> {
         Ok(Self { name, port })
     }
 
-    /// The name or address in lower case, without a final dot; IPv6 in brackets.
+    /// Returns the lowercase name or address, without a trailing dot. IPv6 addresses keep their
+    /// brackets.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -46,7 +47,7 @@ impl<'a> RequestHost<'a> {
         self.port
     }
 
-    /// Whether both mean the same origin, a missing port being `default_port`.
+    /// Returns whether name and port are equal. A missing port counts as `default_port`.
     #[must_use]
     pub fn is_same_origin(&self, other: &RequestHost<'_>, default_port: u16) -> bool {
         self.name == other.name
@@ -68,7 +69,7 @@ fn split_port(text: &str) -> Result<(&str, Option<u16>), BadRequestError> {
     if digits.is_empty() {
         return Err(BadRequestError::HostInvalid);
     }
-    // `u16::from_str` takes a plus sign, which is not a digit.
+    // `u16::from_str` would accept a leading plus sign.
     let port = digits.bytes().try_fold(0u16, |port, byte| {
         let digit = byte.is_ascii_digit().then(|| u16::from(byte - b'0'))?;
         port.checked_mul(10)?.checked_add(digit)
@@ -82,7 +83,7 @@ fn is_valid_name(name: &str) -> bool {
     }
     !name.is_empty()
         && name.len() <= 255
-        // To the end even after a bad one, which the processor does for many bytes at once.
+        // Does not short-circuit, so that the loop vectorizes.
         && name.bytes().fold(true, |valid, byte| {
             let is_punctuation = (byte == b'-') | (byte == b'.') | (byte == b'_') | (byte == b'~');
             valid & (byte.is_ascii_alphanumeric() | is_punctuation)

@@ -1,15 +1,14 @@
-//! Follows the bytes of an HTTP/1.1 connection and says which may be handed on.
+//! Validates the bytes of an HTTP/1.1 connection before hyper sees them.
 //!
-//! The inspector sees everything a client sends before the HTTP library does. It releases a head
-//! only once it is whole and keeps every rule of [`inspect_head`], then the body by its framing,
-//! then the next head, so that both always agree where a request ends. After a refusal nothing is
-//! released any more.
+//! The inspector releases a head only once it is complete and passes [`inspect_head`]. It then
+//! releases the body according to its framing, then the next head, so that it and hyper always
+//! agree on where a request ends. After an error it releases nothing more.
 
 use crate::chunked::ChunkedScanner;
 use crate::find::find;
 use crate::{BadRequestError, BodyLength, HeadLimits, inspect_head};
 
-/// The state of one connection.
+/// The validation state of one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http1Inspector {
     state: InspectorState,
@@ -19,7 +18,8 @@ pub struct Http1Inspector {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum InspectorState {
-    /// Unreleased bytes before `line` hold whole lines, those before `seen` were searched.
+    /// Reading a head. Both fields are offsets into the unreleased bytes: the start of the current
+    /// line, and the end of the part already searched.
     Head {
         line_start: usize,
         searched: usize,
@@ -31,41 +31,40 @@ enum InspectorState {
     Rejected(InspectorStatus),
 }
 
-/// What comes after the released bytes.
+/// The reason why the inspector stopped releasing bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InspectorStatus {
-    /// More bytes are needed to say more.
     NeedMore,
-    /// Nothing, until the request's answer is known: [`Http1Inspector::accept_upgrade`] or
-    /// [`Http1Inspector::decline_upgrade`].
+    /// An upgrade request awaits its response. Call [`Http1Inspector::accept_upgrade`] or
+    /// [`Http1Inspector::decline_upgrade`] to continue.
     AwaitingUpgrade,
-    /// Nothing ever: the request whose head begins here is refused.
+    /// The head after the released bytes is invalid. This status is final.
     InvalidHead(BadRequestError),
-    /// Nothing ever: the body being released is malformed.
+    /// The current body is malformed. This status is final.
     InvalidBody(BadRequestError),
 }
 
 impl Http1Inspector {
-    /// At the start of a connection.
     #[must_use]
     pub fn new(limits: HeadLimits) -> Self {
         Self { state: InspectorState::Head { line_start: 0, searched: 0 }, limits, head_count: 0 }
     }
 
-    /// How many heads were released.
+    /// Returns the number of heads released so far.
     #[must_use]
     pub fn head_count(&self) -> u64 {
         self.head_count
     }
 
-    /// Whether the next byte begins a request.
+    /// Returns whether the next unreleased byte starts a request.
     #[must_use]
     pub fn is_between_requests(&self) -> bool {
         matches!(self.state, InspectorState::Head { .. })
     }
 
-    /// Looks at `bytes`: all that were received and not yet released. Returns how many of them may
-    /// be released now, and what comes next. The rest must be shown again with what follows it.
+    /// Inspects `bytes`, which must hold everything received but not yet released. Returns the
+    /// number of bytes to release, and the status. The caller passes the rest again in the next
+    /// call.
     pub fn inspect(&mut self, bytes: &[u8]) -> (usize, InspectorStatus) {
         let mut released = 0;
         loop {
@@ -92,12 +91,13 @@ impl Http1Inspector {
         }
     }
 
-    /// The held request was answered with 101: every byte from here on is released.
+    /// Records that the pending upgrade got a 101 response. All further bytes are released
+    /// unchecked.
     pub fn accept_upgrade(&mut self) {
         self.resolve_upgrade(InspectorState::Tunnel);
     }
 
-    /// The held request was answered otherwise: what follows it is the next request.
+    /// Records that the pending upgrade was declined. The following bytes are the next request.
     pub fn decline_upgrade(&mut self) {
         self.resolve_upgrade(InspectorState::Head { line_start: 0, searched: 0 });
     }
@@ -108,7 +108,8 @@ impl Http1Inspector {
         }
     }
 
-    /// One head or body: `Some(n)` when it is complete after `n` bytes, `None` when it is not.
+    /// Scans one head or body. Returns `Some(n)` if it ends after `n` bytes, or `None` if it is
+    /// incomplete.
     fn step(&mut self, bytes: &[u8]) -> Result<Option<usize>, BadRequestError> {
         match &mut self.state {
             InspectorState::Head { line_start, searched } => {
@@ -154,14 +155,16 @@ impl Http1Inspector {
             InspectorState::Rejected(
                 InspectorStatus::NeedMore | InspectorStatus::AwaitingUpgrade,
             ) => {
-                unreachable!("only refusals are kept as such")
+                unreachable!("a rejected state always holds an error")
             }
         }
     }
 }
 
-/// The end of the first empty line, searching only what was not searched before. A bare line feed
-/// is refused at once: a client that sends them would wait for an answer to what never ends.
+/// Returns the offset just past the empty line that ends the head, resuming the previous search.
+///
+/// A bare line feed is rejected immediately. Otherwise the client would wait for the response to a
+/// head that never ends.
 fn find_head_end(
     bytes: &[u8],
     line_start: &mut usize,
@@ -184,7 +187,7 @@ fn find_head_end(
     Ok(None)
 }
 
-/// One empty line before the request line is forgiven (RFC 9112 §2.2).
+/// Strips the one empty line that may precede the request line (RFC 9112 §2.2).
 fn strip_leading_crlf(head: &[u8]) -> &[u8] {
     head.strip_prefix(b"\r\n").unwrap_or(head)
 }

@@ -1,17 +1,17 @@
-//! The proxy's decisions, without sockets: what is a sound request, where it goes, who serves it,
-//! and what to say when nobody can.
+//! The proxy's request validation, routing and error classification, without I/O.
 //!
-//! A request passes three gates. [`Http1Inspector`] follows the bytes of an HTTP/1.1 connection and
-//! lets only heads through that have one reading ([`inspect_head`]). [`normalize`], [`RequestHost`] and
-//! [`header_rule`] give path, host and headers one spelling. [`RouteTable`] finds the route, whose
-//! weights and the cluster's turn pick an endpoint. Chance and turns come in as numbers, so that
-//! all of it is a function of its arguments.
+//! A request passes three stages. [`Http1Inspector`] scans the bytes of an HTTP/1.1 connection and
+//! releases only unambiguous heads ([`inspect_head`]). [`normalize`], [`RequestHost`] and
+//! [`header_rule`] canonicalize the path, host and headers. [`RouteTable`] finds the route, whose
+//! weights select a cluster, which selects an endpoint round-robin. The caller supplies random
+//! numbers and cursors, so all of this is deterministic.
 //!
-//! [`RoutingConfig`] holds everything that is decided in advance; [`ErrorCause`] says why a request failed, and
-//! [`is_local_caller`] who may read it. [`UnreadyInstance`] tells a service whose instance is being replaced,
-//! and whose requests may wait, from one that does not run. [`TrustedProxies`] are those before the
-//! gateway that may say who the client is, and [`is_stream`] knows what may be silent for long.
-//! [`TraceContext`] says to which trace a request belongs.
+//! [`RoutingConfig`] holds the precompiled routes and clusters. [`ErrorCause`] describes a failed
+//! request, and [`is_local_caller`] decides whether the client may see the details.
+//! [`UnreadyInstance`] distinguishes a service whose instance is being replaced, for which requests
+//! may wait, from one that is down. [`TrustedProxies`] lists the peers that may set forwarding
+//! headers, [`is_stream`] recognizes messages that may stay idle, and [`TraceContext`] identifies a
+//! request's trace.
 
 mod bad_request;
 mod caller;

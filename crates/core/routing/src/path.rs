@@ -1,31 +1,31 @@
-//! One spelling per path, before anything is matched.
+//! Normalizes request paths before route matching.
 //!
-//! The trouble: `/a/../admin`, `/a/%2e%2e/admin`, `//admin`, `/a\..\admin`, `/a/..;x/admin` and
-//! `/%61dmin` all reach `/admin` in some back end, so a rule for `/admin` must see that path. The
-//! remedy is to match by one spelling: percent-encoded unreserved characters
-//! are decoded and other escapes get upper-case digits (RFC 3986 §6.2.2), `\` becomes `/`, the
-//! slashes that a path begins with become one, and dot segments are resolved without leaving the root
-//! (§5.2.4), where a segment's `;parameters` do not hide its dots, nor a run of slashes what lies above.
-//! What has no safe reading is refused: `%5C`, `%00`, a broken escape, a fragment.
+//! `/a/../admin`, `/a/%2e%2e/admin`, `//admin`, `/a\..\admin`, `/a/..;x/admin` and `/%61dmin` all
+//! reach `/admin` in some backend, so a route for `/admin` must match them. [`normalize`] decodes
+//! percent-encoded unreserved characters and uppercases other escapes (RFC 3986 §6.2.2), turns `\`
+//! into `/`, merges leading slashes, and resolves dot segments without leaving the root (§5.2.4). A
+//! dot segment counts even with `;parameters`, and `..` skips repeated slashes. Input without a
+//! safe interpretation is rejected: `%5C`, `%00`, malformed escapes and fragments.
 //!
-//! The back end gets the same segments with their escapes as they came, since a signature may cover
-//! those: [`as_forwarded`].
+//! The backend receives the same segments with their original escapes, which a signature may cover.
+//! See [`as_forwarded`].
 //!
-//! `%2F` is a part of a name to some back ends, as in `/@scope%2Fname`, and a slash to others. It goes on
-//! if neither reading has dot segments, and only if both lead to the same route, for which
-//! [`with_decoded_slashes`] gives the other one.
+//! Some backends treat `%2F` as part of a name, as in `/@scope%2Fname`, and others as a slash. It
+//! is forwarded only if neither interpretation has dot segments and both match the same route.
+//! [`with_decoded_slashes`] returns the second interpretation.
 //!
-//! Parameters of other segments and runs of slashes, as in `/thumb/https://example.org/a.png`, are
-//! forwarded but do not count when matching: [`as_matched`].
+//! Parameters of other segments and repeated slashes, as in `/thumb/https://example.org/a.png`, are
+//! forwarded but ignored for matching. See [`as_matched`].
 
 use std::borrow::Cow;
 
 use crate::BadRequestError;
 
-/// The one spelling of `path` (without its query). Borrowed when it is normal already.
+/// Returns the canonical form of `path`, which excludes the query. Borrows if it is already
+/// canonical.
 ///
 /// # Errors
-/// `EscapeForbidden`, `EscapeInvalid`, `Fragment` or `TargetInvalid`.
+/// Fails with `EscapeForbidden`, `EscapeInvalid`, `Fragment` or `TargetInvalid`.
 pub fn normalize(path: &str) -> Result<Cow<'_, str>, BadRequestError> {
     if is_plain(path.as_bytes()) {
         return Ok(Cow::Borrowed(path));
@@ -40,10 +40,11 @@ pub fn normalize(path: &str) -> Result<Cow<'_, str>, BadRequestError> {
     Ok(if out == path { Cow::Borrowed(path) } else { Cow::Owned(out) })
 }
 
-/// The segments of the [normal](normalize) path as `path` spells them. Borrowed when that is `path`.
+/// Returns the [normalized](normalize) path with its original escapes. Borrows if that equals
+/// `path`.
 ///
 /// # Errors
-/// Those of [`normalize`].
+/// Fails if [`normalize`] does.
 pub fn as_forwarded(path: &str) -> Result<Cow<'_, str>, BadRequestError> {
     if let Cow::Borrowed(path) = normalize(path)? {
         return Ok(Cow::Borrowed(path));
@@ -52,7 +53,7 @@ pub fn as_forwarded(path: &str) -> Result<Cow<'_, str>, BadRequestError> {
     Ok(if out == path { Cow::Borrowed(path) } else { Cow::Owned(out) })
 }
 
-/// The path without dot segments, whose dots may be escaped, and with one slash at its beginning.
+/// Resolves dot segments, including escaped ones, and merges leading slashes.
 fn resolve_dot_segments(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut segments = text.split('/').peekable();
@@ -70,7 +71,7 @@ fn resolve_dot_segments(text: &str) -> String {
                 }
             }
             _ if is_any(&[".", "%2e"]) => {}
-            // Many back ends join slashes before they resolve dots.
+            // Many backends merge slashes before they resolve dots.
             _ if is_any(&["..", ".%2e", "%2e.", "%2e%2e"]) => {
                 out.truncate(out.trim_end_matches('/').rfind('/').unwrap_or(0));
             }
@@ -87,20 +88,20 @@ fn resolve_dot_segments(text: &str) -> String {
     out
 }
 
-/// Whether nothing is left to resolve: no dot segment, and one slash at the beginning.
+/// Returns whether `path` has no dot segments and at most one leading slash.
 fn is_resolved(path: &str) -> bool {
     let mut names = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
     !path.starts_with("//") && !names.any(|name| matches!(name, "." | ".."))
 }
 
-/// The normal path as back ends read it that take `%2F` for a slash, if they read another one.
+/// Returns the normalized `path` with each `%2F` decoded to a slash, or `None` if it has none.
 #[must_use]
 pub fn with_decoded_slashes(path: &str) -> Option<String> {
     path.contains("%2F").then(|| path.replace("%2F", "/"))
 }
 
-/// The path as rules compare it: every segment without its `;parameters`, and without the segments
-/// that are empty or held nothing else, which some back ends skip.
+/// Returns the path used for route matching. Drops `;parameters` and then empty segments, which
+/// some backends skip.
 #[must_use]
 pub fn as_matched(path: &str) -> Cow<'_, str> {
     if !path.contains(';') && !path.contains("//") {
@@ -118,15 +119,16 @@ pub fn as_matched(path: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Whether `path` lies at or below `prefix`, by whole segments: `/a` covers `/a`, `/a/` and
-/// `/a/b` but not `/ab`.
+/// Returns whether `path` starts with the whole segments of `prefix`: `/a` matches `/a`, `/a/` and
+/// `/a/b`, but not `/ab`.
 #[must_use]
 pub fn has_path_prefix(path: &str, prefix: &str) -> bool {
     let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
     path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Whether nothing in the path needs a second look. One pass, no branches that miss.
+/// Returns whether `path` clearly needs no normalization. This is the fast path: one pass with
+/// predictable branches.
 fn is_plain(path: &[u8]) -> bool {
     let mut previous = 0;
     for &byte in path {

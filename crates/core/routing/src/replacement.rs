@@ -1,33 +1,32 @@
-//! Whether requests may wait for a service that nobody serves.
+//! Decides whether requests may wait for a service without ready instances.
 //!
-//! A service that owns a port or data has one instance at a time, so between the end of one and the
-//! readiness of the next there is nobody to send a request to. Who asks then had better wait. But
-//! who asks a service that is stopped, or whose new instance keeps failing, must hear so at once. What
-//! stands in the store tells the two apart: of each place among the service's instances that is still
-//! wanted, the newest holder is an [`UnreadyInstance`] while it takes no requests.
+//! A service that owns a port or data runs one instance at a time, so it has no endpoint while that
+//! instance is replaced. Requests should wait out this gap, but fail fast if the service is stopped
+//! or its new instance keeps failing. The [`UnreadyInstance`] of each desired slot, built from the
+//! store, distinguishes the two cases.
 //!
-//! A service that only begins looks the same. So the proxy lets nobody wait unless the service was
-//! served shortly before.
+//! A service that starts for the first time looks like a replacement. The proxy therefore holds
+//! requests only if the service recently had an endpoint.
 
-/// The newest instance in one place of a service that is to run, while it takes no requests.
+/// The newest instance in a desired slot, while that instance is not ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnreadyInstance {
-    /// It was asked to end. Since the service is to run, another one follows.
+    /// The instance is being stopped. The service should keep running, so a successor will start.
     pub is_stopping: bool,
-    /// It, or the one before it, ended without being asked.
+    /// The instance or its predecessor exited unexpectedly.
     pub has_failed: bool,
-    /// It has taken requests itself.
+    /// The instance has been ready before.
     pub was_ready: bool,
 }
 
 impl UnreadyInstance {
-    /// Whether its place is about to be served. Exactly one row matches:
+    /// Returns whether the slot is about to have a ready instance. Exactly one row matches:
     ///
-    /// | asked to end | failed | has served | |
+    /// | stopping | failed | was ready | result |
     /// |---|---|---|---|
-    /// | yes | any | any | yes: its successor comes |
-    /// | no | no | no | yes: it is about to start, or starts |
-    /// | no | no | yes | no: it is ill |
+    /// | yes | any | any | yes: a successor follows |
+    /// | no | no | no | yes: it is starting |
+    /// | no | no | yes | no: it is unhealthy |
     /// | no | yes | any | no: it may fail again |
     #[must_use]
     pub fn is_being_replaced(self) -> bool {

@@ -1,36 +1,36 @@
-//! Which length headers of a service's answer go on (RFC 9112 §6, RFC 9110 §8.6).
+//! Decides which length headers of an upstream response are forwarded (RFC 9112 §6, RFC 9110 §8.6).
 //!
-//! The proxy reads an answer by one framing and sends it by another, so the headers that framed it
-//! must not contradict what the client is sent: a `Content-Length` that the service put beside its
-//! chunks would cut the body.
+//! The proxy reframes each response, so the original framing headers must not contradict the new
+//! framing. A `Content-Length` sent along with chunked encoding would truncate the body.
 
 use thiserror::Error;
 
-/// What becomes of an answer's `Content-Length`. `Transfer-Encoding` ends here in any case.
+/// The action to take on a response's `Content-Length`. `Transfer-Encoding` is always removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseFraming {
-    /// It is removed: the answer was framed otherwise, or may not have one.
+    /// Remove the header: the response used another framing, or must not have a length.
     Drop,
-    /// It goes on as it is, if there is one.
+    /// Forward the header unchanged, if present.
     Keep,
-    /// It was repeated, and goes on once.
+    /// Forward one copy of a repeated header.
     Deduplicate,
 }
 
-/// Why an answer can't be passed on.
+/// A response's framing prevents forwarding it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ResponseFramingError {
-    /// The body is in a coding that only holds up to here, and that nobody asked for.
-    #[error("its transfer-encoding is not just `chunked`")]
+    /// The body uses a hop-by-hop transfer coding that the proxy did not request.
+    #[error("unsupported transfer-encoding; only `chunked` is accepted")]
     UnsupportedCoding,
 }
 
 impl ResponseFraming {
-    /// Judges an answer with `status` by its `Transfer-Encoding` lines and the number of its
-    /// `Content-Length` lines. The library has read the body's length and found the lines agree.
+    /// Classifies a response by its status, `Transfer-Encoding` values and number of
+    /// `Content-Length` headers. hyper has already checked that repeated lengths agree.
     ///
     /// # Errors
-    /// When the body is coded in a way that the client would not be told of.
+    /// Fails if the body has a transfer coding other than `chunked`, which the client would not
+    /// know about.
     pub fn from_headers<'a>(
         status: u16,
         mut codings: impl Iterator<Item = &'a [u8]>,

@@ -1,22 +1,21 @@
 //! A route: the hosts and path that it matches, and its weighted targets.
 
-/// A way from a listener to clusters.
+/// Maps a host and a path prefix to weighted clusters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpRoute {
-    /// What its app calls it; empty for the address of a service itself.
+    /// The name in the manifest, or empty for a service's own address.
     pub name: String,
-    /// The hosts it answers to.
     pub host: HostPattern,
-    /// The path prefix it answers to, by whole segments.
+    /// The path prefix, matched by whole segments.
     pub path: String,
     pub targets: Vec<RouteTarget>,
-    /// `None` for as long as both sides like.
+    /// `None` means no limit.
     pub timeout: Option<crate::RouteTimeout>,
 }
 
 impl HttpRoute {
-    /// The target for a request that drew `random`: each gets its weight's share of all numbers.
-    /// `None` when all weights are zero.
+    /// Uses `random` to pick a target with a probability proportional to its weight. Returns `None`
+    /// if all weights are zero.
     #[must_use]
     pub fn pick(&self, random: u64) -> Option<ClusterIndex> {
         if let [only] = &*self.targets
@@ -25,7 +24,7 @@ impl HttpRoute {
             return Some(only.cluster);
         }
         let total: u64 = self.targets.iter().map(|target| u64::from(target.weight)).sum();
-        // Scales by the high half of the product: even, and without a division.
+        // The high half of the product maps `random` uniformly to `0..total` without a division.
         let mut point = ((u128::from(random) * u128::from(total)) >> 64) as u64;
         for target in &self.targets {
             match point.checked_sub(u64::from(target.weight)) {
@@ -40,27 +39,26 @@ impl HttpRoute {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteTarget {
     pub cluster: ClusterIndex,
-    /// Its share among the route's targets.
+    /// The weight relative to the route's other targets.
     pub weight: u32,
 }
 
-/// A cluster's place in its configuration.
+/// An index into a configuration's clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterIndex(pub usize);
 
-/// The hosts a route answers to.
+/// The hosts that a route matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostPattern {
     Any,
-    /// This one, in lower case.
+    /// One host, in lowercase.
     Exact(String),
-    /// Every host below this one: `*.` and the suffix, which is in lower case and has no dot
-    /// before it.
+    /// `*.suffix`. Holds the lowercase suffix without its leading dot.
     Subdomains(String),
 }
 
 impl HostPattern {
-    /// Reads `*`, `*.suffix` or a host.
+    /// Parses `*`, `*.suffix` or a host name.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let text = text.to_ascii_lowercase();
@@ -71,7 +69,7 @@ impl HostPattern {
         }
     }
 
-    /// Whether it covers `host`, in lower case and without a port.
+    /// Returns whether the pattern matches `host`, which must be lowercase and have no port.
     #[must_use]
     pub fn matches(&self, host: &str) -> bool {
         match self {

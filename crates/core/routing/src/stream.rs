@@ -1,17 +1,18 @@
-//! Which messages are streams, that may have nothing to say for as long as they like.
+//! Recognizes streaming messages, which may stay idle indefinitely.
 
 use crate::is_grpc;
 
-/// Whether one of the media types is that of a stream: events for a browser, or gRPC, whose callers set
-/// deadlines of their own. `media_types` is the value of `Content-Type` or `Accept`.
+/// Returns whether a `Content-Type` or `Accept` value lists server-sent events or gRPC. gRPC
+/// clients set their own deadlines.
 #[must_use]
 pub fn is_stream(media_types: &[u8]) -> bool {
     let mut media_types = media_types.split(|&byte| byte == b',');
     media_types.any(|media_type| is_event_stream(media_type) || is_grpc(media_type))
 }
 
-/// Whether an answer of this `Content-Type` has no end by itself, and may be ended at any time: its client
-/// asks again, as browsers do for events. What a POST streams, such as a model's words, has an end.
+/// Returns whether a response never ends by itself and is safe to close at any time, because the
+/// client reconnects. This holds for server-sent events fetched with GET. A stream that responds to
+/// a POST, such as LLM output, is finite.
 #[must_use]
 pub fn is_endless(method: &str, content_type: &[u8]) -> bool {
     method == "GET" && is_event_stream(content_type)

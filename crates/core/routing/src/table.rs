@@ -1,8 +1,8 @@
 //! Finds the route of a request.
 //!
-//! A route answers to a host and a path prefix. Of those that answer, the one with the most
-//! specific host wins (exact, then the longest suffix, then any), and among these the longest
-//! path, as in the Kubernetes Gateway API; at a tie the first one given.
+//! A route matches a host and a path prefix. As in the Kubernetes Gateway API, the most specific
+//! host wins (exact, then longest suffix, then any), and then the longest path. Ties go to the
+//! first route.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::path::{as_matched, has_path_prefix, with_decoded_slashes};
 use crate::{BadRequestError, HostPattern, HttpRoute};
 
-/// Routes, arranged for looking up.
+/// Routes indexed by host pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteTable {
     exact: BTreeMap<String, Vec<HttpRoute>>,
@@ -37,14 +37,14 @@ impl RouteTable {
         let groups =
             table.exact.values_mut().chain(table.by_suffix.iter_mut().map(|(_, group)| group));
         for group in groups.chain([&mut table.any]) {
-            // Stable, so that the first of equals stays first.
+            // The sort is stable, so ties go to the first route.
             group.sort_by_key(|route| Reverse(route.path.trim_end_matches('/').len()));
         }
         table
     }
 
-    /// The route for `host`, in lower case and without a port, and `path`, as it
-    /// [is matched](crate::as_matched).
+    /// Returns the best route. `host` must be lowercase and have no port, and `path` must come from
+    /// [`as_matched`](crate::as_matched).
     #[must_use]
     pub fn find(&self, host: &str, path: &str) -> Option<&HttpRoute> {
         let exact = self.exact.get(host);
@@ -57,10 +57,10 @@ impl RouteTable {
         groups.find_map(|routes| routes.iter().find(|route| matches_path(route, path)))
     }
 
-    /// Refuses a normal `path` that was found to lead to `route`, and would lead elsewhere if `%2F` were a slash.
+    /// Checks that the normalized `path` still matches `route` if `%2F` is read as a slash.
     ///
     /// # Errors
-    /// When it would.
+    /// Fails if it then matches another route, or none.
     pub fn check_slashes(
         &self,
         host: &str,
@@ -74,14 +74,15 @@ impl RouteTable {
         }
     }
 
-    /// Every route. Of those that answer to a request, the first one wins.
+    /// Returns all routes in order of precedence.
     pub fn routes(&self) -> impl Iterator<Item = &HttpRoute> {
         let by_suffix = self.by_suffix.iter().flat_map(|(_, routes)| routes);
         self.exact.values().flatten().chain(by_suffix).chain(&self.any)
     }
 }
 
-/// `OPTIONS *` asks the whole host, which is what a route for `/` serves.
+/// Returns whether `route` matches `path`. `OPTIONS *` addresses the whole host, so it counts as
+/// `/`.
 fn matches_path(route: &HttpRoute, path: &str) -> bool {
     has_path_prefix(if path == "*" { "/" } else { path }, &route.path)
 }
@@ -135,7 +136,7 @@ mod tests {
         assert_eq!(find(&table, "b", "/x"), None);
     }
 
-    /// Every route that answers, best by the rule as it is told.
+    /// A simple reference implementation of `RouteTable::find`.
     fn reference_find(routes: &[HttpRoute], host: &str, path: &str) -> Option<String> {
         let segments = |text: &str| -> Vec<String> {
             text.split('/').filter(|s| !s.is_empty()).map(str::to_owned).collect()

@@ -1,15 +1,16 @@
-//! What a route's time limits.
+//! Route timeouts.
 
 use std::time::Duration;
 
-/// How long a request may take. [Streams](crate::is_stream) and WebSockets have no limit.
+/// A time limit for requests. [Streams](crate::is_stream) and WebSockets are exempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RouteTimeout {
-    /// How long nothing may move, of the request or of its answer.
+    /// Limits the time without progress on either the request or the response.
     Idle(Duration),
-    /// How long nothing may move while the request's body is incomplete. The answer may take any time.
+    /// Limits the time without progress while the request body is incomplete. The response has no
+    /// limit.
     Upload(Duration),
-    /// From the head of the request to the last byte of its answer.
+    /// Limits the time from the request head to the last byte of the response.
     Total(Duration),
 }
 

@@ -1,21 +1,22 @@
-//! Where a request stands in its trace: the header `traceparent` (W3C Trace Context §3.2).
+//! Parses and formats the `traceparent` header (W3C Trace Context §3.2).
 
-/// What the header says.
+/// The contents of a `traceparent` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The trace; never all zeros.
+    /// The trace ID. Never all zeros.
     pub trace: [u8; 16],
-    /// Who sent the request: its span, never all zeros.
+    /// The sender's span ID. Never all zeros.
     pub span: [u8; 8],
-    /// Whether whoever sent it may have recorded it.
+    /// Whether the sender may have recorded the request.
     pub is_sampled: bool,
 }
 
 impl TraceContext {
-    /// How long the header is.
+    /// The length of the header value, in bytes.
     pub const LENGTH: usize = 55;
 
-    /// Reads a header, also one of a later version. `None` for one that is to be ignored.
+    /// Parses a header value of version 00 or later. Returns `None` if it is invalid and must be
+    /// ignored.
     #[must_use]
     pub fn parse(value: &[u8]) -> Option<Self> {
         let (fields, rest) = value.split_at_checked(Self::LENGTH)?;
@@ -43,7 +44,7 @@ impl TraceContext {
     }
 }
 
-/// Lower-case digits only, as the standard says.
+/// Decodes hex digits, which the standard requires to be lowercase.
 fn decode_hex<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
     let digit = |digit: u8| match digit {
         b'0'..=b'9' => Some(digit - b'0'),
@@ -69,7 +70,7 @@ fn encode_hex(bytes: &[u8], digits: &mut [u8]) {
 mod tests {
     use super::*;
 
-    /// The example of the standard.
+    /// The example from the standard.
     const HEADER: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]

@@ -1,4 +1,4 @@
-//! Proxies in front of the gateway whose word about the client counts.
+//! Proxies in front of the gateway whose forwarding headers are trusted.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -6,24 +6,24 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-/// Addresses and networks, as in `127.0.0.1, 10.0.0.0/8`. Written as they are read; empty for nobody.
+/// A list of addresses and networks, such as `127.0.0.1, 10.0.0.0/8`. An empty list trusts no peer.
+/// The `Display` output parses back to the same value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrustedProxies(Vec<IpNetwork>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct IpNetwork {
     address: IpAddr,
-    /// How many bits from the front must be the same.
     prefix_len: u8,
 }
 
-/// What is neither an address nor a network.
+/// A list entry is neither an IP address nor a network.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("`{0}` is no address, such as 127.0.0.1, and no network, such as 10.0.0.0/8")]
+#[error("`{0}` is not an IP address (such as 127.0.0.1) or a network (such as 10.0.0.0/8)")]
 pub struct TrustedProxiesError(String);
 
 impl TrustedProxies {
-    /// Whether what comes from `peer` is believed.
+    /// Returns whether `peer` is trusted.
     #[must_use]
     pub fn contains(&self, peer: IpAddr) -> bool {
         let peer = peer.to_canonical();
@@ -101,11 +101,7 @@ mod tests {
         ] {
             let proxies: TrustedProxies = list.parse().unwrap();
             assert_eq!(proxies.contains(peer.parse().unwrap()), expected, "{peer} in {list:?}");
-            assert_eq!(
-                proxies.to_string().parse(),
-                Ok(proxies),
-                "{list:?} is written as it is read"
-            );
+            assert_eq!(proxies.to_string().parse(), Ok(proxies), "{list:?} should round-trip");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Finds an initial window above 2^31-1 in the bytes of an HTTP/2 client.
 //!
-//! Such a setting is a `FLOW_CONTROL_ERROR` (RFC 9113 §6.5.2), but the HTTP library reports it as a
-//! `PROTOCOL_ERROR`. So the check makes the setting valid, and the caller gives the library
+//! Such a setting is a `FLOW_CONTROL_ERROR` (RFC 9113 §6.5.2), but h2 reports it as a
+//! `PROTOCOL_ERROR`. So the check makes the setting valid, and the caller gives h2
 //! [`WindowCheck::OVERFLOW`] in place of everything after that frame.
 
 const PREFACE_SIZE: usize = 24;
@@ -10,13 +10,13 @@ const SETTING_SIZE: usize = 6;
 const SETTINGS: u8 = 4;
 const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
 
-/// Follows the frames of one connection, from its preface on, through reads of any size.
+/// Scans one connection's frames incrementally, starting at the preface.
 #[derive(Clone, Debug)]
 pub struct WindowCheck {
     /// The frame head or the setting that is being read.
     field: [u8; HEAD_SIZE],
     filled: usize,
-    /// The bytes until the next frame head.
+    /// The number of bytes until the next frame head.
     remaining: usize,
     is_in_settings: bool,
     is_too_large: bool,
@@ -40,7 +40,7 @@ impl WindowCheck {
     /// if data is sent between them.
     pub const OVERFLOW: [[u8; 13]; 3] = [[0, 0, 4, 8, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]; 3];
 
-    /// Reads on. `Some(n)`: a frame with too large a window ends after `n` of these bytes.
+    /// Scans `bytes`. Returns `Some(n)` if a frame with an oversized window ends after `n` of them.
     pub fn advance(&mut self, bytes: &mut [u8]) -> Option<usize> {
         let mut offset = 0;
         while offset < bytes.len() {
@@ -68,7 +68,7 @@ impl WindowCheck {
         if self.filled == 0 {
             let [high, middle, low, kind, ..] = self.field;
             self.remaining = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
-            // The library refuses settings of another length.
+            // h2 rejects a SETTINGS frame of any other length.
             self.is_in_settings = kind == SETTINGS && self.remaining.is_multiple_of(SETTING_SIZE);
         }
     }

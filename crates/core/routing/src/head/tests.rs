@@ -4,7 +4,7 @@ fn inspect(head: &str) -> Result<RequestHead, BadRequestError> {
     inspect_head(head.as_bytes(), HeadLimits::default())
 }
 
-/// The refusal of a POST with these header lines, which come after its host.
+/// Inspects a POST that has these header lines after its `Host`.
 fn inspect_post(lines: &str) -> Result<BodyLength, BadRequestError> {
     inspect(&format!("POST / HTTP/1.1\r\nHost: a\r\n{lines}\r\n")).map(|head| head.body)
 }

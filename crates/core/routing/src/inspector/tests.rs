@@ -87,7 +87,7 @@ fn rejects_oversized_head() {
     assert_eq!(new_inspector().inspect(text.as_bytes()), expected);
 }
 
-/// Feeds `text` cut at `cuts` and returns everything released and how it ended.
+/// Feeds `text` in pieces split at `cuts`. Returns the released bytes and the final status.
 fn feed(text: &[u8], cuts: &[usize]) -> (Vec<u8>, InspectorStatus) {
     let mut inspector = new_inspector();
     let (mut released, mut pending, mut status) =
@@ -120,7 +120,8 @@ proptest! {
         let (whole, verdict) = feed(text.as_bytes(), &[]);
         let (pieces, piecewise) = feed(text.as_bytes(), &cuts);
         prop_assert_eq!(verdict, piecewise);
-        // A malformed body is noticed mid-chunk, so more or less of it may be out by then.
+        // A malformed body is detected mid-chunk, so the amount already released depends on the
+        // cuts.
         if !matches!(verdict, InspectorStatus::InvalidBody(_)) {
             prop_assert_eq!(whole, pieces);
         }

@@ -115,8 +115,8 @@ fn prefixes_cover_whole_segments() {
     }
 }
 
-/// The rules one after the other over whole lists, as one would explain them; what is doubled is
-/// joined, as back ends may do it.
+/// A simple reference implementation of `normalize`. It also merges repeated slashes, as backends
+/// may.
 fn reference_normalize(path: &str) -> Option<String> {
     let mut text = path.replace('\\', "/");
     let upper = text.to_ascii_uppercase();
@@ -167,7 +167,7 @@ fn join_slashes(path: &str) -> String {
 proptest! {
     #[test]
     fn matches_reference_implementation(path in "[/\\\\]([a.;/\\\\]|%2e|%2E|%61|%3b|%2f|%00|%zz|%5){0,12}") {
-        // A `+` is a digit to `from_str_radix`; the alphabet above has none.
+        // `from_str_radix` accepts `+`, but the pattern above generates none.
         let joined = normalize(&path).ok().map(|path| join_slashes(&path));
         prop_assert_eq!(joined, reference_normalize(&path));
     }
