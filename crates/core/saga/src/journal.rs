@@ -1,83 +1,82 @@
-//! What is stored of a saga: enough to go on anywhere.
+//! The durable state of a saga, from which any driver can resume it.
 
-/// What has failed so often in a row is shown to people, and tried on.
+/// The number of consecutive failures after which a step is reported as stuck. Retries continue.
 pub const STUCK_AFTER: u32 = 10;
 
-/// What is stored of a saga. Times are in milliseconds since the Unix epoch.
+/// The durable state of a saga. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SagaJournal {
-    /// When it began.
     pub started_ms: u64,
-    /// Why it is being undone, or was given up, if that is so.
+    /// Set once the saga is being undone or was given up.
     pub abort_reason: Option<AbortReason>,
-    /// Whether it was restored from a backup and waits for an operator's decision.
+    /// Whether the saga was restored from a backup and waits for an operator's decision.
     pub is_restored: bool,
-    /// When an operator resumed it after a restore. The deadline counts from then, and any step may have been
-    /// attempted between the backup and the restore.
+    /// The time at which an operator resumed the saga after a restore. The deadline counts from
+    /// then, and any step may have been attempted between the backup and the restore.
     pub resumed_ms: Option<u64>,
     pub steps: Vec<StepEntry>,
 }
 
-/// Why a saga is undone, or goes on no more.
+/// The reason that a saga stopped moving forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AbortReason {
-    /// Somebody gave it up: it ends as it is.
+    /// An operator ended the saga without undoing it.
     GivenUp,
-    /// Its deadline has passed.
     DeadlineExceeded,
-    /// This step was refused.
+    /// The step with this index was refused.
     Refused(usize),
-    /// Somebody wanted it.
     UndoRequested,
 }
 
+/// The durable state of one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StepEntry {
     pub stage: StepStage,
-    /// How often in a row its present stage has failed.
+    /// Consecutive failures in the current stage.
     pub failures: u32,
-    /// When it is tried again at the earliest.
+    /// The earliest time of the next attempt.
     pub next_ms: u64,
-    /// Since when it is in this stage.
+    /// The time at which the step entered its current stage.
     pub since_ms: u64,
-    /// Whether nobody has been there for a while to be asked.
+    /// Whether the step's service has been unavailable for several attempts.
     pub is_unavailable: bool,
-    /// Whether only a person can say how it goes on.
+    /// Whether the step waits for an operator's decision.
     pub is_held: bool,
     /// Whether the saga has made no progress at this step for as long as its deadline. The step continues.
     pub is_overdue: bool,
-    /// Whether it may have been done before it was skipped, or, if it is waiting, before a restore.
+    /// Whether the step may have taken effect before it was skipped or, if it is waiting, before a
+    /// restore.
     pub may_be_done: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StepStage {
     Done,
-    /// Nobody knows whether it was done, and there is nobody to undo it.
+    /// The step may have taken effect, and has no undo.
     Unknown,
-    /// It may have been asked for, and may have been done.
+    /// The request may have been sent, and may have taken effect.
     Running,
-    /// It can be asked for, and was not. Only a pivot stays there, while nobody is there to do it.
+    /// The step can start, but no request was delivered. Only a pivot stays here, while its service
+    /// is unavailable.
     Ready,
-    /// It was refused: nothing was done.
+    /// The step was refused and had no effect.
     Refused,
-    /// Somebody decided that it need not be done, or undone.
+    /// An operator skipped the step or its undo.
     Skipped,
-    /// It is to be undone, and somebody may have been asked to.
+    /// The step must be undone. The undo request may have been sent.
     Undoing,
     Undone,
-    /// Others come first.
+    /// The step waits for its dependencies.
     #[default]
     Waiting,
 }
 
 impl StepEntry {
-    /// The beginning of a stage.
     pub(crate) fn new(stage: StepStage, now_ms: u64) -> Self {
         Self { stage, since_ms: now_ms, ..Self::default() }
     }
 
-    /// Whether it needs a person, or a service that works again.
+    /// Whether the step needs an operator, or needs its service to recover.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
         self.is_held || self.is_unavailable || self.is_overdue || self.failures >= STUCK_AFTER
@@ -85,12 +84,12 @@ impl StepEntry {
 }
 
 impl StepStage {
-    /// Whether what follows can begin.
+    /// Whether dependent steps can start.
     pub(crate) fn is_finished(self) -> bool {
         matches!(self, Self::Done | Self::Skipped)
     }
 
-    /// Whether nothing is left to undo.
+    /// Whether the step has no pending request or undo.
     pub(crate) fn is_settled(self) -> bool {
         !matches!(self, Self::Running | Self::Ready | Self::Undoing)
     }

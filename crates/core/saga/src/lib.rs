@@ -1,13 +1,15 @@
-//! Sagas: steps that several services do, and undo when a later one can't be done.
+//! The state machine of a saga: steps across several services, which are undone if a later step
+//! fails.
 //!
-//! [`SagaMachine`] is a value. Whoever drives it tells [`step`](SagaMachine::step) what happened, stores the [`SagaJournal`] when it has
-//! changed, and then asks whom the [`SagaOutputs`] name. A driver that dies is followed by one that goes on from the last
-//! journal: it asks again whoever may have been asked. So each step is asked at least once, in an order that holds
-//! across drivers, and services have to know a request again.
+//! [`SagaMachine`] does no I/O. A driver passes inputs to [`step`](SagaMachine::step), stores the
+//! [`SagaJournal`] if it has changed, and then sends the requests in [`SagaOutputs`]. After a
+//! crash, the next driver resumes from the stored journal and repeats every request that may have
+//! been sent. Requests are thus sent at least once, in an order that holds across drivers, and
+//! services must be idempotent.
 //!
-//! Up to the *pivot* a saga can be undone. Past it the only way is forward.
+//! A saga can be undone until it reaches its *pivot* step. After that it only moves forward.
 //!
-//! Not here: what steps are about, what was answered, and how both travel.
+//! Request bodies, response bodies and transport are up to the driver.
 
 mod journal;
 mod machine;

@@ -1,4 +1,4 @@
-//! The state of one saga.
+//! The state transitions of a saga.
 
 mod progress;
 mod restore;
@@ -11,22 +11,22 @@ use crate::plan::millis;
 use crate::undo_order::ready_to_undo;
 use crate::{AbortReason, PlanStep, SagaJournal, SagaPlan, StepEntry, StepKind, StepStage};
 
-/// The first pause when nobody is there to be asked, and the longest.
+/// The initial interval for polling an unavailable service.
 const MIN_POLL_INTERVAL_MS: u64 = 50;
 const MAX_POLL_INTERVAL_MS: u64 = 2000;
-/// After so many looks that is shown to people.
+/// The number of failed polls after which a step is reported as stuck.
 const STUCK_AFTER_POLLS: u32 = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SagaInput {
-    /// Whoever was asked answered, or could not be asked.
+    /// A request completed, or could not be sent.
     Response {
         step: usize,
         direction: StepDirection,
         outcome: StepOutcome,
     },
     Decision(OperatorDecision),
-    /// The [time](Saga::next_timeout) has come.
+    /// The time returned by [`SagaMachine::next_timeout`] has been reached.
     Timeout,
 }
 
@@ -36,51 +36,49 @@ pub enum StepDirection {
     Undo,
 }
 
-/// What came of asking somebody.
+/// The outcome of a [`StepRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepOutcome {
-    /// They left it half done, and only a person can say how it goes on.
+    /// The step was left partly done, and needs an operator's decision.
     Abandoned,
-    /// Nobody was there. So nothing was done.
+    /// The request was not delivered, so it had no effect.
     Unavailable,
-    /// They are at it, and want to be asked again.
+    /// The service is still working on the step, and the request must be repeated.
     InProgress {
-        /// How long they want to be left alone.
         retry_after: Option<Duration>,
     },
     Done,
-    /// They never will, and nothing was done.
+    /// The service refused the request, which had no effect.
     Refused,
     /// Refused, and the service guarantees that no other attempt took effect or will.
     RefusedFinally,
-    /// It may be done or not.
+    /// The request may or may not have taken effect.
     Unknown {
-        /// How long they want to be left alone.
         retry_after: Option<Duration>,
     },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperatorDecision {
-    /// It ends as it is: nothing more is done or undone.
+    /// Ends the saga without doing or undoing any more steps.
     GiveUp,
-    /// What failed is tried again, now.
+    /// Retries the step with this index immediately.
     Retry(usize),
-    /// What was to be done or undone need not be.
+    /// Skips the step with this index, or its undo.
     Skip(usize),
-    /// All is undone.
+    /// Undoes the whole saga.
     Undo,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SagaOutputs {
-    /// Whether the journal has changed. Then it is stored before anybody is asked.
+    /// Whether the journal has changed. If so, the driver must store it before sending any request.
     pub is_changed: bool,
-    /// Whom to ask. Each is to be answered.
+    /// The requests to send. The driver must report an outcome for each.
     pub requests: Vec<StepRequest>,
 }
 
-/// Somebody to be asked.
+/// A request to do or undo a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StepRequest {
     pub step: usize,
@@ -91,32 +89,30 @@ pub struct StepRequest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SagaState {
-    /// All is done.
     Done,
-    /// It ended as it was, since somebody wanted that.
+    /// An operator ended the saga without undoing it.
     GivenUp,
-    /// It goes on by itself.
     Running,
-    /// It needs a person, or a service that works again.
+    /// The saga needs an operator, or needs a service to recover.
     Stuck,
-    /// All is undone.
     Undone,
 }
 
-/// What is known of a step while its driver lives.
+/// The in-memory state of a step, which is lost when the driver restarts.
 #[derive(Clone, Copy, Debug, Default)]
 struct CallState {
-    /// Somebody was asked for this, and has not answered.
+    /// The direction of the request in flight.
     in_flight: Option<StepDirection>,
-    /// All that were asked in this stage were asked by this driver, and nobody was there.
+    /// Whether this driver made all attempts of the current stage, and none was delivered.
     is_undelivered: bool,
-    /// All that were asked to do it were asked by this driver, and said whether it was done.
+    /// Whether this driver made all attempts to do the step, and none had an unknown outcome.
     is_certain: bool,
-    /// How often in a row nobody was there, and when to look again.
+    /// Consecutive attempts that found the service unavailable.
     failed_polls: u32,
     next_poll_ms: u64,
 }
 
+/// The state machine of one saga.
 #[derive(Clone, Debug)]
 pub struct SagaMachine {
     plan: Arc<SagaPlan>,
@@ -125,7 +121,7 @@ pub struct SagaMachine {
 }
 
 impl SagaMachine {
-    /// One that begins now.
+    /// Creates a saga that starts at `now_ms`.
     #[must_use]
     pub fn new(plan: Arc<SagaPlan>, now_ms: u64) -> Self {
         let steps = vec![StepEntry::new(StepStage::Waiting, now_ms); plan.steps.len()];
@@ -136,10 +132,10 @@ impl SagaMachine {
         )
     }
 
-    /// One that goes on from its journal.
+    /// Resumes a saga from its stored journal.
     ///
     /// # Panics
-    /// When the journal is of another plan.
+    /// Panics if the journal and the plan have different numbers of steps.
     #[must_use]
     pub fn resume(plan: Arc<SagaPlan>, journal: SagaJournal) -> Self {
         assert_eq!(plan.steps.len(), journal.steps.len(), "each step has an entry");
@@ -147,18 +143,18 @@ impl SagaMachine {
         Self { plan, journal, calls }
     }
 
-    /// Goes on from a journal that somebody else has written. Who was asked still answers.
+    /// Adopts a journal that another writer stored. Requests in flight are still awaited.
     ///
     /// # Panics
-    /// When the journal is of another plan.
+    /// Panics if the journal and the plan have different numbers of steps.
     pub fn replace_journal(&mut self, journal: SagaJournal) {
         assert_eq!(self.plan.steps.len(), journal.steps.len(), "each step has an entry");
         self.journal = journal;
         self.calls.iter_mut().for_each(|call| call.next_poll_ms = 0);
     }
 
-    /// Takes note again of an answer that the journal which is [followed](Self::follow) lacks. Whoever was asked since
-    /// that answer is still waited for.
+    /// Reapplies a response that the journal passed to [`replace_journal`](Self::replace_journal)
+    /// lacks. A request sent since that response stays in flight.
     pub fn replay_response(
         &mut self,
         now_ms: u64,
@@ -167,31 +163,32 @@ impl SagaMachine {
         outcome: StepOutcome,
     ) {
         let call = self.calls[step];
-        // Somebody may be there by now.
+        // `Unavailable` is stale if a newer request is in flight, because that one may be
+        // delivered.
         if outcome != StepOutcome::Unavailable || call.in_flight.is_none() {
             self.on_response(now_ms, step, direction, outcome);
             self.calls[step] = call;
         }
     }
 
-    /// Looks whether somebody is there for a step no sooner than then: many sagas may wait for the same service.
+    /// Delays the next poll of a step's unavailable service until `at_ms`, because many sagas may
+    /// wait for that service.
     pub fn defer_poll(&mut self, step: usize, at_ms: u64) {
         let call = &mut self.calls[step];
         call.next_poll_ms = call.next_poll_ms.max(at_ms);
     }
 
-    /// Looks at the next [`step`](Self::step): somebody is there again.
+    /// Makes the next [`step`](Self::step) poll the step's service, which is available again.
     pub fn poll_now(&mut self, step: usize) {
         self.calls[step].next_poll_ms = 0;
     }
 
-    /// What is to be stored.
     #[must_use]
     pub fn journal(&self) -> &SagaJournal {
         &self.journal
     }
 
-    /// Takes note of `input`, and says what is to be done now.
+    /// Applies `input`, advances the saga and returns the work for the driver.
     pub fn step(&mut self, now_ms: u64, input: SagaInput) -> SagaOutputs {
         let before = self.journal.clone();
         self.adjust_for_clock_rewind(now_ms);
@@ -205,7 +202,8 @@ impl SagaMachine {
         SagaOutputs { is_changed: self.journal != before, requests }
     }
 
-    /// Takes note of `input` for somebody else, who drives the saga and finds it in the journal.
+    /// Records `input` in the journal without advancing the saga. The driver acts on it when it
+    /// reads the journal.
     pub fn apply(&mut self, now_ms: u64, input: SagaInput) {
         match input {
             SagaInput::Response { step, direction, outcome } => {
@@ -222,7 +220,7 @@ impl SagaMachine {
         }
     }
 
-    /// When something is due that waits for nothing but time, in milliseconds since the Unix epoch.
+    /// Returns the time of the next timer, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn next_timeout(&self) -> Option<u64> {
         if self.journal.is_restored {
@@ -233,13 +231,12 @@ impl SagaMachine {
         self.undo_deadline_ms().into_iter().chain(wakes).chain(requests).min()
     }
 
-    /// When its deadline has it undone, while that can happen.
+    /// Returns the deadline, as long as it can still undo the saga.
     #[must_use]
     pub fn undo_deadline_ms(&self) -> Option<u64> {
         self.deadline_ms().filter(|_| self.can_auto_undo() && self.state() != SagaState::Done)
     }
 
-    /// How it stands.
     #[must_use]
     pub fn state(&self) -> SagaState {
         let SagaJournal { abort_reason, steps, .. } = &self.journal;
@@ -257,7 +254,7 @@ impl SagaMachine {
         }
     }
 
-    /// Whether it goes forward, and all can still be undone.
+    /// Whether the saga is moving forward and can still be undone without an operator.
     #[must_use]
     pub fn can_auto_undo(&self) -> bool {
         self.journal.abort_reason.is_none()
@@ -266,8 +263,9 @@ impl SagaMachine {
             && !self.is_pivot_in_doubt()
     }
 
-    /// Whether a person can have it undone: it is not being undone, and its pivot is known not to be done.
-    /// After a restore, the operator decides about a pivot that had not started at the backup.
+    /// Whether an operator can undo the saga: it is not being undone, and its pivot is known not to
+    /// be done. After a restore, the operator decides about a pivot that had not started at the
+    /// backup.
     #[must_use]
     pub fn can_be_undone(&self) -> bool {
         let pivot = self.plan.pivot().map(|step| self.journal.steps[step].stage);
@@ -280,8 +278,8 @@ impl SagaMachine {
             )
     }
 
-    /// Returns the pivot if it is held because it was refused after an attempt with an unknown outcome. No request is
-    /// in flight then, and [`OperatorDecision::Undo`] confirms the refusal.
+    /// Returns the pivot if it is held because it was refused after an attempt with an unknown
+    /// outcome. No request is in flight then, and [`OperatorDecision::Undo`] confirms the refusal.
     #[must_use]
     pub fn unconfirmed_refusal(&self) -> Option<usize> {
         self.plan.pivot().filter(|pivot| {
@@ -289,7 +287,8 @@ impl SagaMachine {
         })
     }
 
-    /// Whether a request that has not been sent yet is still needed. If not, the driver reports [`StepOutcome::Unavailable`].
+    /// Whether a request that has not been sent yet is still needed. If not, the driver reports
+    /// [`StepOutcome::Unavailable`].
     #[must_use]
     pub fn needs(&self, request: StepRequest) -> bool {
         let stage = self.journal.steps[request.step].stage;
@@ -306,14 +305,13 @@ impl SagaMachine {
         stage.is_settled() && !is_done && !self.is_skipped_in_doubt(step)
     }
 
-    /// Whether a step was skipped that may have been done, and that undoing the saga is about.
+    /// Whether a skipped step may have had an effect that matters when the saga is undone.
     fn is_skipped_in_doubt(&self, step: usize) -> bool {
         let (spec, entry) = (&self.plan.steps[step], &self.journal.steps[step]);
         entry.may_be_done && (spec.can_undo || spec.kind == StepKind::Call)
     }
 
-    /// Moves all times by as much as the clock was set back since the journal was written. So pauses stay as long as they
-    /// are.
+    /// Shifts all times back if the clock is behind the journal, so that delays keep their length.
     fn adjust_for_clock_rewind(&mut self, now_ms: u64) {
         let ahead_ms = self.last_progress_ms().saturating_sub(now_ms);
         if ahead_ms > 0 {
@@ -321,7 +319,7 @@ impl SagaMachine {
         }
     }
 
-    /// Moves all times, after the wall clock was set by as much.
+    /// Shifts all times after the wall clock jumped by `by_ms`.
     pub fn shift(&mut self, by_ms: i64) {
         let SagaJournal { started_ms, resumed_ms, steps, .. } = &mut self.journal;
         let times = steps.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.next_ms]);
@@ -340,7 +338,7 @@ impl SagaMachine {
         Some(start_ms.saturating_add(millis(deadline)))
     }
 
-    /// When a step has slept enough, or what it expects is late.
+    /// Returns the time at which a step's sleep ends or its wait becomes overdue.
     fn wake_at_ms(&self, step: usize) -> Option<u64> {
         let StepEntry { stage, since_ms, is_held, .. } = self.journal.steps[step];
         match self.plan.steps[step].kind {
@@ -391,7 +389,7 @@ impl SagaMachine {
                 self.on_failure(now_ms, step, outcome)
             }
             (StepStage::Undoing, StepDirection::Undo, _) => self.on_failure(now_ms, step, outcome),
-            // Somebody has decided meanwhile, or it is about to be undone.
+            // A decision made the response obsolete, or the step is about to be undone.
             _ => {}
         }
     }
@@ -419,7 +417,7 @@ impl SagaMachine {
         }
     }
 
-    /// What is not done need not be undone. But an earlier attempt may have done it.
+    /// Handles a refused step. It needs an undo only if an earlier attempt may have taken effect.
     fn refuse(&mut self, now_ms: u64, step: usize) {
         let PlanStep { kind, can_undo, .. } = self.plan.steps[step];
         let is_certain = kind != StepKind::Call || self.calls[step].is_certain;
@@ -441,7 +439,7 @@ impl SagaMachine {
                     + (MIN_POLL_INTERVAL_MS << call.failed_polls.min(6)).min(MAX_POLL_INTERVAL_MS);
                 call.failed_polls += 1;
                 entry.is_unavailable |= call.failed_polls >= STUCK_AFTER_POLLS;
-                // So nothing keeps the saga from being undone.
+                // An undelivered pivot must not keep the saga from being undone.
                 if spec.is_pivot && call.is_undelivered {
                     entry.stage = StepStage::Ready;
                 }
@@ -456,7 +454,7 @@ impl SagaMachine {
                 entry.next_ms = now_ms + spec.retry_delay_ms(entry.failures, retry_after, seed);
             }
             StepOutcome::Done | StepOutcome::Refused | StepOutcome::RefusedFinally => {
-                unreachable!("these are no failures")
+                unreachable!("the outcome is not a failure")
             }
         }
     }
@@ -465,9 +463,10 @@ impl SagaMachine {
         self.resume_restored(now_ms);
         for step in 0..self.plan.steps.len() {
             match self.journal.steps[step].stage {
-                // Nobody was asked.
+                // No request was delivered.
                 StepStage::Ready => self.enter(now_ms, step, StepStage::Waiting),
-                // Unlike an undo that a person skips, nobody has seen to this one.
+                // Unlike an undo that an operator skipped, an interrupted undo is still
+                // outstanding.
                 StepStage::Running | StepStage::Undoing => {
                     self.skip(now_ms, step);
                     self.journal.steps[step].may_be_done = true;
@@ -511,7 +510,7 @@ impl SagaMachine {
         self.journal.steps[step] = StepEntry::new(stage, now_ms);
     }
 
-    /// Begins what can begin, unless it is too late.
+    /// Starts the steps whose dependencies have finished, unless the deadline has passed.
     fn advance(&mut self, now_ms: u64) {
         let is_late = self.deadline_ms().is_some_and(|deadline_ms| deadline_ms <= now_ms);
         if is_late && self.can_auto_undo() && self.state() != SagaState::Done {
@@ -548,8 +547,8 @@ impl SagaMachine {
         }
     }
 
-    /// Has everything undone that was done, or may have been, also when somebody skipped it since. Whoever is at work on a
-    /// step is heard out first: nobody undoes what is being done.
+    /// Schedules an undo for every step that may have taken effect, including skipped steps. A call
+    /// in flight is awaited first, so that its undo cannot overtake it.
     fn roll_back(&mut self, now_ms: u64) {
         if matches!(self.journal.abort_reason, None | Some(AbortReason::GivenUp)) {
             return;
@@ -561,7 +560,7 @@ impl SagaMachine {
             let (call, entry) = (&mut self.calls[step], &mut self.journal.steps[step]);
             let next = match (entry.stage, spec.kind) {
                 (StepStage::Running, StepKind::Call) if call.in_flight.is_some() => continue,
-                // Nobody was there to be asked.
+                // No request was delivered.
                 (StepStage::Running, StepKind::Call) if call.is_undelivered => StepStage::Waiting,
                 (StepStage::Done | StepStage::Running, _) if spec.can_undo => StepStage::Undoing,
                 (StepStage::Running, StepKind::Call) => StepStage::Unknown,
@@ -573,7 +572,7 @@ impl SagaMachine {
         }
     }
 
-    /// Who can be asked for what, apart from the time.
+    /// Returns the steps that need a request, whether or not it is due yet.
     fn pending_requests(&self) -> impl Iterator<Item = (usize, StepDirection)> {
         let is_forward = self.journal.abort_reason.is_none();
         let is_settled = |step: usize| self.journal.steps[step].stage.is_settled();

@@ -1,52 +1,50 @@
-//! What a saga is made of.
+//! The static structure of a saga.
 
 use std::time::Duration;
 
 use synod_base::Backoff;
 
-/// What a saga is made of. Steps are known by their place.
+/// A saga's deadline and steps. Steps are identified by index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SagaPlan {
-    /// How long it may take to reach the pivot, or its end when it has none. Then it is undone. `None` for ever.
+    /// The saga is undone unless it reaches its pivot, or its end if it has none, within this time.
+    /// `None` means no limit.
     pub deadline: Option<Duration>,
-    /// The steps. Each comes after those that it waits for.
+    /// The steps in topological order.
     pub steps: Vec<PlanStep>,
 }
 
-/// A step of a saga.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanStep {
-    /// The steps that have to be done before.
+    /// The indices of the steps that must finish first.
     pub after: Vec<usize>,
-    /// What makes it done.
     pub kind: StepKind,
-    /// Whether there is somebody to undo it.
     pub can_undo: bool,
-    /// Whether the saga can't be undone once this may have been done. Such a step waits for all before it, and all
-    /// that follow wait for it.
+    /// Whether the saga cannot be undone once this step may have taken effect. A pivot depends on
+    /// all earlier steps, and all later steps depend on it.
     pub is_pivot: bool,
-    /// The first pause after a failure. It doubles with each further one.
+    /// The first retry delay, which doubles with each further failure.
     pub retry_min: Duration,
     pub retry_max: Duration,
 }
 
-/// What makes a step done.
+/// Determines how a step completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepKind {
-    /// Somebody is asked, answers soon, and is heard out.
+    /// Calls a service. A request in flight is awaited before the step is undone.
     Call,
-    /// The same as [`Waits`](Self::Wait), and people should know when it takes longer than this.
+    /// Like [`Wait`](Self::Wait), but the saga becomes stuck after this duration.
     Expect(Duration),
-    /// Like [`Waits`](Self::Wait), for a nested saga. Never overdue, because that saga reports its own problems.
+    /// Like [`Wait`](Self::Wait), for a nested saga. Never overdue, because that saga reports its
+    /// own problems.
     Nested,
-    /// Time passes.
     Sleep(Duration),
-    /// Something comes from elsewhere. Nobody minds when it isn't waited for any more.
+    /// Waits for an event or an approval. The wait can be cancelled at any time.
     Wait,
 }
 
 impl SagaPlan {
-    /// The step from which on the saga can't be undone.
+    /// Returns the index of the pivot step.
     #[must_use]
     pub fn pivot(&self) -> Option<usize> {
         self.steps.iter().position(|step| step.is_pivot)
@@ -54,15 +52,15 @@ impl SagaPlan {
 }
 
 impl PlanStep {
-    /// The pause after so many failures in a row, or a longer one if it was asked for. Sagas that failed together don't
-    /// all come again together: `seed` moves each by up to a quarter.
+    /// Returns the backoff after `failures` consecutive failures, or `retry_after` if that is
+    /// longer. `seed` adds up to 25% jitter, so that sagas that failed together do not retry
+    /// together.
     pub(crate) fn retry_delay_ms(
         &self,
         failures: u32,
         retry_after: Option<Duration>,
         seed: u64,
     ) -> u64 {
-        /// Nobody is left alone for longer than that, whatever they ask for.
         const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
         let backoff = Backoff::new(self.retry_min, self.retry_max);
         let delay = backoff.delay(failures.saturating_sub(1));

@@ -5,7 +5,8 @@ use crate::plan::millis;
 use crate::{StepKind, StepStage};
 
 impl SagaMachine {
-    /// When the saga started, was resumed, or last moved a step to another stage.
+    /// Returns the time at which the saga started, was resumed, or last moved a step to another
+    /// stage.
     pub(super) fn last_progress_ms(&self) -> u64 {
         let changes = self.journal.steps.iter().map(|entry| entry.since_ms);
         changes.chain(self.journal.resumed_ms).fold(self.journal.started_ms, u64::max)
@@ -16,7 +17,7 @@ impl SagaMachine {
         Some(self.last_progress_ms().saturating_add(millis(limit)))
     }
 
-    /// When a step that waits for an event or an approval becomes overdue.
+    /// Returns the time at which a step that waits for an event or an approval becomes overdue.
     pub(super) fn wait_overdue_ms(&self, step: usize) -> Option<u64> {
         let entry = &self.journal.steps[step];
         let waits =

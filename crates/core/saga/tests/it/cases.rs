@@ -1,7 +1,8 @@
-//! What has gone wrong in engines of this kind, each by itself.
+//! Regression tests for failures known from other saga engines.
 //!
-//! `s1` to `s24` in names, here and in the tests of `services/sagas`, number the known failures of other engines. Those of
-//! replayed code (13), two-phase messages (16) and try, confirm, cancel (19) are about models that are not offered.
+//! The prefixes `s1` to `s24`, here and in the tests of `services/sagas`, number those failures.
+//! Code replay (13), two-phase messages (16) and try-confirm-cancel (19) concern models that Synod
+//! does not offer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,7 @@ fn s1_s2_undoes_step_with_lost_request() {
     let lost = driver.sole_request();
     driver.respond(lost, UNKNOWN);
     driver.decide(OperatorDecision::Undo);
-    // Nobody knows whether it was done. The service does, and that it must not be done any more.
+    // The outcome is unknown, so the step is undone. The service then refuses the late request.
     assert_eq!(
         (driver.sole_request().step, driver.sole_request().direction),
         (1, StepDirection::Undo)
@@ -78,7 +79,7 @@ fn s5_failing_undo_is_retried_and_reported_stuck() {
     let mut driver = linear_saga();
     driver.serve();
     driver.decide(OperatorDecision::Undo);
-    // The second step was asked for, and is heard out.
+    // The second step's request is in flight, and is awaited.
     let second = driver.sole_request();
     driver.respond(second, StepOutcome::Refused);
     let mut delays = Vec::new();
@@ -90,7 +91,7 @@ fn s5_failing_undo_is_retried_and_reported_stuck() {
         let undo = driver.sole_request();
         driver.respond(undo, UNKNOWN);
         let before = driver.now_ms;
-        // Another driver does not begin to count anew.
+        // The failure count survives a restart.
         driver.crash(None);
         if failures < STUCK_AFTER {
             driver.sleep();
@@ -135,7 +136,7 @@ fn s6_undoes_step_refused_after_unknown_outcome() {
     let refuse_and_check = |mut driver: TestDriver| {
         let retry = driver.sole_request();
         assert_eq!((retry.step, retry.direction), (1, StepDirection::Do));
-        // Such as "this number was used before".
+        // For example, the service rejects a duplicate id.
         driver.respond(retry, StepOutcome::Refused);
         assert_eq!(
             (driver.sole_request().step, driver.sole_request().direction),
@@ -164,18 +165,18 @@ fn s6_undoes_step_refused_after_unknown_outcome() {
 
 #[test]
 fn s7_awaits_parallel_steps_then_undoes_in_reverse() {
-    // 0 before 1 and 2; 3 after 1; 4 after 0 alone.
+    // Steps 1, 2 and 4 depend on step 0, and step 3 on step 1.
     let steps = [step(&[]), step(&[0]), step(&[0]), step(&[1]), step(&[0])];
     let mut driver = TestDriver::new(steps.into());
     driver.serve();
     let [one, two, four] = driver.in_flight[..] else {
-        panic!("three at once: {:?}", driver.in_flight)
+        panic!("expected three requests: {:?}", driver.in_flight)
     };
     driver.services[1].handle(StepDirection::Do);
     driver.respond(one, StepOutcome::Done);
     let three = driver.in_flight[2];
     driver.respond(two, StepOutcome::Refused);
-    // Two are still at work, and nobody undoes what stands below them.
+    // Two requests are still in flight, so their dependencies are not undone yet.
     assert_eq!(driver.in_flight, [four, three]);
     driver.respond(four, UNKNOWN);
     assert_eq!(driver.in_flight.iter().map(|request| request.step).collect::<Vec<_>>(), [3, 4]);
@@ -254,7 +255,8 @@ fn retries_pivot_until_outcome_is_known() {
     let mut driver = linear_saga();
     driver.serve();
     driver.serve();
-    // The driver dies while it asks. The next one can't know whether somebody heard it.
+    // The driver crashes during the request, so the next driver cannot know whether it was
+    // delivered.
     driver.services[2].handle(StepDirection::Do);
     driver.crash(None);
     let pivot = driver.sole_request();
@@ -395,7 +397,7 @@ fn undoes_skipped_step_in_doubt() {
         (1, StepDirection::Undo)
     );
     driver.serve();
-    // Nobody goes on about what was not to be undone.
+    // A skipped undo is not sent again.
     driver.decide(OperatorDecision::Skip(0));
     assert_eq!(driver.saga.state(), SagaState::Undone);
     assert_eq!(driver.stages()[..2], [StepStage::Skipped, StepStage::Undone]);

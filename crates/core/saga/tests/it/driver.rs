@@ -1,4 +1,4 @@
-//! A driver that may die at any moment, and services that keep accounts.
+//! A test driver that can crash at any time, and fake services.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use synod_saga::{
     SagaState, StepDirection, StepKind, StepOutcome, StepRequest, StepStage,
 };
 
-/// A step that follows those `after`.
+/// Creates a step that depends on the steps in `after`.
 pub(crate) fn step(after: &[usize]) -> PlanStep {
     PlanStep {
         after: after.to_vec(),
@@ -28,13 +28,12 @@ pub(crate) fn plan(steps: Vec<PlanStep>) -> Arc<SagaPlan> {
     Arc::new(SagaPlan { deadline: Some(Duration::from_secs(600)), steps })
 }
 
-/// What a service did for one step. It knows a request again, and what was undone stays so: the few lines that
-/// `docs/sagas.md` asks of services.
+/// The service of one step. As `docs/sagas.md` requires, it is idempotent, and an undo is final.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FakeStepService {
     pub(crate) is_done: bool,
     pub(crate) is_undone: bool,
-    /// How often something really changed.
+    /// The number of requests that had an effect.
     pub(crate) changes: u32,
 }
 
@@ -53,13 +52,13 @@ impl FakeStepService {
     }
 }
 
-/// One saga with its driver and services.
+/// Drives one saga against fake services.
 pub(crate) struct TestDriver {
     pub(crate) now_ms: u64,
     pub(crate) plan: Arc<SagaPlan>,
     pub(crate) stored: SagaJournal,
     pub(crate) saga: SagaMachine,
-    /// What the present driver has asked, and nobody has answered.
+    /// The requests sent since the last crash that have no response yet.
     pub(crate) in_flight: Vec<StepRequest>,
     pub(crate) services: Vec<FakeStepService>,
 }
@@ -75,15 +74,20 @@ impl TestDriver {
         this
     }
 
-    /// The driver stores what has changed, and then asks.
+    /// Applies `input`, stores the journal and sends the requests.
     pub(crate) fn input(&mut self, input: SagaInput) {
         let SagaOutputs { is_changed, requests } = self.saga.step(self.now_ms, input);
-        assert_eq!(is_changed, self.stored != *self.saga.journal(), "a change is told");
+        assert_eq!(
+            is_changed,
+            self.stored != *self.saga.journal(),
+            "`is_changed` must match the journal"
+        );
         self.stored = self.saga.journal().clone();
         self.in_flight.extend(requests);
     }
 
-    /// The driver dies, before it has stored what `input` changes if there is one, and another one goes on.
+    /// Restarts from the stored journal. `input` is applied before the crash, but its effect is not
+    /// stored.
     pub(crate) fn crash(&mut self, input: Option<SagaInput>) {
         if let Some(input) = input {
             let _ = self.saga.step(self.now_ms, input);
@@ -99,22 +103,24 @@ impl TestDriver {
         self.input(SagaInput::Response { step, direction, outcome });
     }
 
-    /// The only one who is asked now.
+    /// Returns the only request in flight.
     pub(crate) fn sole_request(&self) -> StepRequest {
-        let [request] = self.in_flight[..] else { panic!("one is asked: {:?}", self.in_flight) };
+        let [request] = self.in_flight[..] else {
+            panic!("expected one request: {:?}", self.in_flight)
+        };
         request
     }
 
-    /// The step that is asked for does what it is asked, and says so.
+    /// Delivers the only request in flight, and its response.
     pub(crate) fn serve(&mut self) {
         let request = self.sole_request();
         let outcome = self.services[request.step].handle(request.direction);
         self.respond(request, outcome);
     }
 
-    /// Time passes until something is due.
+    /// Advances the clock to the next timer.
     pub(crate) fn sleep(&mut self) {
-        self.now_ms = self.now_ms.max(self.saga.next_timeout().expect("something will be due"));
+        self.now_ms = self.now_ms.max(self.saga.next_timeout().expect("a timer is set"));
         self.input(SagaInput::Timeout);
     }
 
@@ -126,7 +132,7 @@ impl TestDriver {
         self.saga.journal().steps.iter().map(|entry| entry.stage).collect()
     }
 
-    /// Every step took effect, or none.
+    /// Whether all steps are in effect if the saga is done, and none otherwise.
     pub(crate) fn is_atomic(&self) -> bool {
         let is_done = self.saga.state() == SagaState::Done;
         self.services.iter().all(|service| service.is_done == is_done)

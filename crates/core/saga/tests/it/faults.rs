@@ -1,4 +1,4 @@
-//! Random sagas, with a crash at any moment, and requests that are lost, late, doubled and refused.
+//! Randomized sagas with driver crashes and lost, late, duplicated and refused requests.
 
 use synod_saga::{
     OperatorDecision, PlanStep, SagaInput, SagaState, StepDirection, StepOutcome, StepRequest,
@@ -7,7 +7,7 @@ use synod_saga::{
 
 use crate::driver::{TestDriver, pivot, step};
 
-/// SplitMix64: the same numbers for a seed, for ever.
+/// A generator whose sequence for a given seed never changes.
 struct SplitMix64(u64);
 
 impl SplitMix64 {
@@ -19,7 +19,7 @@ impl SplitMix64 {
     }
 
     fn index(&mut self, len: usize) -> usize {
-        usize::try_from(self.below(len as u64)).expect("less than a length")
+        usize::try_from(self.below(len as u64)).expect("an index fits in usize")
     }
 }
 
@@ -42,11 +42,11 @@ fn random_steps(rng: &mut SplitMix64) -> Vec<PlanStep> {
     (0..count).map(make_step).collect()
 }
 
-/// What services answer, and what they are still to hear.
+/// Runs a random saga under faults, and checks that it is atomic.
 fn run(seed: u64) {
     let mut rng = SplitMix64(seed);
     let mut driver = TestDriver::new(random_steps(&mut rng));
-    // Requests whose sender waits no longer. They may arrive at any time.
+    // Requests that the driver no longer waits for. They may arrive at any time.
     let mut late: Vec<StepRequest> = Vec::new();
     let mut refuses = rng.below(3) == 0;
     for round in 0..2000 {
@@ -97,7 +97,8 @@ fn run(seed: u64) {
                     let refused =
                         driver.in_flight.iter().copied().find(|request| request.step == step);
                     driver.services[step].is_undone = true;
-                    driver.respond(refused.expect("it was asked"), StepOutcome::Refused);
+                    driver
+                        .respond(refused.expect("the request is in flight"), StepOutcome::Refused);
                     continue;
                 }
                 let outcome = serve(&mut driver, step, direction);
@@ -105,7 +106,7 @@ fn run(seed: u64) {
                     serve(&mut driver, step, direction);
                 }
                 let request = driver.in_flight.iter().copied().find(|request| request.step == step);
-                driver.respond(request.expect("it was asked"), outcome);
+                driver.respond(request.expect("the request is in flight"), outcome);
             }
         }
     }
@@ -118,7 +119,7 @@ fn run(seed: u64) {
     assert!(driver.services.iter().all(|service| service.changes <= 2), "seed {seed}");
 }
 
-/// A service takes a request, and what it stands upon is there.
+/// Delivers a request, and checks that no step is undone before its dependents.
 fn serve(driver: &mut TestDriver, step: usize, direction: StepDirection) -> StepOutcome {
     let before = driver.services[step];
     let outcome = driver.services[step].handle(direction);
@@ -126,7 +127,7 @@ fn serve(driver: &mut TestDriver, step: usize, direction: StepDirection) -> Step
         let dependents =
             driver.plan.steps.iter().enumerate().filter(|(_, other)| other.after.contains(&step));
         let mut in_use = dependents.filter(|(dependent, _)| driver.services[*dependent].is_done);
-        assert_eq!(in_use.next(), None, "step {step} is undone below another one");
+        assert_eq!(in_use.next(), None, "step {step} was undone before a dependent step");
     }
     outcome
 }

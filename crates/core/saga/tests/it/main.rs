@@ -1,4 +1,4 @@
-//! Sagas among services that fail, as their drivers do.
+//! Tests of the saga state machine with failing services and crashing drivers.
 
 mod cases;
 mod driver;
