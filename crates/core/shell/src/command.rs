@@ -2,19 +2,19 @@
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SimpleCommand {
-    /// The program comes first, and there is one.
+    /// The program and its arguments; never empty.
     pub words: Vec<String>,
-    /// A shell goes on without waiting for it.
+    /// Whether the command ends with `&`.
     pub is_background: bool,
 }
 
 impl SimpleCommand {
-    /// The program's name without its directory.
+    /// Returns the program's name without its directory.
     pub fn program(&self) -> &str {
         basename(&self.words[0])
     }
 
-    /// The word after `option`.
+    /// Returns the word after `option`.
     pub fn option_value(&self, option: &str) -> Option<&str> {
         let index = self.words.iter().position(|word| word == option)?;
         self.words.get(index + 1).map(String::as_str)
@@ -25,7 +25,7 @@ pub(crate) fn basename(program: &str) -> &str {
     program.rsplit('/').next().unwrap_or(program)
 }
 
-/// Whether this is `NAME=value`, which shells take as a variable before a command.
+/// Returns whether `word` is a shell assignment, `NAME=value`.
 pub fn is_assignment(word: &str) -> bool {
     let Some((name, _)) = word.split_once('=') else { return false };
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';

@@ -1,4 +1,4 @@
-//! Splits a command into words the way a shell does, and nothing else of a shell.
+//! Splits a command into words with shell quoting rules. Shell operators are rejected.
 
 use crate::lexer::{Dialect, Lexer, ShellToken};
 
@@ -10,25 +10,22 @@ const DIALECT: Dialect = Dialect {
     has_substitutions: false,
 };
 
-/// Why a command cannot be split.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SplitWordsError {
-    /// The quote that is never closed.
     #[error("the quote {0} is never closed")]
     OpenQuote(char),
-    /// A word that only a shell understands.
-    #[error("{0:?} needs a shell, and run is not given to one")]
+    /// An unquoted shell operator.
+    #[error("{0:?} needs a shell, but run does not use one")]
     Operator(String),
-    /// A backslash with nothing after it.
     #[error("the last backslash has nothing to escape")]
     TrailingBackslash,
 }
 
-/// Words that stand alone in shell commands and mean something there.
+/// Shell operators that appear as separate words.
 const OPERATORS: [&str; 10] = ["&", "&&", "<", ">", ">>", "2>", "2>&1", ";", "|", "||"];
 
-/// Splits at blanks. `'...'` keeps everything, `"..."` keeps everything but `\"` and `\\`, and
-/// outside of quotes a backslash keeps the next character.
+/// Splits `text` at whitespace. `'...'` is literal, `"..."` is literal except for `\"` and `\\`,
+/// and an unquoted backslash escapes the next character.
 pub fn split_words(text: &str) -> Result<Vec<String>, SplitWordsError> {
     let mut words = Vec::new();
     let mut lexer = Lexer::new(text, DIALECT);

@@ -3,21 +3,20 @@
 use crate::command::{SimpleCommand, basename, is_assignment};
 use crate::script::split_script;
 
-/// Programs that fill in variables.
 const SHELLS: [&str; 7] = ["ash", "bash", "dash", "fish", "ksh", "sh", "zsh"];
 
-/// Words that stand before a command, or after the last one.
+/// Keywords and builtins that surround a command.
 const KEYWORDS: [&str; 15] = [
     "!", "builtin", "busybox", "command", "do", "done", "elif", "else", "fi", "if", "then",
     "until", "while", "{", "}",
 ];
 
-/// A program that runs the one that is meant.
+/// A program that runs another program.
 struct CommandWrapper {
     name: &'static str,
-    /// Options whose value is a word of its own.
+    /// Options that take their value as a separate word.
     options: &'static [&'static str],
-    /// How many words stand before the program.
+    /// The number of positional arguments before the wrapped program.
     positionals: usize,
 }
 
@@ -61,12 +60,11 @@ pub fn unwrap_commands(words: Vec<String>) -> Vec<SimpleCommand> {
     found
 }
 
-/// Whether one of the words is a shell.
 pub fn has_shell(words: &[String]) -> bool {
     words.iter().any(|word| SHELLS.contains(&basename(word)))
 }
 
-/// Takes shells and wrappers away, and adds what is left.
+/// Strips shells and wrappers from `command`, and appends the remaining commands to `found`.
 fn unwrap_into(mut command: SimpleCommand, found: &mut Vec<SimpleCommand>) {
     loop {
         let first = command.words.iter().position(|word| !is_assignment(word));
@@ -99,7 +97,7 @@ fn unwrap_into(mut command: SimpleCommand, found: &mut Vec<SimpleCommand>) {
 }
 
 impl CommandWrapper {
-    /// How many of the words are not of the program that it runs.
+    /// Returns the number of words before the wrapped program.
     fn prefix_len(&self, words: &[String]) -> usize {
         let mut index = 1;
         let mut remaining = self.positionals;
