@@ -1,4 +1,4 @@
-//! The checked app: what the rest of Synod works with.
+//! The types that describe a validated app.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,24 +17,23 @@ pub struct App {
     pub services: BTreeMap<String, Service>,
     /// The routes by name.
     pub routes: BTreeMap<String, Route>,
-    /// Who is told of events, by name.
+    /// The event subscriptions by name.
     pub subscriptions: BTreeMap<String, Subscription>,
-    /// Its sagas, by name.
+    /// The sagas by name.
     pub sagas: BTreeMap<String, SagaSpec>,
-    /// The events that time brings, by name.
+    /// The cron schedules by name.
     pub schedules: BTreeMap<String, Schedule>,
-    /// How much of its events is kept.
     pub retention: Retention,
 }
 
-/// How much of an app's events is kept: the newest ones, within each of these bounds.
+/// Limits on an app's stored events. The newest events that fit all limits are kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// How long; `None` for good.
+    /// Maximum age; `None` for no limit.
     pub age: Option<Duration>,
-    /// Bytes of them; `None` for no bound.
+    /// Maximum total size; `None` for no limit.
     pub bytes: Option<u64>,
-    /// How many; `None` for no bound.
+    /// Maximum number of events; `None` for no limit.
     pub count: Option<u32>,
 }
 
@@ -42,61 +41,54 @@ pub struct Retention {
 pub struct Service {
     /// The service's name: a DNS label.
     pub name: String,
-    /// Runs on, or to completion.
     pub kind: Kind,
     /// The program and its arguments. A program without a slash is looked up in `PATH`; one with
     /// a slash is relative to `dir`.
     pub run: Vec<Template>,
     /// The absolute working directory.
     pub dir: PathBuf,
-    /// The absolute path of the directory that an instance owns, with the instance's slot left open.
+    /// The absolute path of an instance's data directory. It may contain `${instance.slot}`.
     pub data: Option<Template>,
-    /// The command that makes the program.
     pub build: Option<Build>,
     pub instances: u32,
     /// The ports in the order of the manifest; the first is the default one.
     pub ports: Vec<Port>,
-    /// What must hold before an instance starts.
+    /// Dependencies that must be met before an instance starts.
     pub needs: Vec<Need>,
     /// The environment that is added to the caller's.
     pub env: BTreeMap<String, Template>,
-    /// The absolute paths of files with further variables. `env` wins over them, a later one over an
-    /// earlier one.
+    /// The absolute paths of env files. Later files override earlier ones, and `env` overrides them
+    /// all.
     pub env_files: Vec<PathBuf>,
-    /// Whose rights an instance has; `None` for the daemon's own user.
+    /// The user that instances run as; `None` for the daemon's user.
     pub user: Option<String>,
-    /// The absolute paths of files and directories that an instance depends on, beside what `run` names.
+    /// The absolute paths of files and directories that an instance depends on, in addition to
+    /// those in `run`.
     pub watch: Vec<PathBuf>,
     /// Whether a service's standard input is at end of file instead of open. Always false for a task, whose input
     /// is never open.
     pub close_stdin: bool,
-    /// When an instance is up to its work.
     pub health: Health,
-    /// What follows an exit.
     pub restart: Restart,
-    /// How an instance is asked to end.
     pub stop: Stop,
-    /// Which of two instances goes first, where it is not the one that usually does:
-    /// [`Service::stops_first`] knows.
+    /// The update order, if it differs from the default. [`Service::stops_first`] gives the
+    /// effective order.
     pub update_order: Option<UpdateOrder>,
 }
 
-/// Runs on, or to completion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     /// Runs until stopped; an exit is a failure.
     #[default]
     Service,
-    /// Runs to completion; a good exit is success.
+    /// Runs to completion; an exit code in `ok_exit` means success.
     Task,
 }
 
-/// A command that makes a service's program, run in its directory by `sh -c`.
+/// A command that builds a service's program. It runs with `sh -c` in the service's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Build {
-    /// The shell command.
     pub command: String,
-    /// When to give up.
     pub timeout: Duration,
 }
 
@@ -106,11 +98,9 @@ pub struct Port {
     pub name: String,
     /// The number, or `None` for a free one per instance.
     pub number: Option<u16>,
-    /// What is spoken there.
     pub protocol: Protocol,
 }
 
-/// What is spoken on a port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// HTTP/2 cleartext with prior knowledge.
@@ -118,130 +108,125 @@ pub enum Protocol {
     /// HTTP/1.1.
     #[default]
     Http,
-    /// Bytes.
+    /// Raw TCP.
     Tcp,
 }
 
-/// A condition on another service before an instance starts.
+/// A dependency on another service, which must be met before an instance starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
     pub service: String,
-    /// What must hold of it.
     pub condition: NeedCondition,
 }
 
-/// What must hold of a needed service.
+/// The state that a dependency must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NeedCondition {
-    /// The task ended well.
+    /// The task succeeded.
     Done,
-    /// Every wanted instance is ready.
+    /// All desired instances are ready.
     Ready,
-    /// Every wanted instance runs.
+    /// All desired instances are running.
     Started,
 }
 
-/// When an instance is up to its work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// Takes requests while it passes.
+    /// Readiness probe: the instance gets requests while it passes.
     pub ready: Option<Probe>,
-    /// Is restarted when it fails.
+    /// Liveness probe: the instance is restarted when it fails.
     pub live: Option<Probe>,
-    /// Must pass once before `ready` and `live` are asked.
+    /// Startup probe: must pass once before `ready` and `live` run.
     pub start: Option<Probe>,
 }
 
-/// A question to an instance, asked again and again.
+/// A periodic health check of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     pub action: ProbeAction,
-    /// From one question to the next; see also [`Health::ready_interval`].
+    /// The time between checks; see also [`HealthProbes::ready_interval`].
     pub interval: Duration,
-    /// Whether the manifest itself gives the default of `every`. It then holds for an instance that is well,
-    /// too, as any other value does. What the first release stored does not say it.
+    /// Whether the manifest explicitly sets `every` to its default. The interval then also applies
+    /// to healthy instances, as any other explicit value does. Jobs stored by the first release
+    /// lack this flag.
     pub interval_is_explicit: bool,
-    /// How long an answer may take.
     pub timeout: Duration,
-    /// How many failures in a row count as a failure.
+    /// The number of consecutive failed checks after which the probe fails.
     pub failure_threshold: u32,
-    /// How long after the start failures do not count. For `start`: the deadline to pass.
+    /// The period after startup in which failures are ignored. For `start`, the deadline to pass.
     pub grace: Duration,
 }
 
-/// How a probe asks.
+/// The check that a probe performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeAction {
-    /// The command ends well. It is given to `sh -c`, in the instance's directory and environment.
-    Exec {
-        /// The shell command.
-        command: String,
-    },
-    /// The standard health service on the port answers `SERVING`.
+    /// The command succeeds. It runs with `sh -c`, in the instance's directory and environment.
+    Exec { command: String },
+    /// The standard gRPC health service on the port returns `SERVING`.
     Grpc {
         port: String,
-        /// The service that is asked about; empty for the whole server.
+        /// The gRPC service to check; empty for the whole server.
         service: String,
     },
-    /// `GET path` on the port answers 200 to 399.
+    /// `GET path` on the port returns a status from 200 to 399.
     Http {
         port: String,
         /// The path, with its leading slash.
         path: String,
     },
-    /// A line that matches has been printed since the start. Ends asking once it passed.
+    /// The instance has printed a matching line since it started. Checks stop after the first
+    /// match.
     Log { pattern: String },
     /// A connection to the port is accepted.
     Tcp { port: String },
 }
 
-/// What follows an exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restart {
-    /// The wait before the first restart; it doubles with each further failure.
+    /// The delay before the first restart; it doubles with each further failure.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
-    /// Running this long counts as well again: the next wait is the first one.
+    /// The uptime after which the backoff resets.
     pub reset: Duration,
-    /// Exit codes that are good. A service that exits well is restarted without counting it as
-    /// failed.
+    /// Exit codes that mean success. A service that exits with one is restarted, but no failure is
+    /// counted.
     pub ok_exit: Vec<i32>,
-    /// After how many failures in a row a task is given up; `None` for never.
+    /// The maximum number of consecutive failed attempts of a task; `None` for no limit.
     pub tries: Option<u32>,
 }
 
-/// How an instance is asked to end.
+/// Settings for an instance's graceful shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stop {
     /// The signal's name without `SIG`.
     pub signal: String,
-    /// From the signal to the kill.
+    /// The time between the signal and `SIGKILL`.
     pub grace: Duration,
 }
 
-/// Which of two instances goes first when one replaces the other.
+/// The order of steps when a new instance replaces an old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateOrder {
-    /// The new one starts, and the old one ends when the new one is ready.
+    /// Starts the new instance, and stops the old one once the new one is ready.
     StartFirst,
-    /// The old one ends, and then the new one starts.
+    /// Stops the old instance, then starts the new one.
     StopFirst,
 }
 
-/// The `timeout` of a route that states none.
+/// The default `timeout` of a route.
 pub const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A way through the gateway.
+/// A gateway rule that maps a host and a path to weighted targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     pub name: String,
-    /// The host it answers to: exact, or `*.` and a suffix.
+    /// The host to match: an exact name, or `*.` and a suffix.
     pub host: String,
-    /// The path prefix it answers to, by whole segments.
+    /// The path prefix to match, by whole segments.
     pub path: String,
-    /// Where requests go, by weight.
+    /// The weighted targets.
     pub to: Vec<RouteTarget>,
-    /// How long a request may take as a whole. The [default](ROUTE_TIMEOUT) limits only silence.
+    /// The timeout for a whole request. The [default](ROUTE_TIMEOUT) limits only idle time.
     pub timeout: Duration,
 }
 
@@ -249,37 +234,35 @@ pub struct Route {
 pub struct RouteTarget {
     pub service: String,
     pub port: String,
-    /// Its share among the route's targets. All zero is refused.
+    /// The target's relative share of requests. At least one weight of a route is not zero.
     pub weight: u32,
 }
 
-/// Somebody who is told of events.
+/// A rule that delivers certain events to a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
-    /// The subscription's name.
     pub name: String,
-    /// The types of events; `order.*` stands for all that begin with `order.`, `*` for all.
+    /// Event type patterns: `order.*` matches types that start with `order.`, and `*` matches all.
     pub on: Vec<String>,
-    /// Where they are sent; `None` when they are pulled.
+    /// The endpoint that events are pushed to; `None` for a pull subscription.
     pub to: Option<Listener>,
-    /// The attribute whose equal values keep events in order; without one all are.
+    /// The ordering attribute: events with the same value are delivered in order. If `None`, all
+    /// events are.
     pub key: Option<String>,
-    /// Which event is the first.
     pub from: StartAt,
-    /// How long the listener may take for an event.
+    /// The timeout for one delivery attempt.
     pub timeout: Duration,
-    /// The wait after a failure; it doubles with each further one.
+    /// The delay before the first retry; it doubles with each further failure.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
-    /// How long an event is tried, from its first failure on.
+    /// The time after an event's first failure at which retries stop.
     pub give_up: Duration,
-    /// What follows an event that was refused or given up.
     pub on_dead: OnDead,
-    /// How many events are on their way at once.
+    /// The maximum number of events in flight.
     pub concurrency: u32,
 }
 
-/// Where a service takes events.
+/// A service's HTTP endpoint that receives events or saga calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     pub service: String,
@@ -288,35 +271,35 @@ pub struct Listener {
     pub path: String,
 }
 
-/// Which event is the first that a new subscription is about.
+/// The position at which a new subscription starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartAt {
-    /// The first one after the subscription was applied.
+    /// The first event published after the subscription was applied.
     Now,
-    /// The first one that is kept.
+    /// The oldest retained event.
     Start,
 }
 
-/// What follows an event that was refused or given up.
+/// The effect of a dead letter on later events with the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDead {
-    /// The next one of its key.
+    /// Continues with the next event.
     Continue,
-    /// Nothing of its key, until somebody decides.
+    /// Blocks the key until an operator resolves the dead letter.
     Hold,
 }
 
-/// Steps that several services do, and undo when a later one can't be done; or events that several services publish, each
-/// for its own reasons, and that belong together.
+/// Steps across services that are undone if a later step fails. Alternatively, a set of related
+/// events that services are expected to publish independently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SagaSpec {
     pub name: String,
-    /// The type of the events that begin it. Without one, requests do.
+    /// The event type that starts the saga. If `None`, only requests start it.
     pub on: Option<String>,
-    /// How long it may take to reach its pivot, or its end when it has none. One that only expects events is shown after
-    /// that, and goes on.
+    /// The time allowed to reach the pivot, or the end if there is no pivot. A saga that only
+    /// expects events is then reported as overdue, but continues.
     pub deadline: Duration,
-    /// The steps. Each comes after those that it waits for.
+    /// The steps, in dependency order.
     pub steps: Vec<SagaStep>,
 }
 
@@ -325,54 +308,52 @@ pub struct SagaStep {
     pub name: String,
     pub action: SagaAction,
     pub undo: Option<Listener>,
-    /// The steps that have to be done before.
+    /// The steps that must complete first.
     pub after: Vec<String>,
-    /// Whether the saga can't be undone once this may have been done.
+    /// Whether the saga can no longer be undone once this step may have run.
     pub is_pivot: bool,
-    /// The first wait after a failure; it doubles with each further one.
+    /// The delay before the first retry; it doubles with each further failure.
     pub retry_min: Duration,
     pub retry_max: Duration,
-    /// How long a service may take for an answer.
+    /// The timeout for one call.
     pub timeout: Duration,
 }
 
-/// What a step of a saga does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SagaAction {
-    /// Asks a person this.
+    /// Waits for manual approval, with this prompt.
     Approval(String),
-    /// Asks a service.
+    /// Calls a service.
     Call(Listener),
-    /// Expects an event of this type. All steps of such a saga do.
+    /// Expects an event of this type. Never mixed with other actions in one saga.
     Expect(String),
     /// Publishes an event of this type.
     Publish(String),
-    /// Has another saga done.
+    /// Runs a child saga.
     Saga(String),
-    /// Lets time pass.
     Sleep(Duration),
     /// Waits for an event of this type that belongs to the saga.
     WaitFor(String),
 }
 
-/// Events that time brings.
+/// Publishes an event on a cron schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
     pub name: String,
     pub cron: String,
-    /// The IANA name of the time zone in which it is read.
+    /// The IANA time zone in which `cron` is evaluated.
     pub zone: String,
-    /// The type of the events.
+    /// The event type to publish.
     pub event: String,
-    /// What becomes of a time that comes too soon.
     pub overlap: Overlap,
 }
 
-/// What becomes of a time that comes before the event of the last one is finished, or while no daemon runs.
+/// The handling of an occurrence that is due while the previous event is unfinished, or while no
+/// daemon runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overlap {
-    /// It has its event all the same.
+    /// Publishes an event for every occurrence.
     All,
-    /// It has none. Of several that were missed the last one has.
+    /// Skips the occurrence. Of several missed occurrences, only the last is published.
     Skip,
 }

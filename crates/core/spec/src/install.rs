@@ -1,7 +1,7 @@
-//! Builds that only install packages, and what those are made from.
+//! Detects builds that only install packages, and finds their dependency files.
 //!
-//! What runs from its sources need not fetch what a list names, for seconds and over the network, whenever
-//! one of them is saved.
+//! An interpreted service should not spend seconds fetching its packages each time a source file is
+//! saved.
 
 use std::path::Path;
 
@@ -9,12 +9,11 @@ use synod_shell::{SimpleCommand, is_assignment, split_script};
 
 use crate::Build;
 
-/// A program that installs what lists name.
 struct PackageManager {
     name: &'static str,
-    /// The first words that make it do so; an empty one where it needs none.
+    /// The subcommands that install packages; `""` if the bare program does.
     subcommands: &'static [&'static str],
-    /// Its lists by name, or by a `.` and their ending.
+    /// File names, or extensions with a leading `.`.
     dependency_files: &'static [&'static str],
 }
 
@@ -47,14 +46,14 @@ const MANAGERS: [PackageManager; 12] = [
     manager("yarn", &["", "install"], &["package.json", "yarn.lock"]),
 ];
 
-/// Options of `pip install` whose value is a list, and not something to install.
+/// Options of `pip install` whose value is a dependency file and not a package.
 const REQUIREMENTS_OPTIONS: [&str; 4] = ["--constraint", "--requirement", "-c", "-r"];
 
-/// Options that have the sources here looked at.
+/// Options that make the package manager read the project's sources.
 const SOURCE_OPTIONS: [&str; 5] =
     ["--classmap-authoritative", "--no-editable", "--optimize-autoloader", "-a", "-o"];
 
-/// What stands in a list of packages whose installation runs something of the project's own.
+/// Keys of a dependency file that make the installation run or read the project's own code.
 const HOOKS: [&str; 7] = [
     r#""classmap""#,
     r#""install""#,
@@ -66,7 +65,8 @@ const HOOKS: [&str; 7] = [
 ];
 
 impl Build {
-    /// Which files list the packages, where `command` does nothing but install those.
+    /// Returns a predicate that matches the dependency files of `command`, if it only installs
+    /// packages.
     #[must_use]
     pub fn dependency_file_filter(command: &str) -> Option<impl Fn(&Path) -> bool + use<>> {
         let mut commands = split_script(command);
@@ -97,14 +97,15 @@ impl Build {
         })
     }
 
-    /// Whether what the list `file` says in `text` is made from sources here, too.
+    /// Returns whether the dependency file `file`, with contents `text`, makes the installation
+    /// depend on local sources.
     #[must_use]
     pub fn refers_to_local_sources(file: &Path, text: &str) -> bool {
         let extension =
             file.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
         let is_local = |line: &str| match extension {
             "" | "in" | "pip" | "txt" => line.starts_with(['.', '/']) || line.contains("file:"),
-            // Git hooks are made from nothing here.
+            // Husky only installs Git hooks, and reads no sources.
             "json" => {
                 line.contains("file:")
                     || HOOKS.iter().any(|hook| line.contains(hook)) && !line.contains("husky")
@@ -115,7 +116,7 @@ impl Build {
     }
 }
 
-/// What installs packages by this command, and none from a directory here.
+/// Returns the package manager of `command`, if it installs packages and none of them is local.
 fn find_package_manager(command: &SimpleCommand) -> Option<&'static PackageManager> {
     let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
     let program = command.program();
@@ -126,7 +127,7 @@ fn find_package_manager(command: &SimpleCommand) -> Option<&'static PackageManag
     };
     let matches_subcommand = |subcommand: &&str| {
         let mut positional = rest.iter().filter(|word| !word.starts_with('-'));
-        // What redirections leave are no words of its own.
+        // Ignore words left over from redirections.
         let first = positional.next().filter(|word| !["/dev/null", "1", "2"].contains(*word));
         match subcommand.split_once(' ') {
             Some((one, two)) => first == Some(&one) && positional.next() == Some(&two),
@@ -138,12 +139,12 @@ fn find_package_manager(command: &SimpleCommand) -> Option<&'static PackageManag
     if rest.iter().any(|word| SOURCE_OPTIONS.contains(word)) {
         return None;
     }
-    // Of the others no word is a path to install from.
+    // The other managers take no paths to install from.
     let takes_paths = ["bun", "npm", "pip", "pnpm", "uv"].contains(&manager.name);
     (!takes_paths || !installs_local_path(rest)).then_some(manager)
 }
 
-/// Whether one of the words is a directory or file here that is to be installed.
+/// Returns whether an argument is a local file or directory to install.
 fn installs_local_path(words: &[&str]) -> bool {
     let is_option = |word: &str| {
         word.starts_with('-') && !["-e", "--editable"].iter().any(|local| word.starts_with(local))
@@ -158,13 +159,13 @@ fn installs_local_path(words: &[&str]) -> bool {
     })
 }
 
-/// Whether these only install packages.
+/// Returns whether the commands only install packages.
 pub fn is_install_only(commands: &[SimpleCommand]) -> bool {
     commands.iter().any(|command| find_package_manager(command).is_some())
         && commands.iter().all(is_install_or_setup)
 }
 
-/// Whether it installs packages, or makes nothing of what is here.
+/// Returns whether the command installs packages, or is a setup step that reads no sources.
 fn is_install_or_setup(command: &SimpleCommand) -> bool {
     let second = command.words.get(1).map(String::as_str);
     let third = command.words.get(2).map(String::as_str);

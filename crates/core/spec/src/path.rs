@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-/// `path` seen from `base`, without `.` and `..`. Links are not followed: nothing is looked up.
+/// Joins `path` to `base` and removes `.` and `..` lexically. Does not follow symlinks.
 pub fn resolve_path(base: &Path, path: &str) -> PathBuf {
     let mut resolved = PathBuf::new();
     for component in base.join(path).components() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::{Health, Probe, ProbeAction};
 
-/// What a probe decides.
+/// The purpose of a probe: liveness, readiness or startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeRole {
     Live,
@@ -24,10 +24,11 @@ impl fmt::Display for ProbeRole {
 }
 
 impl Probe {
-    /// A probe that only says what it asks.
+    /// Creates a probe with the default timings of `role`.
     ///
-    /// Readiness is asked often, for whoever waits for it waits at a terminal; liveness rarely and
-    /// with patience, for it ends in a restart. Both are asked less often while the instance is well.
+    /// Readiness is checked often, because a user is waiting at a terminal. Liveness is checked
+    /// rarely and tolerantly, because a failure restarts the instance. Both slow down while the
+    /// instance is healthy.
     pub fn with_defaults(role: ProbeRole, action: ProbeAction) -> Self {
         let (timeout, fails, grace) = match role {
             ProbeRole::Live => (Duration::from_secs(2), 3, Duration::from_secs(10)),
@@ -44,14 +45,14 @@ impl Probe {
         }
     }
 
-    /// The interval that the manifest gives, if it gives one.
+    /// Returns the interval, if the manifest sets it.
     pub fn explicit_interval(&self, role: ProbeRole) -> Option<Duration> {
         (self.interval_is_explicit || self.interval != default_interval(role))
             .then_some(self.interval)
     }
 }
 
-/// From one question to the next, unless the instance is known to be well.
+/// Returns the default interval for an instance that is not known to be healthy.
 fn default_interval(role: ProbeRole) -> Duration {
     match role {
         ProbeRole::Live => Duration::from_secs(5),
@@ -59,12 +60,12 @@ fn default_interval(role: ProbeRole) -> Duration {
     }
 }
 
-/// How often an instance that is well is asked when the manifest does not say it: each question may be
-/// a line in its log, and a connection that fails at the gateway asks at once.
+/// The default interval for a healthy instance. It is long because each check may add a line to the
+/// service's log, and a failed gateway connection triggers a check immediately.
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Health {
-    /// From one `ready` question to the next while the instance passes.
+    /// Returns the interval of the `ready` probe while it passes.
     #[must_use]
     pub fn ready_interval(&self) -> Duration {
         let explicit =
@@ -72,7 +73,7 @@ impl Health {
         explicit.unwrap_or(HEALTHY_INTERVAL)
     }
 
-    /// From one `live` question to the next while the instance passes.
+    /// Returns the interval of the `live` probe while it passes.
     #[must_use]
     pub fn live_interval(&self) -> Duration {
         let explicit =
@@ -102,7 +103,7 @@ mod tests {
             intervals(explicit(&ready), explicit(&live)),
             (Duration::from_millis(250), Duration::from_secs(5))
         );
-        // As the first release stored them: only the values tell.
+        // The first release stored no flag, so only a non-default value counts as explicit.
         let stored = |interval| Probe { interval, ..ready.clone() };
         assert_eq!(
             intervals(stored(Duration::from_millis(250)), stored(Duration::from_millis(250))),

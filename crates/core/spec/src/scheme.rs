@@ -1,14 +1,14 @@
-//! What the URL of a `tcp` port begins with.
+//! Chooses the URL scheme of a `tcp` port.
 //!
-//! Clients are particular: redis-py takes `redis://` and no other, SQLAlchemy takes `postgresql://` and refuses
-//! `postgres://`. So each scheme here is one that the usual clients of all languages take. Where there is none,
-//! as for Memcached and Kafka, whose clients take host and port, the URL begins with `tcp://`.
+//! Clients are strict: redis-py accepts only `redis://`, and SQLAlchemy accepts `postgresql://` but
+//! not `postgres://`. Each scheme here works with the usual clients of all languages. Protocols
+//! without one, such as Memcached and Kafka, whose clients take a host and a port, get `tcp://`.
 
 use synod_shell::SimpleCommand;
 
 use crate::{Port, Protocol, Service};
 
-/// A scheme, the programs that speak it, and how people call such a port, service or image.
+/// A scheme, the servers that use it, and common names of their ports, services and images.
 type SchemeRow = (&'static str, &'static [&'static str], &'static [&'static str]);
 
 const SCHEMES: [SchemeRow; 11] = [
@@ -30,7 +30,7 @@ const SCHEMES: [SchemeRow; 11] = [
 ];
 
 impl Service {
-    /// What the URL of one of its ports begins with, before `://`.
+    /// Returns the URL scheme of one of the service's ports.
     #[must_use]
     pub fn url_scheme(&self, port: &Port) -> &'static str {
         if port.protocol != Protocol::Tcp {
@@ -40,25 +40,24 @@ impl Service {
         self.infer_scheme(port).or_else(by_name).unwrap_or("tcp")
     }
 
-    /// The scheme of what is spoken on a port, as far as its name and the program of `run` tell.
+    /// Infers a port's scheme from its name or from the program in `run`.
     pub fn infer_scheme(&self, port: &Port) -> Option<&'static str> {
         let by_command = |command: &SimpleCommand| {
             let program = command.program();
             let row = SCHEMES.iter().find(|(_, programs, _)| programs.contains(&program));
             row.or_else(|| find_by_name(known_image(command)?))
         };
-        // A broker may have a port for each of several protocols, so its name says most.
+        // A broker may have one port per protocol, so the port's name takes precedence.
         let row = find_by_name(&port.name).or_else(|| self.commands().iter().find_map(by_command));
         row.map(|(scheme, ..)| *scheme)
     }
 }
 
-/// The row of those that people call so.
 fn find_by_name(name: &str) -> Option<&'static SchemeRow> {
     SCHEMES.iter().find(|(_, _, names)| names.contains(&name))
 }
 
-/// The first word after `docker run` that names an image that is known, without its version.
+/// Returns the first known image in a `docker` or `podman` command, without its tag.
 fn known_image(command: &SimpleCommand) -> Option<&str> {
     let runs_image = ["docker", "podman"].contains(&command.program());
     let names = command.words.iter().filter(|_| runs_image).filter_map(|word| {

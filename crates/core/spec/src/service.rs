@@ -7,13 +7,13 @@ use synod_shell::{SimpleCommand, unwrap_commands};
 use crate::{Kind, Protocol, Service, Template, TemplateSegment, UpdateOrder};
 
 impl Service {
-    /// The directories that its instances own.
+    /// Returns the data directories of all instances.
     pub fn directories(&self) -> impl Iterator<Item = PathBuf> + '_ {
         let count = if self.data.is_some() { self.instances } else { 0 };
         (0..count).filter_map(|slot| self.data_dir(slot))
     }
 
-    /// The absolute directory that the instance in this slot owns.
+    /// Returns the absolute data directory of the instance in `slot`.
     #[must_use]
     pub fn data_dir(&self, slot: u32) -> Option<PathBuf> {
         let text = |part: &TemplateSegment| match part {
@@ -24,8 +24,8 @@ impl Service {
         Some(PathBuf::from(path))
     }
 
-    /// The same by its number: 0 is the one that the manifest names, and the others, which rebuilds have made, lie
-    /// beside it with their number behind a dot.
+    /// Returns a numbered data directory of `slot`. Number 0 is the manifest's directory; rebuilds
+    /// create siblings with the suffix `.<number>`.
     #[must_use]
     pub fn numbered_data_dir(&self, slot: u32, number: u32) -> Option<PathBuf> {
         let named = self.data_dir(slot)?;
@@ -37,14 +37,14 @@ impl Service {
         Some(path.into())
     }
 
-    /// Whether an instance must have ended before the next one of its slot starts.
+    /// Returns whether an instance must exit before its replacement starts.
     #[must_use]
     pub fn stops_first(&self) -> bool {
         let order = self.update_order.unwrap_or_else(|| self.default_update_order());
         order == UpdateOrder::StopFirst
     }
 
-    /// The order of a service that asks for none.
+    /// Returns the update order to use if the manifest sets none.
     #[must_use]
     pub fn default_update_order(&self) -> UpdateOrder {
         let is_balanced = self.ports.iter().all(|port| {

@@ -5,12 +5,11 @@ use std::fmt;
 /// Text with references that are filled in when an instance starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Template {
-    /// The parts, in order.
     pub segments: Vec<TemplateSegment>,
 }
 
 impl Template {
-    /// Text as it stands, without references.
+    /// Creates a template without references.
     #[must_use]
     pub fn literal(text: &str) -> Self {
         let mut template = Self::default();
@@ -18,7 +17,7 @@ impl Template {
         template
     }
 
-    /// The text when there are no references in it.
+    /// Returns the text, if it has no references.
     #[must_use]
     pub fn as_literal(&self) -> Option<&str> {
         match self.segments.as_slice() {
@@ -28,8 +27,7 @@ impl Template {
         }
     }
 
-    /// Adds text and keeps to one literal between references, so that equal texts are equal
-    /// templates.
+    /// Appends text. Adjacent literals are merged, so that equal texts give equal templates.
     pub fn push_literal(&mut self, text: &str) {
         match self.segments.last_mut() {
             _ if text.is_empty() => {}
@@ -39,7 +37,7 @@ impl Template {
     }
 }
 
-/// The text as a manifest has it: what is meant literally is escaped.
+/// Formats the template in manifest syntax, with literals escaped.
 impl fmt::Display for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut literal = String::new();
@@ -56,7 +54,7 @@ impl fmt::Display for Template {
     }
 }
 
-/// Doubles the dollars that stand before a brace, or before the `${` of a reference that follows.
+/// Doubles each `$` that precedes a `{`, or the `${` of a following reference.
 fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str, reference_next: bool) -> fmt::Result {
     let mut rest = text;
     while let Some(index) = rest.find('$') {
@@ -70,14 +68,14 @@ fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str, reference_next: bool) -
     f.write_str(rest)
 }
 
-/// A part of a template. `${vars.x}` is not among them: variables are filled in while parsing.
+/// A part of a template. `${vars.x}` has no variant, because the parser substitutes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TemplateSegment {
     AppName,
     /// `${env.NAME}` or `${env.NAME:-default}`: a variable of the caller's environment.
     Env {
         name: String,
-        /// What stands for one that is not set, or empty.
+        /// The value to use if the variable is unset or empty.
         default: Option<String>,
     },
     InstanceId,
@@ -102,7 +100,7 @@ pub enum TemplateSegment {
     },
 }
 
-/// The reference as a manifest has it. A literal is given as it stands, without escapes.
+/// Formats a reference in manifest syntax. Literals are not escaped.
 impl fmt::Display for TemplateSegment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
