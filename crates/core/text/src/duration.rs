@@ -5,8 +5,7 @@ use std::time::Duration;
 /// The units, longest first, in milliseconds.
 const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-/// Reads whole numbers with units from the longest to the shortest, each at most once: `1m30s`,
-/// `250ms`.
+/// Parses integers with units in descending order, each at most once: `1m30s`, `250ms`.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let mut rest = text;
@@ -17,7 +16,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
         let number: u64 = rest[..digits].parse().ok()?;
         rest = &rest[digits..];
         let letters = rest.bytes().take_while(u8::is_ascii_alphabetic).count();
-        // The iterator goes on after the unit it finds, so no unit comes twice or too late.
+        // `find` consumes the iterator, which rejects repeated and out-of-order units.
         let (_, unit_ms) = units.find(|(unit, _)| *unit == &rest[..letters])?;
         rest = &rest[letters..];
         total_ms = total_ms.checked_add(number.checked_mul(*unit_ms)?)?;
@@ -27,8 +26,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     }
 }
 
-/// The shortest text that [`parse_duration`] reads as `duration`. Less than a millisecond is
-/// dropped.
+/// Formats `duration` for [`parse_duration`], truncated to milliseconds.
 pub fn format_duration(duration: Duration) -> String {
     let mut left_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if left_ms == 0 {

@@ -1,10 +1,10 @@
 //! Sizes with units, such as `10GiB`.
 
-/// The units, longest first.
+/// The units, largest first.
 const UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// Reads a whole number with a unit.
+/// Parses an integer with a unit.
 #[must_use]
 pub fn parse_size(text: &str) -> Option<u64> {
     let (unit, bytes) = UNITS.iter().find(|(unit, _)| text.ends_with(unit))?;
@@ -13,7 +13,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
     digits.parse::<u64>().ok().filter(|_| is_number)?.checked_mul(*bytes)
 }
 
-/// The shortest text that [`parse_size`] reads as so many bytes.
+/// Formats `bytes` for [`parse_size`], in the largest unit that divides it.
 pub fn format_size(bytes: u64) -> String {
     let fits = |(_, unit): &&(&str, u64)| bytes > 0 && bytes.is_multiple_of(*unit);
     let (unit, size) = UNITS.iter().find(fits).unwrap_or(&("B", 1));

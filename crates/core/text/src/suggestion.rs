@@ -1,12 +1,12 @@
 //! Suggestions for misspelled names.
 
-/// `, did you mean "x"?` for the candidate that is near enough, nothing when none is.
+/// Returns `, did you mean "x"?` for the closest candidate, or `""` if none is close enough.
 pub fn did_you_mean<'c>(word: &str, candidates: impl IntoIterator<Item = &'c str>) -> String {
     suggest(word, &mut candidates.into_iter())
 }
 
 fn suggest<'c>(word: &str, candidates: &mut dyn Iterator<Item = &'c str>) -> String {
-    // Longer words are no slips of the pen, and comparing them takes time.
+    // Longer words are unlikely to be typos, and are slow to compare.
     const WORD_MAX: usize = 64;
     const CANDIDATES_MAX: usize = 1000;
     if word.len() > WORD_MAX {
