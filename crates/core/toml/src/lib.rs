@@ -1,8 +1,8 @@
 //! A TOML reader that keeps positions, for files that users write.
 //!
 //! [`TomlNode::parse`] returns a tree in which every key and value has its span. A format's reader
-//! walks the tree, creates a [`TomlProblem`] for each error with [`SourceFile::problem`], and prints
-//! it with [`render`]. Each format defines its own keys and messages.
+//! walks the tree, creates a [`TomlProblem`] for each error with [`SourceFile::problem`], and
+//! prints it with [`render`]. Each format defines its own keys and messages.
 
 mod node;
 mod problem;

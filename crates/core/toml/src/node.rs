@@ -1,18 +1,18 @@
 //! A TOML document as a tree of values with spans and key paths.
 //!
-//! The tree is separate from the TOML library's so that a profile can be laid over it while
-//! every value keeps the place it was written at.
+//! The tree is separate from the TOML library's, so that values keep their source positions when a
+//! profile is merged in.
 
 use std::ops::Range;
 
 use toml_edit::{Document, Item, Key, Table, TableLike, TomlError, Value as TomlValue};
 
-/// A value and where it stands.
+/// A value and its source position.
 #[derive(Clone, Debug)]
 pub struct TomlNode {
-    /// The key path, for people: `service.api.needs[1]`.
+    /// The key path for messages, such as `service.api.needs[1]`.
     pub path: String,
-    /// The bytes of the text. For a table its header or its key.
+    /// The byte range in the source. For a table, that of its header or key.
     pub span: Range<usize>,
     /// The bytes of the value itself. `None` if it has none, like an implicit table.
     pub value_span: Option<Range<usize>>,
@@ -48,14 +48,14 @@ impl TomlNode {
     /// Parses a document and returns its root table.
     ///
     /// # Errors
-    /// If the text is not valid TOML.
+    /// Fails if the text is not valid TOML.
     pub fn parse(text: &str) -> Result<Self, TomlError> {
         let document = Document::parse(text)?;
         let entries = table_entries(document.as_table(), "");
         Ok(Self::detached(String::new(), NodeValue::Table(entries)))
     }
 
-    /// The entries when this is a table, none otherwise.
+    /// Returns the table's entries, or an empty slice if this is not a table.
     pub fn entries(&self) -> &[TomlEntry] {
         match &self.value {
             NodeValue::Table(entries) => entries,
@@ -63,7 +63,7 @@ impl TomlNode {
         }
     }
 
-    /// The value of a key when this is a table that has it.
+    /// Returns the value of `key`, if this is a table that has it.
     pub fn get(&self, key: &str) -> Option<&Self> {
         self.entry(key).map(|entry| &entry.node)
     }
@@ -91,7 +91,7 @@ impl TomlNode {
         matches!(self.value, NodeValue::Table(_))
     }
 
-    /// Lays `over` on this value: tables are merged key by key, anything else is replaced.
+    /// Merges `overlay` into this value. Tables merge key by key; other values are replaced.
     pub fn merge(&mut self, overlay: &Self) {
         let (NodeValue::Table(entries), NodeValue::Table(overlay_entries)) =
             (&mut self.value, &overlay.value)
@@ -110,7 +110,7 @@ impl TomlNode {
         }
     }
 
-    /// Adds the places of all keys and plain values below this node.
+    /// Appends the spans of this node and of all nested table keys and values.
     pub fn collect_spans(&self, spans: &mut Vec<Range<usize>>) {
         spans.push(self.span.clone());
         for entry in self.entries() {
@@ -119,7 +119,7 @@ impl TomlNode {
         }
     }
 
-    /// What this is, for "must be ..., found ...".
+    /// Describes the value's type, for "must be ..., found ..." messages.
     pub fn kind(&self) -> &'static str {
         match self.value {
             NodeValue::Array(_) => "a list",
@@ -181,13 +181,13 @@ fn table_entries(table: &dyn TableLike, path: &str) -> Vec<TomlEntry> {
     table.iter().map(entry).collect()
 }
 
-/// A key path with one more key, which is quoted when TOML would want that.
+/// Appends `key` to a key path, quoting it if TOML requires that.
 pub fn join_key(path: &str, key: &str) -> String {
     let key = if is_bare_key(key) { key.to_owned() } else { format!("{key:?}") };
     if path.is_empty() { key } else { format!("{path}.{key}") }
 }
 
-/// Whether TOML takes the key without quotes.
+/// Returns whether `key` needs no quotes in TOML.
 pub fn is_bare_key(key: &str) -> bool {
     let bare = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     !key.is_empty() && key.bytes().all(bare)
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(&text[table.span.clone()], "[a.\"b c\"]");
         let list = table.get("x").unwrap().get("y").unwrap();
         assert_eq!(list.path, "a.\"b c\".x.y");
-        let NodeValue::Array(nodes) = &list.value else { panic!("a list") };
+        let NodeValue::Array(nodes) = &list.value else { panic!("expected a list") };
         assert_eq!(nodes[1].get("z").unwrap().path, "a.\"b c\".x.y[1].z");
         assert_eq!(&text[nodes[0].span.clone()], "1");
     }

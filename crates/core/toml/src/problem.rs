@@ -16,11 +16,11 @@ pub struct TomlProblem {
     pub line: usize,
     /// The column in characters, from 1.
     pub column: usize,
-    /// The bytes of the text that are meant.
+    /// The byte range of the error.
     pub span: Range<usize>,
     /// The key's path, such as `service.api.health`. Empty when the text is not TOML at all.
     pub key: String,
-    /// What is wrong: lower case, no final stop.
+    /// The error message: lowercase, without a final period.
     pub message: String,
     pub help: Option<String>,
 }
@@ -32,10 +32,9 @@ impl fmt::Display for TomlProblem {
     }
 }
 
-/// The problem with the line of `text` it is about, a mark under the place, and the help.
+/// Renders a problem with its source line, carets and help.
 ///
-/// `text` is the text that was parsed; with another one the mark may miss its place. `shown` is
-/// the file as its user calls it.
+/// `text` must be the text that was parsed, or the carets may be misplaced.
 #[must_use]
 pub fn render(problem: &TomlProblem, text: &str, display_path: &str) -> String {
     let mut out = format!("{display_path}:");
@@ -64,7 +63,7 @@ impl TomlProblem {
         out.write_str(&self.message)
     }
 
-    /// How many characters to mark: the span, cut at the end of its first line.
+    /// Returns the number of carets: the span's length, limited to its first line.
     fn marked_characters(&self, text: &str, line: &str) -> usize {
         let spanned = text.get(self.span.clone()).unwrap_or_default();
         let on_first_line = spanned.lines().next().unwrap_or_default().chars().count();
@@ -73,12 +72,12 @@ impl TomlProblem {
     }
 }
 
-/// Keeps tabs, so that the mark stands under its place whatever the width of a tab.
+/// Maps a character to padding. Keeps tabs, so that the carets line up at any tab width.
 fn padding_for(character: char) -> char {
     if character == '\t' { '\t' } else { ' ' }
 }
 
-/// A file must not be able to steer the terminal it is shown on.
+/// Replaces control characters, so that a file cannot inject terminal escape sequences.
 fn sanitize(character: char) -> char {
     if character.is_control() && character != '\t' { '\u{fffd}' } else { character }
 }

@@ -35,7 +35,7 @@ impl<'a> SourceFile<'a> {
         TomlProblem { file, line, column, span: span.clone(), key, message, help }
     }
 
-    /// The line and the column, both from 1, the column in characters.
+    /// Returns the 1-based line and column. The column counts characters.
     fn position(&self, offset: usize) -> (usize, usize) {
         let line = self.line_starts.partition_point(|start| *start <= offset);
         let start = self.line_starts[line - 1];
