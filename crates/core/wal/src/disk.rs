@@ -5,78 +5,62 @@ use core::fmt;
 
 use synod_base::{KeyspaceId, LogIndex, Position};
 
-/// One operation on the data directory. Operations of one list are executed in order; a failed one
-/// ends the list, and of the log's also the member, so none ever has to be undone.
+/// An operation on the data directory. A list of operations runs in order and stops at the first
+/// failure. A failed log operation also stops the member, so no operation needs a rollback.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
-    /// Makes an empty file, replacing what has its name, and preallocates `len` zero bytes.
+    /// Creates or replaces a file, and preallocates `len` zero bytes.
     Create {
         file: FileName,
-        /// Its length in bytes; zero for a file that grows as it is written.
+        /// Zero for a file that grows as it is written.
         len: u64,
     },
-    /// Unlinks a file. One that is not there is fine.
+    /// Unlinks a file. A missing file is not an error.
     Remove { file: FileName },
-    /// Renames a file over whatever has the new name.
-    Rename {
-        /// The name before.
-        from: FileName,
-        /// The name after.
-        to: FileName,
-    },
+    /// Renames a file, replacing the target.
+    Rename { from: FileName, to: FileName },
     /// Waits until every earlier write to the file is durable.
     Sync { file: FileName },
     /// Waits until every earlier creation, renaming and removal is durable.
     SyncDirectory,
-    /// Writes bytes in place. A file of records is made when it is not there.
-    Write {
-        file: FileName,
-        /// Where the first byte goes.
-        offset: u64,
-        bytes: Vec<u8>,
-    },
+    /// Writes bytes in place. A missing records file is created.
+    Write { file: FileName, offset: u64, bytes: Vec<u8> },
 }
 
-/// A file of the data directory. Drafts are files being made: they get their real name only once
-/// they are whole and synced, so a crash leaves nothing half made behind a real name.
+/// A file in the data directory. A *draft* is a temporary file that gets its final name once it is
+/// complete and synced, so a crash never leaves a partial file under a final name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FileName {
-    /// Says which cluster and format version the directory holds.
+    /// Identifies the directory's cluster and format version.
     Format,
-    /// A format file being made.
     FormatDraft,
-    /// Records of streams. It only grows, and any part of it that is there already may be written again.
+    /// Stream records. The file only grows, and existing ranges may be rewritten.
     Records {
-        /// Whose streams.
         keyspace: KeyspaceId,
-        /// The first record in it.
+        /// The position of the file's first record.
         first: Position,
     },
-    /// Up to where the log is known to be durable. Any content of it is valid, so it has no draft.
+    /// Records how much of the log is durable. Any content is valid, so it needs no draft.
     Ring,
     Segment {
-        /// Position in the row of segments, dense.
+        /// Segments are numbered consecutively.
         sequence: u64,
         /// The index of the first entry that it may hold.
         first: LogIndex,
     },
-    /// A segment being made.
     SegmentDraft {
-        /// Position in the row of segments, dense.
         sequence: u64,
-        /// The index of the first entry that it may hold.
         first: LogIndex,
     },
     /// A snapshot of the state after the entry with this index.
     Snapshot(LogIndex),
-    /// A snapshot being made.
     SnapshotDraft(LogIndex),
     /// A snapshot being received from another member.
     SnapshotIncoming(LogIndex),
 }
 
 impl FileName {
-    /// Whether the file is one being made, worthless after a restart.
+    /// Returns whether the file is temporary and can be deleted after a restart.
     #[must_use]
     pub fn is_draft(self) -> bool {
         match self {
@@ -92,7 +76,7 @@ impl FileName {
         }
     }
 
-    /// Reads a name as [`Display`](fmt::Display) writes it; `None` for a file that is not ours.
+    /// Parses the [`Display`](fmt::Display) form. Returns `None` for an unrelated file.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (stem, draft) = match name.strip_suffix(".draft") {
@@ -151,7 +135,7 @@ impl fmt::Display for FileName {
     }
 }
 
-/// Exactly sixteen lower-case hexadecimal digits, so that each file has one name.
+/// Parses exactly sixteen lower-case hex digits, so that each file has only one valid name.
 fn parse_hex(digits: &str) -> Option<u64> {
     let canonical = digits.len() == 16
         && digits.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte));

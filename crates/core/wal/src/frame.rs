@@ -1,27 +1,26 @@
-//! Frames: the unit that is written, checked and read back, in segments and in snapshots.
+//! Frames: the checksummed unit of segments and snapshots.
 //!
 //! ```text
-//!  0 checksum  u64   over everything after it, padding included; seeded with the frame's place
+//!  0 checksum  u64   of the rest, including padding; seeded with the frame's location
 //!  8 len       u32   payload bytes
 //! 12 kind      u8
 //! 13 version   u8    of the payload's format
-//! 14 states    u16   terms and votes in the segment up to and with this frame; elsewhere zero
+//! 14 states    u16   hard states in the segment, including this frame; zero in other files
 //! 16 group     u32
-//! 20 batch     u32   offset at which the batch that holds the frame began; all before was durable
-//! 24 index     u64   with the term: the log's last entry once the frame is part of the log
+//! 20 batch     u32   start offset of the frame's batch; all earlier bytes were durable
+//! 24 index     u64   with the term: the log's last entry after this frame
 //! 32 term      u64
-//! 40 chain     u64   checksum of the frame before it; of the segment before for a header frame
+//! 40 chain     u64   checksum of the previous frame, which may be in the previous segment
 //! 48 payload, then zeros up to a multiple of 8
 //! ```
 //!
-//! The seed is made of cluster, file and offset, so bytes that are intact but lie in the wrong
-//! place (a misdirected write, a leftover of an older file) do not pass. It depends on no other
-//! frame, so a frame behind damage can still be judged alone. The chain binds a frame to the one
-//! before it: where an old frame shows through because a write was lost, its successor does not
-//! fit. Frames of snapshots carry no chain; a digest spans those.
+//! The seed derives from the cluster, file and offset, so intact bytes in the wrong location (a
+//! misdirected write, a leftover of an older file) fail the checksum. The seed depends on no other
+//! frame, so frames after damage can still be validated. The chain detects lost writes: the next
+//! frame does not match the stale frame left behind. Snapshots use a digest instead of a chain.
 //!
-//! Where a frame is broken, nothing says what it held. The number of terms and votes in the frames
-//! behind it says whether it was one of those: only then is the newest one in doubt.
+//! The kind of a corrupt frame is unknown. The `states` count of later frames shows whether it was
+//! a hard state (term and vote); only then can the newest hard state be lost.
 
 use alloc::vec::Vec;
 
@@ -32,46 +31,44 @@ use synod_base::{
 /// Bytes before a frame's payload.
 pub const FRAME_HEADER_LEN: usize = 48;
 
-/// Frames begin at multiples of this.
 const ALIGNMENT: usize = 8;
 
 /// The newest payload version of every kind.
 const VERSION: u8 = 1;
 
-/// What a frame holds. The numbers are part of the format.
+/// The type of a frame's payload. The discriminants are part of the disk format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum FrameKind {
     /// Opens a segment.
     SegmentHeader = 1,
-    /// Seals a segment: nothing follows, and the next segment does.
+    /// Seals a segment. The log continues in the next one.
     SegmentTrailer = 2,
     Entry = 3,
     /// Term and vote.
     HardState = 4,
     /// A snapshot is durable.
     SnapshotMarker = 5,
-    /// The log's last entry is the one that the frame names.
+    /// Sets the log's last entry to the frame's position.
     Last = 6,
     /// A record of a stream.
     Record = 7,
-    /// A slot of the ring: up to where the log is known to be durable.
+    /// A ring slot, which records how much of the log is durable.
     Acknowledged = 8,
-    /// Up to where the disk may have lost acknowledged entries.
+    /// The position up to which acknowledged entries may have been lost.
     MaybeLost = 9,
-    /// Part of the index behind the records of a full file: which records its streams have there.
+    /// A leaf of the index at the end of a full records file. Maps streams to their records.
     RecordLeaf = 10,
-    /// The end of that index: where its parts are.
+    /// The root of that index. Locates the leaves.
     RecordRoot = 11,
     /// Opens a snapshot.
     SnapshotHeader = 16,
-    /// A part of a snapshot.
     SnapshotChunk = 17,
-    /// Closes a snapshot: without it the snapshot is not whole.
+    /// Closes a snapshot, which is incomplete without it.
     SnapshotTrailer = 18,
-    /// The files with the records of streams that a snapshot needs beside it.
+    /// Lists the records files that a snapshot depends on.
     SnapshotRecords = 19,
-    /// What the protocol keeps beside the keyspaces. It follows the header of a sealed snapshot.
+    /// Consensus protocol metadata. Follows the header of a sealed snapshot.
     SnapshotMetadata = 20,
 }
 
@@ -99,64 +96,59 @@ impl FrameKind {
     }
 }
 
-/// Everything a frame says about its payload, except where it lies.
+/// The header fields that a frame's writer supplies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     pub kind: FrameKind,
     pub group: GroupId,
-    /// Offset in the same file at which the frame's batch began.
+    /// The file offset at which the frame's batch starts.
     pub batch: u32,
-    /// The log index that it is about.
     pub index: LogIndex,
-    /// The term that it is about.
     pub term: Term,
 }
 
 impl FrameHeader {
-    /// Index and term together.
     pub(crate) fn position(&self) -> LogPosition {
         LogPosition::new(self.term, self.index)
     }
 }
 
-/// What precedes a frame.
+/// State carried from one frame to the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChainState {
-    /// The checksum of the frame before it; zero for one that follows none.
+    /// The previous frame's checksum, or zero if there is none.
     pub(crate) chain: u64,
-    /// How many terms and votes its segment holds already.
+    /// The number of hard states in the segment so far.
     pub(crate) states: u16,
 }
 
-/// A frame read back.
+/// A decoded frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskFrame<'a> {
-    /// What it says of itself.
     pub head: FrameHeader,
-    /// The checksum of the frame that it follows.
+    /// The previous frame's checksum.
     pub chain: u64,
-    /// Its own checksum.
     pub checksum: u64,
-    /// How many terms and votes its segment held, itself included.
+    /// The number of hard states in the segment, including this frame.
     pub states: u16,
     /// The payload, without padding.
     pub payload: &'a [u8],
-    /// Offset of the frame after it.
+    /// The offset of the next frame.
     pub end: usize,
 }
 
-/// Why no frame could be read at an offset.
+/// A failure to decode a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameDecodeError {
-    /// Nothing but zeros, or no bytes at all: nothing was written there.
+    /// The input is empty or zeroed, so no frame was written here.
     Blank,
-    /// The bytes are not a frame written at this place.
+    /// The bytes are not a valid frame for this location.
     Corrupt,
     /// An intact frame of a kind or version that this release does not know.
     Unsupported { kind: u8, version: u8 },
 }
 
-/// The file that frames belong to: together with an offset, a frame's place.
+/// Encodes and decodes the frames of one file, whose identity seeds their checksums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameCodec {
     cluster: ClusterId,
@@ -165,26 +157,23 @@ pub struct FrameCodec {
 }
 
 impl FrameCodec {
-    /// The segment with this sequence number.
     #[must_use]
     pub const fn segment(cluster: ClusterId, sequence: u64) -> Self {
         Self { cluster, class: 1, file: sequence }
     }
 
-    /// The snapshot at this index.
     #[must_use]
     pub fn snapshot(cluster: ClusterId, index: LogIndex) -> Self {
         Self { cluster, class: 2, file: index.get() }
     }
 
-    /// A file of records. It is the same on all members, and in every cluster that is made from a backup of
-    /// this one: so it is bound to its keyspace and first record alone.
+    /// Returns the codec of a records file. The file is identical on all members and in clusters
+    /// restored from a backup, so the seed uses only the keyspace and first record.
     #[must_use]
     pub fn records(keyspace: KeyspaceId, first: Position) -> Self {
         Self { cluster: ClusterId::new(keyspace.get().into()), class: 4, file: first.get() }
     }
 
-    /// The ring of acknowledged batches.
     #[must_use]
     pub(crate) fn ring(cluster: ClusterId) -> Self {
         Self { cluster, class: 3, file: 0 }
@@ -193,7 +182,7 @@ impl FrameCodec {
     /// Appends a frame without a chain to `out`, to be written at `offset` of the file.
     ///
     /// # Panics
-    /// When the payload is 4 GiB or more, or `offset` is no multiple of 8.
+    /// Panics if the payload is 4 GiB or more, or `offset` is not a multiple of 8.
     pub fn encode(
         &self,
         out: &mut Vec<u8>,
@@ -204,7 +193,7 @@ impl FrameCodec {
         self.encode_chained(out, offset, ChainState::default(), head, payload);
     }
 
-    /// Appends a frame that follows others. Answers its own checksum.
+    /// Appends a chained frame and returns its checksum.
     pub(crate) fn encode_chained(
         &self,
         out: &mut Vec<u8>,
@@ -236,11 +225,11 @@ impl FrameCodec {
         sum
     }
 
-    /// Reads the frame at the start of `bytes`, which lie at `offset` of the file. The frame's
-    /// `end` is relative to `bytes`.
+    /// Decodes the frame at the start of `bytes`, which were read from file offset `offset`. The
+    /// frame's `end` is relative to `bytes`.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if the frame is blank, corrupt or unsupported.
     pub fn decode<'a>(
         &self,
         bytes: &'a [u8],
@@ -281,15 +270,14 @@ impl FrameCodec {
         Ok(DiskFrame { head, chain: u64_at(header, 40), checksum: sum, states, payload, end })
     }
 
-    /// How many bytes the frame takes whose first [`FRAME_HEADER_LEN`] bytes these are. Nothing is
-    /// checked: only [`decode`](Self::decode) of that many bytes tells whether it is true.
+    /// Returns the total frame length according to `header`. The value is untrusted until
+    /// [`decode`](Self::decode) succeeds.
     #[must_use]
     pub fn claimed_len(header: &[u8; FRAME_HEADER_LEN]) -> usize {
         framed_len(u32_at(header, 8) as usize)
     }
 
-    /// Where the frame claims that its batch began, unchecked as in
-    /// [`claimed_len`](Self::claimed_len).
+    /// Returns the batch offset according to `header`, without validating it.
     pub(crate) fn claimed_batch(header: &[u8; FRAME_HEADER_LEN]) -> u32 {
         u32_at(header, 20)
     }
@@ -303,12 +291,12 @@ impl FrameCodec {
     }
 }
 
-/// Bytes that a payload takes with header and padding.
+/// Returns the length of a frame, including header and padding.
 pub(crate) fn framed_len(payload_len: usize) -> usize {
     (FRAME_HEADER_LEN + payload_len).next_multiple_of(ALIGNMENT)
 }
 
-/// Appends the canonical bytes of `value`: a payload writer for [`FrameCodec::encode`].
+/// Returns a payload writer for [`FrameCodec::encode`] that encodes `value`.
 pub(crate) fn payload_writer(value: &impl Encode) -> impl FnOnce(&mut Vec<u8>) {
     move |out| value.encode(out)
 }

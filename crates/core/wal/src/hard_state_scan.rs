@@ -1,8 +1,8 @@
-//! Which term and vote a damaged segment held last.
+//! Recovers the newest hard state (term and vote) from a damaged segment.
 //!
-//! Every frame says how many terms and votes its segment held by then. So the greatest number that
-//! anything intact names is the newest one's; if that record is intact, or the ring repeats it, it
-//! is known for certain, whatever else is broken. Otherwise the member must not guess.
+//! Every frame counts the hard states in its segment so far, so the highest count in any intact
+//! frame is the number of the newest one. That hard state is certain if its record is intact or the
+//! ring has a copy. Otherwise the member must not guess.
 
 use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry;
@@ -12,25 +12,24 @@ use synod_base::{HardState, decode_all};
 use crate::frame::{DiskFrame, FrameKind};
 use crate::segment::SegmentHeader;
 
-/// Gathers what is left of a segment's terms and votes.
+/// Collects the surviving hard states of a segment.
 #[derive(Debug, Default)]
 pub(crate) struct HardStateScan {
-    /// By their numbers; zero is what the header repeats. `None` when two records contradict each
-    /// other.
+    /// Hard states by number; zero is the header's copy. `None` if two records conflict.
     states: BTreeMap<u16, Option<HardState>>,
-    /// The greatest number that was named.
+    /// The highest number seen.
     newest: u16,
-    /// Where the last frame ended, and its checksum.
+    /// The end offset and checksum of the previous frame.
     end: usize,
     checksum: u64,
-    /// Its number, if it is a term and vote.
+    /// The previous frame's number, if it was a hard state.
     previous_number: Option<u16>,
 }
 
 impl HardStateScan {
-    /// Takes an intact frame; in order.
+    /// Records an intact frame. Frames must arrive in file order.
     pub(crate) fn record_frame(&mut self, offset: usize, frame: &DiskFrame<'_>) {
-        // Of two neighbours that do not fit, one is an older record that shows through.
+        // If adjacent frames do not chain, one of them is stale because of a lost write.
         let is_chained = offset != self.end || offset == 0 || frame.chain == self.checksum;
         if let Some(number) = self.previous_number.filter(|_| !is_chained) {
             self.states.insert(number, None);
@@ -56,13 +55,13 @@ impl HardStateScan {
         }
     }
 
-    /// Takes what the ring says, which was durable.
+    /// Records the ring's hard state, which is known to have been durable.
     pub(crate) fn record_acknowledged(&mut self, number: u16, state: HardState) {
         self.newest = self.newest.max(number);
         self.states.insert(number, Some(state));
     }
 
-    /// The newest, if it is known for certain.
+    /// Returns the newest hard state, if it is certain.
     pub(crate) fn newest_state(&self) -> Option<HardState> {
         self.states.get(&self.newest).copied().flatten()
     }
@@ -83,7 +82,7 @@ mod tests {
         HardState { term: Term::new(term), vote: Some(MemberId::new(1)) }
     }
 
-    /// Frames one behind the other: a term's state, or an entry. Each follows the one before.
+    /// Encodes chained frames: a hard state for `Some(term)`, and an entry for `None`.
     fn encode_frames(records: &[Option<u64>]) -> Vec<Vec<u8>> {
         let (mut before, mut offset) = (ChainState::default(), 0);
         let frame = |record: &Option<u64>| {
@@ -101,7 +100,7 @@ mod tests {
         records.iter().map(frame).collect()
     }
 
-    /// What is known when only these frames of the file are intact.
+    /// Returns the hard state recovered from only the frames listed in `intact`.
     fn recover_state(file: &[Vec<u8>], intact: &[usize]) -> Option<HardState> {
         let (mut newest, mut offset) = (HardStateScan::default(), 0);
         for (index, bytes) in file.iter().enumerate() {
@@ -121,8 +120,8 @@ mod tests {
         assert_eq!(recover_state(&file, &[0, 1, 2, 3, 4]), Some(state(2)));
         assert_eq!(recover_state(&file, &[2]), Some(state(2)));
         assert_eq!(recover_state(&file, &[2, 4]), Some(state(2)), "an entry is broken");
-        assert_eq!(recover_state(&file, &[0, 1]), Some(state(1)), "nothing speaks of another");
-        assert_eq!(recover_state(&file, &[0, 1, 4]), None, "a later entry does");
+        assert_eq!(recover_state(&file, &[0, 1]), Some(state(1)), "no frame counts a newer state");
+        assert_eq!(recover_state(&file, &[0, 1, 4]), None, "a later entry counts a newer state");
         assert_eq!(recover_state(&file, &[]), None);
     }
 

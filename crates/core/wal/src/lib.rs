@@ -1,29 +1,29 @@
-//! The write-ahead log as a value: layout, batching and recovery over disk completions.
+//! Sans-I/O write-ahead log: layout, batching and recovery.
 //!
-//! The log is the truth of a member. It is a row of preallocated *segments*, each a stream of
-//! *frames*: entries, term and vote, marks of durable snapshots. This crate decides which bytes go
-//! where and in which order they must become durable; it touches no disk. [`Wal`] emits
-//! [`DiskOp`]s as data, and whoever owns the files executes them in order and reports back.
+//! The log is a member's source of truth. It is a sequence of preallocated *segments*, each a
+//! stream of *frames*: entries, hard states (term and vote), and snapshot markers. This crate
+//! decides the layout and the order in which bytes must become durable. [`Wal`] emits [`DiskOp`]s,
+//! and the caller executes them in order and reports their completion.
 //!
-//! - **Group commit.** At most one batch is in flight. What is appended meanwhile forms the next
-//!   batch: one write, one sync. There is no timer: a quiet log syncs at once, a busy one shares.
-//! - **Tickets.** [`Wal::append`] answers the [`Ticket`](synod_base::Ticket) of the batch that will
-//!   hold the record; the record is durable when that ticket completes.
-//! - **Truncation** ([`WalRecord::Last`]) is a record too. What a member has written is never changed
-//!   but for a torn tail.
-//! - **Recovery** reads segments back and tells a torn tail from damage. Each frame names the place
-//!   where its batch began. Everything before that place was durable when the frame was written, so
-//!   a flaw that lies *before* the batch of any later intact frame cannot be a torn write. For the
-//!   newest batch a small ring beside the log says whether it was acknowledged. Damage is never
-//!   cut as if it had not been written: a member without peers refuses to start
-//!   ([`DamagePolicy::Refuse`]); one with peers cuts the log before the damage, remembers up to which
-//!   position it may have acknowledged entries that it no longer has, and must not vote or count
-//!   as having a shorter log until it has them again ([`DamagePolicy::Repair`]; "Protocol-Aware
-//!   Recovery for Consensus-Based Storage", FAST 2018).
-//! - **A failed sync is final.** The kernel may have dropped the bytes and call the next sync good,
-//!   so whoever executes operations stops at the first error and never retries; the log has no
-//!   way back. Or the kernel has kept the bytes and takes them for written: so what a start reads and does
-//!   not know to have been synced is compared with the disk itself, past the cache.
+//! - **Group commit.** At most one batch is in flight. Records appended meanwhile form the next
+//!   batch, which takes one write and one sync. There is no timer: an idle log syncs immediately.
+//! - **Tickets.** [`Wal::append`] returns the [`Ticket`](synod_base::Ticket) of the record's batch.
+//!   The record is durable when that ticket completes.
+//! - **Truncation** ([`WalRecord::Last`]) is a record too. Written bytes never change, except for a
+//!   torn tail.
+//! - **Recovery** distinguishes a torn tail from damage. Each frame stores the offset at which its
+//!   batch started. All earlier bytes were durable when the frame was written, so a corrupt frame
+//!   *before* the batch of any later intact frame cannot be a torn write. A small *ring* file
+//!   records whether the newest batch was acknowledged.
+//! - **Damage** is never silently truncated. A member without peers refuses to start
+//!   ([`DamagePolicy::Refuse`]). A member with peers truncates the log before the damage and
+//!   records the highest position that it may have acknowledged and lost. Until it has those
+//!   entries again, it must not vote or count as having a shorter log ([`DamagePolicy::Repair`];
+//!   "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
+//! - **A failed sync is fatal.** The kernel may drop the bytes and let the next sync succeed, so
+//!   the caller stops at the first error and never retries. The kernel may also keep the pages and
+//!   mark them clean, so recovery verifies possibly unsynced bytes against the disk, bypassing the
+//!   page cache.
 
 #![no_std]
 

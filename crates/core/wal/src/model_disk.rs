@@ -1,16 +1,13 @@
-//! A disk as a value, for tests and simulation: it keeps only what was synced, and a crash leaves
-//! any part of the rest.
+//! In-memory disk for tests and simulation. A crash keeps synced data and any subset of the rest.
 //!
-//! What the model allows is what real disks and file systems allow: unsynced writes survive per
-//! sector, in any subset; creations, renamings and removals survive in any subset until the
-//! directory is synced; syncing a file does not sync its name. A file's own unsynced writes are
-//! kept in order: where two that survive overlap, the later one shows.
+//! The model follows real disks and file systems. Any subset of unsynced sector writes can survive,
+//! as can any subset of creations, renames and removals since the last directory sync. Syncing a
+//! file does not sync its name. If two surviving writes overlap, the later one wins.
 //!
-//! Disks also fail otherwise, and whoever owns the model can have that too: bytes rot or can't be read,
-//! a sector is written in another one's place, a write that was reported good is lost. A sync can
-//! fail, and kernels differ in what becomes of the bytes that it did not write: see [`SyncFailureMode`].
+//! Callers can also inject bit rot, unreadable pages, misdirected writes, lost writes and failed
+//! syncs (see [`SyncFailureMode`]).
 //!
-//! Everything costs what was written since the last sync, never a file's length.
+//! Costs are proportional to the bytes written since the last sync, not to the file's length.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -21,10 +18,10 @@ mod inode;
 
 use inode::Inode;
 
-/// Bytes that a disk writes whole or not at all.
+/// The size of an atomic disk write.
 const SECTOR: usize = 512;
 
-/// Bytes that the kernel caches as one: to write a part of them, it must have read the rest.
+/// The size of a cache page. To write part of a page, the kernel must first read the rest.
 const PAGE: usize = 4096;
 
 /// An in-memory data directory that can crash.
@@ -37,33 +34,32 @@ pub struct ModelDisk {
     pending_names: Vec<NameChange>,
 }
 
-/// One thing that a crash may keep or lose.
+/// A change that a crash may keep or lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnsyncedChange {
     /// A file's preallocated length.
     Length { file: FileName },
     /// A creation, renaming or removal.
     Name {
-        /// The name that appears, or that goes.
+        /// The name that is added or removed.
         file: FileName,
     },
     /// A write to one sector.
     Sector {
         file: FileName,
-        /// Where the write's first byte lies.
         offset: u64,
-        /// Its bytes, at most a sector.
+        /// At most one sector.
         len: u64,
     },
 }
 
-/// What the kernel does with bytes that a failed sync was to write.
+/// The kernel's handling of dirty pages after a failed sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncFailureMode {
-    /// It drops them: what is read then is what the disk has.
+    /// The pages are dropped, so reads return the disk's content.
     Dropped,
-    /// It keeps them in its cache and takes them for written, as ext4 and XFS do. They are read until
-    /// memory is short or power is lost, and no later sync writes them.
+    /// The pages stay cached and are marked clean, as on ext4 and XFS. Reads return them until
+    /// eviction or power loss, and no later sync writes them.
     Kept,
 }
 
@@ -75,13 +71,11 @@ enum NameChange {
 }
 
 impl ModelDisk {
-    /// An empty directory.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The files of the directory.
     #[must_use]
     pub fn files(&self) -> Vec<FileName> {
         self.names.keys().copied().collect()
@@ -92,20 +86,20 @@ impl ModelDisk {
         self.names.get(&file).map(|inode| self.inodes[inode].len())
     }
 
-    /// Whether the directory has no files.
+    /// Returns whether the directory has no files.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// A copy of a file's content; `None` if it is not there or a part of it can't be read.
+    /// Returns a file's content, or `None` if the file is missing or partly unreadable.
     #[must_use]
     pub fn content(&self, file: FileName) -> Option<Vec<u8>> {
         self.read(file, 0, usize::MAX)
     }
 
-    /// A copy of up to `len` bytes of a file from `offset` on, fewer where it ends; `None` if it is
-    /// not there or some of them can't be read.
+    /// Reads up to `len` bytes at `offset`. Returns `None` if the file is missing or the range is
+    /// partly unreadable.
     #[must_use]
     pub fn read(&self, file: FileName, offset: u64, len: usize) -> Option<Vec<u8>> {
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -113,8 +107,7 @@ impl ModelDisk {
         inode.is_readable(offset, len).then(|| inode.read(offset, len))
     }
 
-    /// Whether an operation fails because the kernel would have to read what can't be read: the rest
-    /// of a page that is written in part.
+    /// Returns whether `op` would fail because it writes part of an unreadable page.
     #[must_use]
     pub fn would_fail(&self, op: &DiskOp) -> bool {
         let DiskOp::Write { file, offset, bytes } = op else { return false };
@@ -126,7 +119,7 @@ impl ModelDisk {
     /// Executes one operation.
     ///
     /// # Panics
-    /// When it names a file that does not exist; no disk operation of ours may.
+    /// Panics if the operation needs a file that does not exist, which is a bug in the caller.
     pub fn execute(&mut self, op: &DiskOp) {
         match op {
             DiskOp::Create { file, len } => self.create(*file, *len),
@@ -158,13 +151,13 @@ impl ModelDisk {
         }
     }
 
-    /// Loses power. `survives` is asked once for each thing that was not synced.
+    /// Simulates a power loss. Calls `survives` once for each unsynced change.
     pub fn crash(&mut self, mut survives: impl FnMut() -> bool) {
         self.crash_with(|_| survives());
     }
 
-    /// Loses power. `survives` says of each thing that was not synced whether the disk has it: first
-    /// of names, then file by file, each in the order of the operations.
+    /// Simulates a power loss. `survives` decides whether each unsynced change reached the disk. It
+    /// receives directory changes first, then each file's changes, in execution order.
     pub fn crash_with(&mut self, mut survives: impl FnMut(UnsyncedChange) -> bool) {
         let mut last_names = BTreeMap::new();
         for (file, inode) in self.durable_names.iter().chain(&self.names) {
@@ -176,7 +169,7 @@ impl ModelDisk {
             }
         }
         for (inode, content) in &mut self.inodes {
-            // A file with no name left cannot be found again, whatever it holds.
+            // An unlinked file is unreachable, so its content does not matter.
             if let Some(file) = last_names.get(inode) {
                 content.crash(*file, &mut survives);
             }
@@ -185,14 +178,13 @@ impl ModelDisk {
         self.free_unlinked();
     }
 
-    /// What a crash now could lose of a file's content, in the order of the writes.
+    /// Returns a file's unsynced changes, in write order.
     #[must_use]
     pub fn unsynced(&self, file: FileName) -> Vec<UnsyncedChange> {
         self.names.get(&file).map_or(Vec::new(), |inode| self.inodes[inode].unsynced(file))
     }
 
-    /// Loses the write at this place of [`unsynced`](Self::unsynced), although the disk has called
-    /// it good. Answers whether there was such a write.
+    /// Silently drops the `nth` write of [`unsynced`](Self::unsynced). Returns whether it existed.
     pub fn lose_write(&mut self, file: FileName, nth: usize) -> bool {
         self.names
             .get(&file)
@@ -200,8 +192,8 @@ impl ModelDisk {
             .is_some_and(|inode| inode.lose_write(nth))
     }
 
-    /// Has a sync of the file fail. `reaches` says of each write that was not synced whether the disk
-    /// has it nevertheless; lengths are kept in the file system's journal, and stay.
+    /// Simulates a failed sync. `persists` decides whether each unsynced write reached the disk
+    /// anyway. Lengths are journaled and always persist.
     pub fn fail_sync(
         &mut self,
         file: FileName,
@@ -211,47 +203,46 @@ impl ModelDisk {
         self.inode(file).fail_sync(file, mode, persists);
     }
 
-    /// The kernel needs memory: of what a failed sync has left in its cache, `goes` says which sectors
-    /// it forgets. What is read there then is what the disk has.
+    /// Simulates memory pressure. `should_evict` selects among the sectors that a failed sync left
+    /// in the cache, and those revert to the disk's content.
     pub fn evict(&mut self, mut should_evict: impl FnMut() -> bool) {
         self.inodes.values_mut().for_each(|inode| inode.evict(&mut should_evict));
     }
 
-    /// Whether the disk has what is read there, or is to get it with the next sync: nothing of it was left
-    /// by a failed sync in the kernel's cache alone.
+    /// Returns whether the range is on disk or will be after the next sync, meaning that no failed
+    /// sync left part of it only in the cache.
     #[must_use]
     pub fn is_on_disk(&self, file: FileName, offset: u64, len: usize) -> bool {
         let offset = usize::try_from(offset).expect("model files are small");
         self.names.get(&file).is_none_or(|inode| self.inodes[inode].is_on_disk(offset, len))
     }
 
-    /// Whether a failed sync has left bytes in the kernel's cache that the disk does not have.
+    /// Returns whether a failed sync left bytes that exist only in the cache.
     #[must_use]
     pub fn has_unwritten(&self) -> bool {
         self.inodes.values().any(Inode::has_unwritten)
     }
 
-    /// The page with this byte can't be read any more, until all of it is written.
+    /// Makes the page at `offset` unreadable until it is fully overwritten.
     pub fn make_unreadable(&mut self, file: FileName, offset: u64) {
         let offset = usize::try_from(offset).expect("model files are small");
         self.inode(file).make_unreadable(offset);
     }
 
-    /// A file's content, to be damaged behind the log's back. The damage is durable, and so is what
-    /// was not synced.
+    /// Lets `damage` modify a file's content. The result is durable, including unsynced writes.
     pub fn damage(&mut self, file: FileName, damage: impl FnOnce(&mut Vec<u8>)) {
         self.inode(file).damage(damage);
     }
 
-    /// Flips the bits of `mask` in `len` bytes of a file from `offset` on, as far as it reaches.
-    /// What is unsynced there is not touched and may still overwrite it.
+    /// XORs `mask` into up to `len` bytes at `offset`. Unsynced writes are unaffected and may still
+    /// overwrite the range.
     pub fn flip_bits(&mut self, file: FileName, offset: u64, len: usize, mask: u8) {
         let offset = usize::try_from(offset).expect("model files are small");
         self.inode(file).flip_bits(offset, len, mask);
     }
 
-    /// Has the sector of `from` overwritten by that of `by`, each a file and an offset within the
-    /// sector: a write that went to the wrong place.
+    /// Simulates a misdirected write by copying the sector at `source` over the sector at `target`.
+    /// Each is a file and an offset within the sector.
     pub fn misdirect(&mut self, target: (FileName, u64), source: (FileName, u64)) {
         let sector = |offset: u64| offset / SECTOR as u64 * SECTOR as u64;
         let bytes = self.read(source.0, sector(source.1), SECTOR).expect("the file exists");
@@ -259,7 +250,7 @@ impl ModelDisk {
         self.inode(target.0).overwrite(offset, &bytes);
     }
 
-    /// Unlinks a file behind the log's back, durably.
+    /// Durably unlinks a file, to simulate its loss.
     pub fn lose_file(&mut self, file: FileName) {
         self.names.remove(&file);
         self.durable_names.remove(&file);
@@ -274,11 +265,11 @@ impl ModelDisk {
     }
 
     fn inode(&mut self, file: FileName) -> &mut Inode {
-        let inode = *self.names.get(&file).unwrap_or_else(|| panic!("{file} exists"));
-        self.inodes.get_mut(&inode).expect("names lead to files")
+        let inode = *self.names.get(&file).unwrap_or_else(|| panic!("{file} does not exist"));
+        self.inodes.get_mut(&inode).expect("every name has an inode")
     }
 
-    /// Both rows of names agree now, so what neither has is gone.
+    /// Frees unlinked inodes. Requires that `names` equals `durable_names`.
     fn free_unlinked(&mut self) {
         let named: Vec<u64> = self.names.values().copied().collect();
         self.inodes.retain(|inode, _| named.contains(inode));

@@ -1,4 +1,4 @@
-//! Why a log cannot be read back, or what was wrong with one that was repaired.
+//! Recovery errors, which also describe repaired damage.
 
 use alloc::boxed::Box;
 
@@ -7,34 +7,29 @@ use thiserror::Error as ThisError;
 
 use crate::FileName;
 
-/// What an operator does about a data directory that can't be read back.
+/// The hint for operators when a data directory cannot be recovered.
 pub const RECOVERY_HINT: &str = "in a Raft cluster, replace the member (`synod member remove`, then --join with an empty \
     directory) and never put an old copy of its directory back; without one, restore a backup into an empty \
     directory (`synod snapshot restore`)";
 
-/// What to do about damage: bytes that were durable and are not what was written.
+/// The response to damage, which is the loss or corruption of durable bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamagePolicy {
-    /// Fail. For a member without peers: what it lost, nobody has.
+    /// Fail. For a member without peers, which has the only copy.
     Refuse,
-    /// Cut the log before the damage and remember what may have been lost. For a member whose peers
-    /// can send it again.
+    /// Truncate the log before the damage and record the possible loss. For a member whose peers
+    /// can resend the entries.
     Repair,
 }
 
-/// Why the log cannot be read back. Nothing was changed on disk.
+/// A failure to recover the log. The disk is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 #[non_exhaustive]
 pub enum RecoverError {
-    /// Bytes that were durable are not what was written.
+    /// Durable bytes are corrupt.
     #[error("{file} is damaged at byte {offset}: {reason}; {RECOVERY_HINT}")]
-    Damaged {
-        file: FileName,
-        offset: u64,
-        /// What is wrong there.
-        reason: &'static str,
-    },
-    /// The log ends before the snapshot that was cut from it.
+    Damaged { file: FileName, offset: u64, reason: &'static str },
+    /// The log ends before the snapshot that was taken from it.
     #[error(
         "the log ends at entry {last}, before the snapshot at entry {base}: its newest segment is \
          missing; {RECOVERY_HINT}"
@@ -45,8 +40,7 @@ pub enum RecoverError {
         /// The snapshot's entry.
         base: LogIndex,
     },
-    /// The log is damaged where the newest term and vote may have been, so the member can no longer
-    /// tell whom it voted for.
+    /// The damage may include the newest term and vote, so the member's vote is unknown.
     #[error(
         "term and vote may be lost; remove this member from its cluster, and add it under a new \
          id with an empty data directory"
@@ -60,26 +54,18 @@ pub enum RecoverError {
         "{file} holds entry {found} at byte {offset} where entry {expected} must be; \
          {RECOVERY_HINT}"
     )]
-    Hole {
-        file: FileName,
-        offset: u64,
-        /// The entry that must come.
-        expected: LogIndex,
-        /// The entry that is there.
-        found: LogIndex,
-    },
+    Hole { file: FileName, offset: u64, expected: LogIndex, found: LogIndex },
     /// The newest segment is missing.
     #[error(
         "log segment {sequence} is missing, although records in it were acknowledged; \
          {RECOVERY_HINT}"
     )]
     MissingNewest { sequence: u64 },
-    /// A segment is missing.
     #[error("the log segment with entry {index} is missing (before {before}); {RECOVERY_HINT}")]
     MissingSegment {
-        /// The first entry that it must hold.
+        /// The first missing entry.
         index: LogIndex,
-        /// The segment after it.
+        /// The segment after the gap.
         before: FileName,
     },
     /// An intact record that a newer release wrote.
@@ -87,11 +73,5 @@ pub enum RecoverError {
         "{file} holds a record of kind {kind} version {version} at byte {offset}, which this \
          release does not know; start the release that wrote it"
     )]
-    Unsupported {
-        file: FileName,
-        offset: u64,
-        /// The record's kind.
-        kind: u8,
-        version: u8,
-    },
+    Unsupported { file: FileName, offset: u64, kind: u8, version: u8 },
 }

@@ -1,4 +1,4 @@
-//! Reading the log back after a start.
+//! Log recovery at startup.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -17,28 +17,30 @@ use crate::verify::{VERIFIED, rewrite_ops, unverified_range};
 use crate::wal::{OpenSegment, SegmentId, WalResumeState, create_ring, first_needed_segment};
 use crate::{DamagePolicy, DiskOp, FileName, RecoverError, Wal, WalConfig, WalEntry, WalRecord};
 
-/// The log, ready for more, and what it remembers.
+/// The result of a successful recovery.
 #[derive(Debug)]
 pub struct RecoveredLog {
-    /// Goes on where the durable log ends. Its first batch also repairs on disk what has to be.
+    /// Continues at the end of the durable log. Its first batch includes any repairs.
     pub wal: Wal,
     /// Term and vote.
     pub hard_state: HardState,
     /// The entries after the base, in order.
     pub entries: Vec<WalEntry>,
-    /// The newest snapshot said to be durable.
+    /// The newest snapshot that the log marks as durable.
     pub marker: Option<LogIndex>,
-    /// The member may have acknowledged entries up to here that it no longer has; zero when the log
-    /// reaches as far.
+    /// The member may have acknowledged and lost entries up to here. Zero if the log reaches that
+    /// far.
     pub maybe_lost: LogPosition,
-    /// The last entry known to be committed, the base at least. Later ones may be committed too, and a damaged
-    /// log may end before it.
+    /// The last entry known to be committed; at least the base. Later entries may be committed too,
+    /// and a damaged log may end earlier.
     pub committed: LogPosition,
-    /// What was found damaged. The log is cut before it, unless nothing of it was needed.
+    /// The damage found, if any. The log is truncated before it, unless no needed data was
+    /// affected.
     pub damage: Option<RecoverError>,
 }
 
-/// Reads the log back: hand it each file that it asks for, then [`finish`](Self::finish).
+/// Recovers the log. Feed it each [`next_file`](Self::next_file), then call
+/// [`finish`](Self::finish).
 #[derive(Debug)]
 pub struct WalRecovery {
     config: WalConfig,
@@ -52,21 +54,20 @@ pub struct WalRecovery {
     unread: VecDeque<SegmentId>,
     read: Vec<SegmentId>,
     replay: LogReplay,
-    /// The last frame's checksum; `None` when the next segment has nothing to be compared with.
+    /// The last frame's checksum, or `None` if the next segment's chain cannot be checked.
     chain: Option<u64>,
     open: Option<OpenSegment>,
-    /// The part of the last segment that was read that the disk perhaps does not have.
+    /// The range of the last segment read that may exist only in the page cache.
     unverified: Range<usize>,
     repairs: Vec<DiskOp>,
 }
 
 impl WalRecovery {
-    /// A recovery from the directory's `files`, of the entries after `base`, the snapshot that the
-    /// state starts from (zero for none).
+    /// Starts recovering the entries after `base`, the snapshot's position (zero if there is none).
+    /// `files` lists the data directory.
     ///
     /// # Errors
-    /// When damage is to be refused and the files' names show that the segment is missing with
-    /// which the log must go on from the snapshot.
+    /// Fails under [`DamagePolicy::Refuse`] if the segment that follows the snapshot is missing.
     pub fn new(
         config: WalConfig,
         base: LogPosition,
@@ -93,7 +94,7 @@ impl WalRecovery {
             let index = base.index.next();
             return Err(RecoverError::MissingSegment { index, before: late.file() });
         }
-        // Removals are not ordered by the disk: what lies before a gap is a leftover of a cut.
+        // Removals persist in any order, so segments before a gap are leftovers of a compaction.
         let suffix_start = contiguous_suffix_start(&segments[..segments.len().min(needed + 1)]);
         repairs
             .extend(segments[..suffix_start].iter().map(|old| DiskOp::Remove { file: old.file() }));
@@ -120,7 +121,7 @@ impl WalRecovery {
         })
     }
 
-    /// The file to read next, if any: a segment, or the ring.
+    /// Returns the next file to read: the ring or a segment.
     #[must_use]
     pub fn next_file(&self) -> Option<FileName> {
         if self.needs_ring {
@@ -129,26 +130,27 @@ impl WalRecovery {
         self.unread.front().map(SegmentId::file)
     }
 
-    /// Takes the whole content of [`next_file`](Self::next_file).
+    /// Processes the full content of [`next_file`](Self::next_file).
     ///
     /// # Errors
-    /// When a newer release wrote it. Damage is reported by [`finish`](Self::finish), since a later
-    /// segment may show that what is damaged no longer counts.
+    /// Fails if a newer release wrote the file. Damage is reported by [`finish`](Self::finish),
+    /// since a later segment may supersede the damaged part.
     ///
     /// # Panics
-    /// When no file was asked for.
+    /// Panics if all files were already read.
     pub fn on_segment(&mut self, bytes: &[u8]) -> Result<(), RecoverError> {
         self.on_file(bytes, None)
     }
 
-    /// As [`on_segment`](Self::on_segment), for a file of which the disk can't read everything, from
-    /// `unreadable` on. What can't be read must be given as bytes other than zero: it is damage.
+    /// Like [`on_segment`](Self::on_segment), for a file whose first read error is at offset
+    /// `unreadable`. The caller must fill unreadable ranges with non-zero bytes, so that they count
+    /// as damage.
     ///
     /// # Errors
-    /// As `on_segment`.
+    /// See `on_segment`.
     ///
     /// # Panics
-    /// As `on_segment`.
+    /// See `on_segment`.
     pub fn on_unreadable(&mut self, bytes: &[u8], unreadable: usize) -> Result<(), RecoverError> {
         self.on_file(bytes, Some(unreadable))
     }
@@ -157,14 +159,15 @@ impl WalRecovery {
         if self.needs_ring {
             self.needs_ring = false;
             if unreadable.is_some() {
-                // A slot is a part of a page, which the kernel would have to read first.
+                // Recreate the ring: writing a slot would make the kernel read the rest of its
+                // page.
                 self.repairs.extend(create_ring());
             }
             let (ring, acknowledged) = AckRing::read(self.config.cluster, bytes)?;
             (self.ring, self.acknowledged) = (Some(ring), acknowledged);
             return Ok(());
         }
-        let segment = self.unread.pop_front().expect("a file was asked for");
+        let segment = self.unread.pop_front().expect("an unread segment remains");
         let content = SegmentBytes {
             file: segment.file(),
             codec: FrameCodec::segment(self.config.cluster, segment.sequence),
@@ -189,56 +192,55 @@ impl WalRecovery {
         Ok(())
     }
 
-    /// The part of the segment taken last that was perhaps read from the kernel's cache and is nowhere
-    /// else. If the disk itself has other bytes there, [`write_anew`](Self::rewrite_segment) is to be called.
+    /// Returns the range of the last segment read that may exist only in the page cache. If the
+    /// disk has different bytes, the caller must call [`rewrite_segment`](Self::rewrite_segment).
     #[must_use]
     pub fn unverified_range(&self) -> Range<usize> {
         self.unverified.clone()
     }
 
-    /// The disk does not have all of the segment taken last, whose content this is: the log is to go on
-    /// from a copy.
+    /// Schedules replacing the last segment read with a copy of `bytes`, because the disk lacks
+    /// part of it.
     ///
     /// # Panics
-    /// When no segment was taken.
+    /// Panics if no segment was read.
     pub fn rewrite_segment(&mut self, bytes: &[u8]) {
         mark!(WalCacheNotBelieved);
-        let file = self.read.last().expect("a segment was taken").file();
-        // What lies behind damage is evidence, and is kept; a torn end is not.
+        let file = self.read.last().expect("a segment was read").file();
+        // Keep the frames after damage, which show how much was acknowledged. Drop a torn tail.
         let keep_all = self.replay.is_damaged();
         let end = if keep_all { bytes.len() } else { self.unverified.end };
         self.repairs.extend(rewrite_ops(file, bytes.len(), &bytes[..end]));
     }
 
-    /// The entries read so far behind the base.
+    /// Returns the entries read so far after the base.
     #[must_use]
     pub fn entries(&self) -> &[WalEntry] {
         self.replay.entries_after_base()
     }
 
-    /// Up to here the entries read so far are known to be committed.
+    /// Returns the highest position known so far to be committed.
     #[must_use]
     pub fn committed(&self) -> LogPosition {
         self.replay.committed
     }
 
-    /// The state has moved on to this entry, one of [`entries`](Self::entries) that is committed: it is
-    /// the base now, and what lies before it takes no memory.
+    /// Advances the base to a committed and applied entry, and frees the payloads up to it.
     ///
     /// # Panics
-    /// When it is none of them.
+    /// Panics if `base` is not in [`entries`](Self::entries).
     pub fn advance_base(&mut self, base: LogPosition) {
         self.replay.advance_base(base);
         self.base = base;
     }
 
-    /// Ends the recovery once every file was read.
+    /// Finishes recovery.
     ///
     /// # Errors
-    /// When something is damaged, unless it can be repaired and is to be.
+    /// Fails if the log is damaged and repair is impossible or not allowed.
     ///
     /// # Panics
-    /// When a file is still asked for.
+    /// Panics if a file is still unread.
     pub fn finish(mut self) -> Result<RecoveredLog, RecoverError> {
         assert!(self.next_file().is_none(), "every file was read");
         self.check_newest();
@@ -250,14 +252,14 @@ impl WalRecovery {
         }
     }
 
-    /// Ends the recovery for a reader that takes the entries and never votes with this log. Damage that may have
-    /// hit term and vote is then damage like any other.
+    /// Finishes recovery for a reader that never votes with this log, and so tolerates a lost term
+    /// and vote.
     ///
     /// # Errors
-    /// When something is damaged, and damage is to be refused.
+    /// Fails under [`DamagePolicy::Refuse`] if the log is damaged.
     ///
     /// # Panics
-    /// When a file is still asked for.
+    /// Panics if a file is still unread.
     pub fn finish_without_vote(mut self) -> Result<RecoveredLog, RecoverError> {
         assert!(self.next_file().is_none(), "every file was read");
         self.check_newest();
@@ -275,13 +277,13 @@ impl WalRecovery {
         )
     }
 
-    /// Whether a start before this one has compared all that it read of the segment.
+    /// Returns whether an earlier recovery verified the segment against the disk.
     fn was_verified(&self, file: FileName) -> bool {
         let FileName::Segment { sequence, .. } = file else { return false };
         self.acknowledged.is_some_and(|ring| ring.is_verified && ring.segment >= sequence)
     }
 
-    /// The header, or what is damaged about it.
+    /// Reads a segment's header. The inner error is damage; the outer one is an unsupported format.
     fn read_header<'a>(
         &mut self,
         segment: SegmentId,
@@ -309,7 +311,7 @@ impl WalRecovery {
             return damaged("the segment header does not match the file's name");
         }
         if content.bytes.len() < header.len as usize {
-            return damaged("the file is shorter than its header says");
+            return damaged("the file is shorter than the length in its header");
         }
         let follows = self.chain.is_none_or(|chain| chain == frame.chain);
         if !follows && frame.chain != 0 {
@@ -350,13 +352,13 @@ impl WalRecovery {
             SegmentEnd::Sealed { offset, last, committed, .. } => {
                 self.replay.committed = self.replay.committed.max(committed);
                 if last != self.replay.last() {
-                    let reason = "the segment's end names another entry as its last";
+                    let reason = "the segment trailer does not match the last entry";
                     let damage = RecoverError::Damaged { file, offset: offset as u64, reason };
                     self.on_damage(content, offset, damage);
                 }
             }
             SegmentEnd::Torn { offset, .. } if content.unreadable.is_some() => {
-                // Nothing can be written beside what can't be read.
+                // An unreadable page cannot be partly overwritten, so copy the segment.
                 self.repairs.extend(rewrite_ops(
                     file,
                     content.bytes.len(),
@@ -366,8 +368,8 @@ impl WalRecovery {
             }
             SegmentEnd::Torn { offset, dirty_until } => {
                 mark!(WalTornTailCut);
-                // Left in place, a whole record of the torn batch could later be taken for the
-                // successor of a new one.
+                // Zero the torn batch, or one of its intact records could later be mistaken for the
+                // successor of a new record.
                 let zeros = vec![0; dirty_until - offset];
                 self.repairs.push(DiskOp::Write { file, offset: offset as u64, bytes: zeros });
                 self.resume_at(offset, header.len, states);
@@ -395,7 +397,7 @@ impl WalRecovery {
         self.scan_after_damage(content, offset);
     }
 
-    /// Gathers what intact records behind damage say.
+    /// Collects positions and the hard state from the intact frames of a damaged segment.
     fn scan_after_damage(&mut self, content: &SegmentBytes<'_>, from: usize) {
         let mut newest = HardStateScan::default();
         let mut end = from;
@@ -410,23 +412,23 @@ impl WalRecovery {
             newest.record_acknowledged(ring.states, ring.hard_state);
             end = end.max(ring.offset as usize);
         }
-        // What is broken at the very end has nothing behind it that says what it was.
+        // A corrupt frame at the very end could be a hard state: no later frame rules that out.
         let has_clean_tail = content.is_blank_from(end);
         self.replay.hard_state = newest.newest_state().filter(|_| has_clean_tail);
     }
 
-    /// The segment that the ring speaks of must be there.
+    /// Checks that the segment recorded in the ring exists.
     fn check_newest(&mut self) {
         let newest = self.read.last().map_or(0, |segment| segment.sequence);
         if self.acknowledged.is_some_and(|ring| ring.segment > newest) {
             mark!(WalNewestSegmentMissing);
             let sequence = newest + 1;
-            // The ring may be late, so term and vote are lost with the segment.
+            // The ring may lag, so the term and vote are lost with the segment.
             self.replay.on_damage(RecoverError::MissingNewest { sequence });
         }
     }
 
-    /// The log must go on from the snapshot.
+    /// Checks that there is no gap between the snapshot and the log.
     fn check_gap_after_base(&mut self) {
         if let Some(oldest) = self.read.first().map(SegmentId::file)
             && !self.replay.is_damaged()
@@ -435,7 +437,7 @@ impl WalRecovery {
             let index = self.base.index.next();
             let hard_state = self.replay.hard_state;
             self.replay.on_damage(RecoverError::MissingSegment { index, before: oldest });
-            // Entries are missing, but nothing newer than what was read.
+            // Only older entries are missing, so the hard state is still valid.
             self.replay.hard_state = hard_state;
         }
     }
@@ -480,9 +482,9 @@ impl WalRecovery {
         if last.index < base.index && self.on_damage == DamagePolicy::Refuse {
             return Err(RecoverError::EndsEarly { last: last.index, base: base.index });
         }
-        // A snapshot was installed, and power failed before the log was told.
+        // A snapshot was installed, and power failed before the log recorded it.
         let is_replaced = last.index < base.index || !self.replay.contains(base);
-        let hard_state = self.replay.hard_state.expect("only damage makes it doubtful");
+        let hard_state = self.replay.hard_state.expect("an intact log has a hard state");
         let reached = if is_replaced { base } else { last };
         let maybe_lost = self.replay.maybe_lost();
         let (first, committed) = (self.first(), self.last_committed());
@@ -492,7 +494,7 @@ impl WalRecovery {
             wal.append(WalRecord::Last(base));
         }
         if maybe_lost <= reached && maybe_lost != LogPosition::ZERO {
-            // Or a later truncation would bring it back.
+            // Clear the position, or a later truncation would reactivate it.
             wal.append(WalRecord::MaybeLost(LogPosition::ZERO));
         }
         let marker = replay.marker;
@@ -509,12 +511,12 @@ impl WalRecovery {
         })
     }
 
-    /// The last entry that the ring, a segment's end or the base shows to be committed.
+    /// Returns the highest committed position according to the ring, segment trailers and base.
     fn last_committed(&self) -> LogPosition {
         self.ring.unwrap_or_default().committed.max(self.replay.committed).max(self.base)
     }
 
-    /// The first entry that the log holds.
+    /// Returns the index of the log's first entry.
     fn first(&self) -> LogIndex {
         let start = self.replay.start().index.next();
         let is_cut = self.read.first().is_none_or(|oldest| oldest.first != start);
@@ -533,8 +535,8 @@ impl WalRecovery {
     ) -> (Wal, LogReplay) {
         let mut segments = self.skipped;
         segments.extend(self.read);
-        // A process that was killed leaves the newest bytes and names in the kernel's cache: what
-        // was read is not yet durable, and the state about to be served rests on it.
+        // A killed process leaves unsynced bytes and names in the page cache. Sync them before
+        // serving state that depends on them.
         if let Some(newest) = segments.back() {
             self.repairs.push(DiskOp::Sync { file: newest.file() });
         }
@@ -556,7 +558,7 @@ impl WalRecovery {
     }
 }
 
-/// The position from which sequence numbers are dense up to the newest segment.
+/// Returns the start of the longest suffix with consecutive sequence numbers.
 fn contiguous_suffix_start(segments: &[SegmentId]) -> usize {
     let gap = segments.windows(2).rposition(|pair| pair[0].sequence + 1 != pair[1].sequence);
     gap.map_or(0, |gap| gap + 1)

@@ -1,9 +1,8 @@
-//! What the records say, taken one after the other: the log's entries, and what is remembered
-//! besides them.
+//! Replays records in order to rebuild the log's entries and metadata.
 //!
-//! Once damage is met, entries no longer count; what is found behind it is evidence of how much may
-//! have been acknowledged. Damage is over when a later segment's header shows that nothing of what
-//! was damaged belongs to the log any more: it was truncated, or a repair began anew there.
+//! Frames after damage add no entries; they only show how much may have been acknowledged. The
+//! damage is resolved if a later segment's header shows that the damaged part is no longer in the
+//! log, because of a truncation or an earlier repair.
 
 use alloc::vec::Vec;
 
@@ -13,7 +12,7 @@ use crate::frame::{DiskFrame, FrameKind};
 use crate::segment::SegmentHeader;
 use crate::{DamagePolicy, FRAME_HEADER_LEN, FileName, RecoverError};
 
-/// An entry read back.
+/// A recovered log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalEntry {
     pub position: LogPosition,
@@ -33,13 +32,13 @@ pub(crate) struct LogReplay {
     pub(crate) hard_state: Option<HardState>,
     pub(crate) marker: Option<LogIndex>,
     maybe_lost: LogPosition,
-    /// The greatest position that a segment's end calls committed.
+    /// The highest committed position in a segment trailer.
     pub(crate) committed: LogPosition,
-    /// The greatest position that anything names.
+    /// The highest position in any frame or in the ring.
     max_seen: LogPosition,
-    /// What is damaged and was not repaired.
+    /// The first unresolved damage.
     damage: Option<RecoverError>,
-    /// Damage that has lost nothing.
+    /// Damage that affected no entry.
     harmless: Option<RecoverError>,
 }
 
@@ -60,17 +59,16 @@ impl LogReplay {
         }
     }
 
-    /// The position before the first entry.
+    /// Returns the position before the first entry.
     pub(crate) fn start(&self) -> LogPosition {
         self.start.unwrap_or_default()
     }
 
-    /// The newest entry.
     pub(crate) fn last(&self) -> LogPosition {
         self.entries.last().map_or(self.start(), |entry| entry.position)
     }
 
-    /// Whether the log holds this very entry.
+    /// Returns whether the log has an entry with this index and term.
     pub(crate) fn contains(&self, position: LogPosition) -> bool {
         let Some(distance) = position.index.get().checked_sub(self.start().index.get()) else {
             return false;
@@ -84,21 +82,25 @@ impl LogReplay {
         }
     }
 
-    /// The entries that the state does not have; none when the log does not go on from it, or is in
-    /// doubt.
+    /// Returns the entries after the base, or none if the log is damaged or does not contain the
+    /// base.
     pub(crate) fn entries_after_base(&self) -> &[WalEntry] {
         if self.is_damaged() || !self.contains(self.base) {
             return &[];
         }
         let applied = self.base.index.get() - self.start().index.get();
-        &self.entries[usize::try_from(applied).expect("as many as there are")..]
+        &self.entries[usize::try_from(applied).expect("entry count fits in usize")..]
     }
 
     pub(crate) fn advance_base(&mut self, base: LogPosition) {
-        assert!(self.contains(base) && base > self.base, "{base} lies behind {}", self.base);
+        assert!(
+            self.contains(base) && base > self.base,
+            "{base} must be an entry after {}",
+            self.base
+        );
         self.base = base;
         let end = base.index.get() - self.start().index.get();
-        let applied = &mut self.entries[..usize::try_from(end).expect("as many as there are")];
+        let applied = &mut self.entries[..usize::try_from(end).expect("entry count fits in usize")];
         for entry in applied.iter_mut().rev().take_while(|entry| !entry.payload.is_empty()) {
             entry.payload = Bytes::default();
         }
@@ -108,17 +110,17 @@ impl LogReplay {
         self.damage.is_some()
     }
 
-    /// What was found damaged: first what still is.
+    /// Returns the unresolved damage and the harmless damage, in that order.
     pub(crate) fn take_damage(&mut self) -> (Option<RecoverError>, Option<RecoverError>) {
         (self.damage.take(), self.harmless.take())
     }
 
-    /// The greatest position that the member may have acknowledged.
+    /// Returns the highest position that the member may have acknowledged.
     pub(crate) fn max_acknowledged(&self) -> LogPosition {
         self.max_seen.max(self.maybe_lost)
     }
 
-    /// As the records say, if nothing is damaged.
+    /// Returns the recorded position of possibly lost entries. Valid only for an undamaged log.
     pub(crate) fn maybe_lost(&self) -> LogPosition {
         self.maybe_lost
     }
@@ -127,14 +129,14 @@ impl LogReplay {
         self.entries.into_iter().filter(|entry| entry.position.index > self.base.index).collect()
     }
 
-    /// Something acknowledged is not there. What it said about term and vote is lost as well.
+    /// Records the loss of acknowledged data, which may have included the term and vote.
     pub(crate) fn on_damage(&mut self, damage: RecoverError) {
         self.hard_state = None;
         self.start.get_or_insert(self.base);
         self.damage.get_or_insert(damage);
     }
 
-    /// Evidence of what was acknowledged, from elsewhere than the log.
+    /// Records that `position` may have been acknowledged.
     pub(crate) fn observe(&mut self, position: LogPosition) {
         self.max_seen = self.max_seen.max(position);
     }
@@ -147,8 +149,8 @@ impl LogReplay {
         if let Some(damage) = &self.damage
             && is_known
         {
-            // A repair follows nothing, and a truncation ends before what was there. A segment that
-            // simply goes on proves that the damage hit no entry.
+            // A repair starts a new chain, and a truncation lowers the last entry. A segment that
+            // does neither proves that the damage hit no entry.
             if chain != 0 && header.last == self.last() {
                 if self.on_damage == DamagePolicy::Refuse {
                     return;
@@ -164,7 +166,7 @@ impl LogReplay {
         }
     }
 
-    /// Takes a record; the error says what is wrong with it.
+    /// Applies a record. Fails if it is invalid at this point in the log.
     pub(crate) fn on_frame(
         &mut self,
         file: FileName,
@@ -205,7 +207,7 @@ impl LogReplay {
             | FrameKind::SnapshotMetadata
             | FrameKind::SnapshotRecords
             | FrameKind::SnapshotTrailer => {
-                let reason = "a record of a kind that does not belong there";
+                let reason = "unexpected record kind";
                 return Err(RecoverError::Damaged { file, offset: offset as u64, reason });
             }
         }
@@ -213,7 +215,7 @@ impl LogReplay {
         Ok(())
     }
 
-    /// Takes an intact record that lies behind damage. Term and vote are gathered elsewhere.
+    /// Handles an intact record after damage. `HardStateScan` recovers the term and vote.
     pub(crate) fn on_frame_after_damage(&mut self, frame: &DiskFrame<'_>) {
         self.observe(frame.head.position());
         match frame.head.kind {
@@ -231,12 +233,12 @@ impl LogReplay {
         }
     }
 
-    /// The log's last entry is this one now.
+    /// Makes `position` the log's last entry.
     fn on_last(&mut self, position: LogPosition) {
         match self.start {
             Some(start) if self.contains(position) => {
                 let kept = position.index.get() - start.index.get();
-                self.entries.truncate(usize::try_from(kept).expect("as many as there are"));
+                self.entries.truncate(usize::try_from(kept).expect("entry count fits in usize"));
             }
             _ => {
                 self.entries.clear();

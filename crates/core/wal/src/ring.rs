@@ -1,23 +1,20 @@
-//! The ring of acknowledged batches: a second, tiny record of what is durable.
+//! The acknowledgement ring: a small file that records how much of the log is durable.
 //!
-//! A torn write and rot look the same in the log's newest batch: bytes that are no frame. What
-//! tells them apart is whether the batch had been reported durable, so a file of its own says so:
-//! eight slots of one sector, written in turn. A slot is written only *after* the batch that it
-//! speaks of is durable. So a slot that is there proves that every log byte below its offset was on
-//! disk, and a flaw below it is damage; where no slot and no later frame says so, nobody was told
-//! and the flaw is a torn write.
+//! In the newest batch, a torn write and bit rot both look like an invalid frame. The difference is
+//! whether the batch was reported durable. The ring records that in eight one-sector slots. A slot
+//! is written only *after* its batch is durable, so an invalid frame below the slot's offset is
+//! damage. An invalid frame that no slot or later frame covers is treated as a torn write.
 //!
-//! A slot costs one small write and no sync. It rides on the next batch if there is one, and goes
-//! alone when the log is idle. Every batch but the newest is proven by the frames after it anyway,
-//! which name the place where their batch began. What remains open: everything behind the newest
-//! slot that reached the disk rots at once, *and* power failed before the kernel had written the
-//! next slot back. Then damage is taken for a torn write.
+//! A slot costs one small write and no sync. It joins the next batch, or is written alone when the
+//! log is idle. Older batches need no slot, because later frames store the start of their own
+//! batch. One gap remains: if everything after the newest durable slot rots, *and* power failed
+//! before the kernel wrote back the next slot, damage is mistaken for a torn write.
 //!
-//! Slots overwrite each other in turn, so that a slot torn or rotten leaves the seven before it. A
-//! ring that is lost proves nothing and breaks nothing.
+//! Slots are written round-robin, so a torn or corrupt slot leaves the previous seven. Recovery
+//! also works without the ring.
 //!
-//! The second half of a slot has a frame of its own, which names the last entry known to be committed. It
-//! costs no further write. Release 0.1.0 reads the first frame only, and leaves zeros in the second half.
+//! The second half of a slot holds a separate frame with the last entry known to be committed, at
+//! no extra write. Release 0.1.0 reads only the first frame, and zeroes the second half.
 
 use alloc::vec::Vec;
 
@@ -34,24 +31,24 @@ use crate::{DiskOp, FileName, RecoverError};
 const SLOTS: u64 = 8;
 const SLOT_BYTES: usize = 512;
 
-/// Where in a slot the frame begins that names what is committed.
+/// The offset, within a slot, of the frame with the committed position.
 const COMMITTED_OFFSET: usize = SLOT_BYTES / 2;
 
 /// The length of the ring's file.
 pub(crate) const RING_BYTES: u64 = SLOTS * SLOT_BYTES as u64;
 
-/// What was durable at one time.
+/// The durable state of the log after a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AckRecord {
     /// The segment that was being written.
     pub(crate) segment: u64,
-    /// The offset in it below which every byte was durable, as in all segments before.
+    /// All bytes before this offset were durable, as were all earlier segments.
     pub(crate) offset: u32,
     /// The checksum of the frame that ends at the offset.
     pub(crate) chain: u64,
-    /// How many terms and votes the segment held; the newest is the hard state.
+    /// The number of hard states in the segment. The newest is `hard_state`.
     pub(crate) states: u16,
-    /// Whether it was written by a release that [compares](crate::doubts) what it reads with the disk.
+    /// Whether the writing release [verifies](crate::verify) the log against the disk.
     pub(crate) is_verified: bool,
     /// The log's last entry.
     pub(crate) last: LogPosition,
@@ -59,17 +56,17 @@ pub(crate) struct AckRecord {
     pub(crate) maybe_lost: LogPosition,
 }
 
-/// Where the next slot goes.
+/// The ring's write cursor.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AckRing {
     /// Slots written so far.
     pub(crate) written: u64,
-    /// The last entry that is known to be committed. The next slot names it.
+    /// The last entry known to be committed, which the next slot records.
     pub(crate) committed: LogPosition,
 }
 
 impl AckRing {
-    /// The write of the next slot.
+    /// Returns the operation that writes the next slot.
     pub(crate) fn write(
         &mut self,
         cluster: ClusterId,
@@ -96,8 +93,7 @@ impl AckRing {
         DiskOp::Write { file: FileName::Ring, offset, bytes }
     }
 
-    /// Reads the file back: where to go on, and what the newest intact slot says. Slots that are
-    /// not intact say nothing.
+    /// Parses the ring file. Returns the write cursor and the newest intact slot's record.
     pub(crate) fn read(
         cluster: ClusterId,
         bytes: &[u8],
@@ -127,7 +123,7 @@ impl AckRing {
     }
 }
 
-/// The last entry that any slot calls committed; zero when none does.
+/// Returns the highest committed position in any slot, or zero.
 fn read_committed(cluster: ClusterId, bytes: &[u8]) -> LogPosition {
     let positions = (COMMITTED_OFFSET..bytes.len()).step_by(SLOT_BYTES).filter_map(|offset| {
         let frame = FrameCodec::ring(cluster).decode(&bytes[offset..], offset as u64).ok()?;
@@ -136,18 +132,18 @@ fn read_committed(cluster: ClusterId, bytes: &[u8]) -> LogPosition {
     positions.max().unwrap_or_default()
 }
 
-/// Where everything before was acknowledged, as the ring's file has it: a segment's sequence number
-/// and an offset in that segment. For those who look at a disk from outside.
+/// Returns the segment number and offset up to which the ring file acknowledges the log. For tools
+/// that inspect a disk.
 #[must_use]
 pub fn acknowledged_end(cluster: ClusterId, bytes: &[u8]) -> Option<(u64, u32)> {
     let (_, newest) = AckRing::read(cluster, bytes).ok()?;
     newest.map(|newest| (newest.segment, newest.offset))
 }
 
-/// A slot's payload: all but the number of states and whether it compares, which are in the frame's header.
+/// A slot's payload. `states` and `is_verified` are stored in the frame header instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RingSlot {
-    /// The greatest one is the newest.
+    /// Increases with each slot written.
     sequence: u64,
     acknowledged: AckRecord,
 }
@@ -208,7 +204,9 @@ mod tests {
         let (mut ring, mut file) = (AckRing::default(), alloc::vec![0; SLOT_BYTES * 8]);
         for offset in 1..=count {
             let op = ring.write(CLUSTER, GroupId::new(1), acknowledged(offset));
-            let DiskOp::Write { offset, bytes, .. } = op else { panic!("a write: {op:?}") };
+            let DiskOp::Write { offset, bytes, .. } = op else {
+                panic!("expected a write: {op:?}")
+            };
             assert_eq!(bytes.len(), SLOT_BYTES);
             let start = usize::try_from(offset).expect("small");
             file[start..start + SLOT_BYTES].copy_from_slice(&bytes);
@@ -236,7 +234,9 @@ mod tests {
         let [without, with] = [LogPosition::ZERO, committed].map(|committed| {
             let mut ring = AckRing { written: SLOTS - 1, committed };
             let op = ring.write(CLUSTER, GroupId::new(1), acknowledged(1));
-            let DiskOp::Write { offset: 0, bytes, .. } = op else { panic!("a write: {op:?}") };
+            let DiskOp::Write { offset: 0, bytes, .. } = op else {
+                panic!("expected a write: {op:?}")
+            };
             let (read, newest) = AckRing::read(CLUSTER, &bytes).expect("supported");
             assert_eq!((read.committed, newest), (committed, Some(acknowledged(1))));
             bytes
@@ -253,8 +253,7 @@ mod tests {
         assert_eq!(AckRing::read(CLUSTER, &file).expect("supported").1, None);
     }
 
-    /// The payload as later releases must read it: sequence, segment, offset, chain, last, hard
-    /// state, unknown.
+    /// Pins the payload format: sequence, segment, offset, chain, last, hard state, `maybe_lost`.
     #[test]
     fn golden_bytes() {
         let (_, file) = ring_with_slots(1);

@@ -1,20 +1,18 @@
-//! A segment's header, and reading a segment's frames back.
+//! Segment headers, and scanning a segment's frames.
 //!
-//! The tricky decision of recovery, as a table. *Acknowledged* means that the ring names a place
-//! behind the flaw, *proven* that behind it lies an intact frame whose batch began behind it, *dirty*
-//! that anything but zeros follows.
+//! The table classifies the first invalid frame. *Acknowledged*: the ring records an offset after
+//! it. *Proven*: an intact frame's batch starts after it. *Dirty*: non-zero bytes follow.
 //!
 //! | sealed by a successor | acknowledged | proven | dirty | verdict |
 //! |---|---|---|---|---|
 //! | yes | - | - | - | damaged |
 //! | no | yes | - | - | damaged |
 //! | no | no | yes | - | damaged |
-//! | no | no | no | no | the clean end |
-//! | no | no | no | yes | torn: cut here |
+//! | no | no | no | no | clean end |
+//! | no | no | no | yes | torn: truncate here |
 //!
-//! A frame that is intact but does not fit the one before it is a flaw too. Either of the two may
-//! be the old one that shows through, so the flaw counts from the first of them; what nobody
-//! acknowledged or proves is cut at the second.
+//! An intact frame that does not chain to its predecessor is invalid too. Either frame may be the
+//! stale one, so damage starts at the first. A torn tail is truncated at the second.
 
 use alloc::vec::Vec;
 
@@ -28,8 +26,8 @@ use crate::{FileName, RecoverError};
 
 const MAGIC: [u8; 8] = *b"SYNODWAL";
 
-/// The first frame's payload. It repeats what older segments said and is not an entry, so that they
-/// can go.
+/// The payload of a segment's first frame. It repeats the log's metadata, so that older segments
+/// can be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) cluster: ClusterId,
@@ -39,15 +37,15 @@ pub(crate) struct SegmentHeader {
     pub(crate) len: u32,
     /// Term and vote before the segment.
     pub(crate) hard_state: HardState,
-    /// The log's last entry before the segment. When older segments hold more, it is gone; when
-    /// they do not hold it, nothing of them counts any more.
+    /// The log's last entry before this segment. Later entries in older segments are truncated. If
+    /// older segments lack this entry, they are all obsolete.
     pub(crate) last: LogPosition,
-    /// As in [`WalRecord::MaybeLost`](crate::WalRecord::MaybeLost).
+    /// See [`WalRecord::MaybeLost`](crate::WalRecord::MaybeLost).
     pub(crate) maybe_lost: LogPosition,
 }
 
 impl SegmentHeader {
-    /// Bytes of the longest header frame.
+    /// Returns the maximum length of a header frame.
     pub(crate) fn max_framed_len() -> usize {
         framed_len(8 + 8 + 8 + 8 + 4 + (8 + 1 + 8) + 16 + 16)
     }
@@ -84,29 +82,29 @@ impl Decode for SegmentHeader {
     }
 }
 
-/// Where a segment's intact frames end.
+/// The end of a segment's intact frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentEnd {
-    /// Nothing follows but zeros.
+    /// Only zeros follow.
     Clean { offset: usize },
-    /// What was durable is not there.
+    /// Durable bytes are missing or corrupt.
     Damaged { offset: usize, reason: &'static str },
-    /// The trailer ends it.
+    /// The segment ends with a trailer.
     Sealed { offset: usize, end: usize, last: LogPosition, committed: LogPosition },
     /// A write that was never acknowledged left these bytes.
     Torn { offset: usize, dirty_until: usize },
 }
 
-/// A segment's frames behind the header, up to and without the trailer.
+/// The frames between a segment's header and trailer, with their offsets.
 #[derive(Debug)]
 pub(crate) struct SegmentScan<'a> {
     pub(crate) frames: Vec<(usize, DiskFrame<'a>)>,
     pub(crate) end: SegmentEnd,
-    /// What the next frame follows: the last one, the trailer included.
+    /// The state after the last frame, including the trailer.
     pub(crate) chain_state: ChainState,
 }
 
-/// How far the ring acknowledges a segment.
+/// The end of a segment's acknowledged prefix, according to the ring.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AcknowledgedEnd {
     pub(crate) offset: usize,
@@ -114,7 +112,7 @@ pub(crate) struct AcknowledgedEnd {
     pub(crate) chain: u64,
 }
 
-/// A segment's bytes and what is known from elsewhere.
+/// A segment's bytes, with the context needed to classify its end.
 #[derive(Clone, Copy)]
 pub(crate) struct SegmentBytes<'a> {
     pub(crate) file: FileName,
@@ -128,7 +126,7 @@ pub(crate) struct SegmentBytes<'a> {
 }
 
 impl SegmentEnd {
-    /// Where the intact frames end.
+    /// Returns the offset after the last intact frame.
     pub(crate) fn offset(self) -> usize {
         match self {
             Self::Clean { offset } | Self::Damaged { offset, .. } | Self::Torn { offset, .. } => {
@@ -140,14 +138,14 @@ impl SegmentEnd {
 }
 
 impl<'a> SegmentBytes<'a> {
-    /// The frame at `offset`, with its end relative to the segment.
+    /// Decodes the frame at `offset`. Its `end` is relative to the segment.
     pub(crate) fn frame_at(&self, offset: usize) -> Result<DiskFrame<'a>, FrameDecodeError> {
         let mut frame = self.codec.decode(&self.bytes[offset..], offset as u64)?;
         frame.end += offset;
         Ok(frame)
     }
 
-    /// The frames behind the `header`, and how they end.
+    /// Reads the frames after `header` and classifies the segment's end.
     pub(crate) fn scan(&self, header: &DiskFrame<'a>) -> Result<SegmentScan<'a>, RecoverError> {
         let mut frames = Vec::new();
         let (mut previous, mut offset, mut chain) = (0, header.end, header.checksum);
@@ -155,7 +153,7 @@ impl<'a> SegmentBytes<'a> {
         let end = loop {
             if self.contradicts_ring(previous, offset, chain) {
                 frames.pop();
-                let reason = "an older record where an acknowledged one must be";
+                let reason = "a stale record replaced an acknowledged one";
                 break SegmentEnd::Damaged { offset: previous, reason };
             }
             match self.frame_at(offset) {
@@ -169,7 +167,7 @@ impl<'a> SegmentBytes<'a> {
                 Ok(frame) if frame.head.kind == FrameKind::SegmentTrailer => {
                     chain = frame.checksum;
                     let last = frame.head.position();
-                    // Earlier releases say nothing there.
+                    // Earlier releases write an empty trailer.
                     let committed = decode_all(frame.payload).unwrap_or_default();
                     break SegmentEnd::Sealed { offset, end: frame.end, last, committed };
                 }
@@ -190,13 +188,13 @@ impl<'a> SegmentBytes<'a> {
         Ok(SegmentScan { frames, end, chain_state: ChainState { chain, states } })
     }
 
-    /// The intact frames from `offset` on, whatever lies between them.
+    /// Returns all intact frames from `offset` on, skipping corrupt bytes.
     pub(crate) fn intact_frames(
         &self,
         mut offset: usize,
     ) -> impl Iterator<Item = (usize, DiskFrame<'a>)> {
         core::iter::from_fn(move || {
-            // Frames begin at multiples of 8, so these are all the places where one can lie.
+            // Frames are 8-byte aligned.
             while offset < self.bytes.len() {
                 let start = offset;
                 if let Ok(frame) = self.frame_at(start) {
@@ -209,12 +207,12 @@ impl<'a> SegmentBytes<'a> {
         })
     }
 
-    /// Whether nothing was ever written from `offset` on.
+    /// Returns whether all bytes from `offset` on are zero.
     pub(crate) fn is_blank_from(&self, offset: usize) -> bool {
         self.bytes.get(offset..).is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0))
     }
 
-    /// Whether the ring says that another frame than the one from `before` to `offset` was there.
+    /// Returns whether the frame at `previous..offset` differs from the one the ring acknowledged.
     fn contradicts_ring(&self, previous: usize, offset: usize, chain: u64) -> bool {
         self.acknowledged.is_some_and(|acknowledged| {
             (previous < acknowledged.offset && acknowledged.offset < offset)
@@ -222,7 +220,7 @@ impl<'a> SegmentBytes<'a> {
         })
     }
 
-    /// Decides about a flaw that shows at `offset` and may have begun at `flaw`.
+    /// Classifies an invalid frame at `offset`. Damage may start as early as `suspect_offset`.
     fn classify_end(&self, suspect_offset: usize, offset: usize) -> SegmentEnd {
         let dirty = self.bytes[offset..].iter().rposition(|byte| *byte != 0);
         let dirty_until = dirty.map_or(offset, |last| offset + last + 1);
@@ -243,10 +241,11 @@ impl<'a> SegmentBytes<'a> {
         }
     }
 
-    /// Whether an intact frame from `offset` on belongs to a batch that began behind `flaw`.
+    /// Returns whether an intact frame from `offset` on belongs to a batch that starts after
+    /// `suspect_offset`.
     fn has_later_batch(&self, suspect_offset: usize, offset: usize, dirty_until: usize) -> bool {
-        // What does not even claim to prove anything is not checked: a checksum costs the length
-        // that it claims.
+        // Check the batch offset first: a checksum is expensive if a corrupt header claims a large
+        // length.
         (offset..dirty_until).step_by(8).any(|offset| {
             let header = self.bytes[offset..].first_chunk();
             let claim = header.map_or(0, FrameCodec::claimed_batch) as usize;
@@ -255,7 +254,7 @@ impl<'a> SegmentBytes<'a> {
     }
 }
 
-/// What is known about a flaw.
+/// The inputs of the decision table in the module docs.
 #[derive(Clone, Copy, Debug)]
 struct TailEvidence {
     is_sealed: bool,
@@ -275,14 +274,14 @@ impl TailEvidence {
     fn verdict(self) -> TailVerdict {
         if self.is_sealed {
             mark!(WalSealedSegmentDamaged);
-            let reason = "no intact record where a sealed segment must have one";
+            let reason = "a record in a sealed segment is missing or corrupt";
             TailVerdict::Damaged { reason }
         } else if self.is_proven {
-            let reason = "a broken record although a later one proves that it was durable";
+            let reason = "a durable record is corrupt";
             TailVerdict::Damaged { reason }
         } else if self.is_acknowledged {
             mark!(WalRingProvedDamage);
-            TailVerdict::Damaged { reason: "a broken record although it was acknowledged" }
+            TailVerdict::Damaged { reason: "an acknowledged record is corrupt" }
         } else if self.is_dirty {
             TailVerdict::Torn
         } else {
@@ -295,7 +294,7 @@ impl TailEvidence {
 mod tests {
     use super::*;
 
-    /// The table at the top of the file; each input matches exactly one row.
+    /// Each input matches exactly one row of the table in the module docs.
     #[test]
     fn verdict_matches_decision_table() {
         type DecisionRow = ([Option<bool>; 4], fn(TailVerdict) -> bool);

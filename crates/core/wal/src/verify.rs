@@ -1,32 +1,31 @@
-//! What was read of the log and is perhaps not on disk.
+//! Finds and rewrites log bytes that may exist only in the page cache.
 //!
-//! When a sync fails, many kernels keep the bytes in their cache and take them for written. A start
-//! reads them there, the next sync finds nothing to do and succeeds, and what is appended then lies
-//! behind a hole that shows when the machine restarts. A member that was killed before it synced can
-//! leave the same. So what was read is compared with what the disk itself has, unless it is known to
-//! have been synced:
+//! When a sync fails, many kernels keep the pages cached and mark them clean. Recovery reads them
+//! from the cache, the next sync succeeds without writing them, and new records follow a hole that
+//! appears only after a reboot. Killing a member before it syncs can have the same effect. Recovery
+//! therefore verifies the bytes it read against the disk, except those known to be synced:
 //!
-//! - in the segment being written, what the ring calls acknowledged;
-//! - all of a segment that has a successor.
+//! - the part of the open segment that the ring records as acknowledged;
+//! - every segment that has a successor.
 //!
-//! Earlier releases compared nothing and wrote behind such holes, so both hold only for segments whose
-//! header says [`VERIFIED`]. Others are compared whole by the first start of a release that compares, which the
-//! ring's slots say from then on.
+//! Earlier releases verified nothing and appended after such holes, so both exceptions apply only
+//! to segments whose header has the [`VERIFIED`] flag. Other segments are verified in full at the
+//! first start after the upgrade, and the ring's slots record that from then on.
 //!
-//! Writing the bytes again in their place would not help: ext4 then forgets that preallocated blocks
-//! are in use now. The segment is copied, and the copy takes its name once it is on disk. A loss of power
-//! leaves the one or the other.
+//! Rewriting the bytes in place would not help: ext4 then fails to mark the preallocated blocks as
+//! used. Instead the segment is copied, synced and renamed over the original. A power loss leaves
+//! one of the two.
 
 use core::ops::Range;
 
 use crate::segment::SegmentBytes;
 use crate::{DiskOp, FileName};
 
-/// A segment's header and a slot of the ring belong to no batch, and have this in the place of its batch's
-/// beginning: whoever wrote them has compared what it read with the disk. Earlier releases have zero there.
+/// Marks a segment header or ring slot whose writer verified the log against the disk. These frames
+/// belong to no batch, so the flag is stored in their `batch` field. Earlier releases wrote zero.
 pub(crate) const VERIFIED: u32 = 1;
 
-/// The part of a segment, read up to `end`, that is to be compared. `is_old` is one that was never compared.
+/// Returns the range to verify in a segment that was read up to `end`.
 pub(crate) fn unverified_range(
     content: &SegmentBytes<'_>,
     never_verified: bool,
@@ -41,9 +40,9 @@ pub(crate) fn unverified_range(
     start..end
 }
 
-/// What puts a copy in the place of a segment.
+/// Returns the operations that atomically replace a segment with a copy.
 pub(crate) fn rewrite_ops(file: FileName, len: usize, bytes: &[u8]) -> [DiskOp; 5] {
-    let FileName::Segment { sequence, first } = file else { panic!("{file} is a segment") };
+    let FileName::Segment { sequence, first } = file else { panic!("{file} is not a segment") };
     let draft = FileName::SegmentDraft { sequence, first };
     [
         DiskOp::Create { file: draft, len: len as u64 },

@@ -1,9 +1,9 @@
-//! Appending: where records go, when they leave, and which segments can go.
+//! The write path: appending, batching and removing old segments.
 //!
-//! Truncation never touches what is written: a record says where the log ends now. When that lies
-//! before the open segment, a new segment says so in its header, so that a segment's name tells
-//! which entries it may hold and the newest segment that begins at or before an entry is where
-//! reading it starts.
+//! Truncation never modifies written bytes; a record sets the log's new end. If that end precedes
+//! the open segment, the header of a new segment records it. A segment's name therefore bounds the
+//! entries it may hold, and reading an entry starts at the newest segment that begins at or before
+//! it.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -18,26 +18,24 @@ use crate::segment::SegmentHeader;
 use crate::verify::VERIFIED;
 use crate::{DiskOp, FileName, WalRecord};
 
-/// What a log is made with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalConfig {
-    /// The cluster; part of every checksum.
+    /// Seeds every checksum.
     pub cluster: ClusterId,
-    /// The group whose log it is.
     pub group: GroupId,
     /// Bytes preallocated per segment. A record that needs more gets a segment of its own size.
     pub segment_bytes: u32,
 }
 
 impl WalConfig {
-    /// The usual segment size.
+    /// The default segment size.
     pub const SEGMENT_BYTES: u32 = 64 << 20;
 }
 
 /// Operations that make records durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalBatch {
-    /// Completes when all operations have.
+    /// Completes when all operations have completed.
     pub ticket: Ticket,
     /// To be executed in order.
     pub ops: Vec<DiskOp>,
@@ -47,7 +45,7 @@ pub struct WalBatch {
 #[derive(Debug)]
 pub struct Wal {
     config: WalConfig,
-    /// In the order of their sequence numbers; the last is the one being written.
+    /// Sorted by sequence number. The last one is being written.
     segments: VecDeque<SegmentId>,
     /// `None` when the next record starts a segment.
     open: Option<OpenSegment>,
@@ -55,7 +53,7 @@ pub struct Wal {
     next_sequence: u64,
     /// The sequence number of the newest segment that is durable.
     durable_segment: u64,
-    /// The checksum of the newest frame, for the one after it. Zero when there is none to follow.
+    /// The newest frame's checksum, or zero to start a new chain.
     chain: u64,
     first: LogIndex,
     last: LogPosition,
@@ -66,11 +64,11 @@ pub struct Wal {
     /// A record was appended since the last batch.
     needs_sync: bool,
     in_flight: Option<InFlightBatch>,
-    /// The ticket of the batch that is being gathered.
+    /// The ticket of the next batch.
     next_ticket: Ticket,
-    /// `None` as long as the ring's file is not known to exist.
+    /// `None` until the ring file is known to exist.
     ring: Option<AckRing>,
-    /// What is durable and not yet in the ring.
+    /// Durable state that is not yet recorded in the ring.
     unrecorded: Option<AckRecord>,
 }
 
@@ -86,23 +84,23 @@ impl SegmentId {
     }
 }
 
-/// The segment that takes records.
+/// The segment being appended to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenSegment {
-    /// Where the next record goes.
+    /// The offset of the next record.
     pub(crate) offset: u32,
-    /// Where the batch being gathered began.
+    /// The start offset of the next batch.
     pub(crate) batch: u32,
     /// Preallocated length.
     pub(crate) len: u32,
-    /// Terms and votes in it.
+    /// The number of hard states in the segment.
     pub(crate) states: u16,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct InFlightBatch {
     ticket: Ticket,
-    /// What is durable once it completes; `None` for a batch that only writes the ring.
+    /// The state that the batch makes durable. `None` if it only writes the ring.
     durable: Option<DurableEnd>,
 }
 
@@ -114,7 +112,7 @@ struct DurableEnd {
     acknowledged: Option<AckRecord>,
 }
 
-/// What recovery found, from which a log goes on.
+/// The recovered state from which a log resumes.
 pub(crate) struct WalResumeState {
     pub(crate) segments: VecDeque<SegmentId>,
     pub(crate) open: Option<OpenSegment>,
@@ -129,7 +127,7 @@ pub(crate) struct WalResumeState {
 }
 
 impl Wal {
-    /// A log without any entry, for an empty directory.
+    /// Creates an empty log for an empty directory.
     #[must_use]
     pub fn new(config: WalConfig) -> Self {
         Self::resume(
@@ -171,72 +169,73 @@ impl Wal {
         }
     }
 
-    /// The newest entry, durable or not.
+    /// Returns the newest entry's position, durable or not.
     #[must_use]
     pub fn last(&self) -> LogPosition {
         self.last
     }
 
-    /// The newest entry's index, durable or not.
+    /// Returns the newest entry's index, durable or not.
     #[must_use]
     pub fn last_index(&self) -> LogIndex {
         self.last.index
     }
 
-    /// The first entry that the log still holds or will hold.
+    /// Returns the index of the first entry, or of the next one if the log is empty.
     #[must_use]
     pub fn first_index(&self) -> LogIndex {
         self.first
     }
 
-    /// Term and vote, durable or not.
+    /// Returns the term and vote, durable or not.
     #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// Up to where acknowledged entries may have been lost, durable or not; zero when none were.
+    /// Returns the position up to which acknowledged entries may have been lost, or zero. The value
+    /// may not be durable yet.
     #[must_use]
     pub fn maybe_lost(&self) -> LogPosition {
         self.maybe_lost
     }
 
-    /// Whether everything appended is durable.
+    /// Returns whether all appended records are durable.
     #[must_use]
     pub fn is_synced(&self) -> bool {
         let is_writing = self.in_flight.is_some_and(|batch| batch.durable.is_some());
         !is_writing && self.queued.is_empty()
     }
 
-    /// The entries up to here are committed. The end of each segment says so, for a start that is to
-    /// apply them before it has read the whole log.
+    /// Sets the committed position for segment trailers, which lets recovery apply entries before
+    /// it has read the whole log.
     pub fn commit(&mut self, committed: LogPosition) {
         self.committed = committed;
     }
 
-    /// The entries up to here are committed. The ring says so with its next slot, for
-    /// [`RecoveredLog::committed`](crate::RecoveredLog::committed). Nothing is written for this alone.
+    /// Sets the committed position for the next ring slot; see
+    /// [`RecoveredLog::committed`](crate::RecoveredLog::committed). Causes no write by itself.
     pub fn record_committed(&mut self, committed: LogPosition) {
         if let Some(ring) = &mut self.ring {
             ring.committed = ring.committed.max(committed);
         }
     }
 
-    /// Has operations executed before anything that is appended from now on.
+    /// Queues operations to run before any record that is appended later.
     pub fn enqueue(&mut self, ops: Vec<DiskOp>) {
         self.queued.extend(ops);
     }
 
-    /// Appends a record; it is durable when the ticket completes.
+    /// Appends a record, which is durable when the ticket completes.
     ///
     /// # Panics
-    /// When an entry's index does not follow the one before.
+    /// Panics if entry indexes are not consecutive.
     pub fn append(&mut self, record: WalRecord<'_>) -> Ticket {
         self.needs_sync = true;
         match record {
             WalRecord::Entry { index, term, payload } => {
                 let last = self.last.index;
-                assert!(index == last.next(), "entry {index} follows entry {last}");
+                assert!(index == last.next(), "entry {index} does not follow entry {last}");
                 self.reserve(framed_len(payload.len()));
                 self.last = LogPosition::new(term, index);
                 self.push_frame(FrameKind::Entry, |out| out.extend_from_slice(payload));
@@ -257,10 +256,9 @@ impl Wal {
         self.next_ticket
     }
 
-    /// The next batch, unless one is in flight or there is nothing to do.
+    /// Returns the next batch, or `None` if one is in flight or nothing is queued.
     ///
-    /// A batch may hold nothing but a write of the ring, when the log is idle; it is completed like
-    /// any other.
+    /// An idle log may return a batch that only writes the ring. Complete it like any other.
     pub fn next_batch(&mut self) -> Option<WalBatch> {
         if self.in_flight.is_some() {
             return None;
@@ -289,24 +287,24 @@ impl Wal {
         Some(WalBatch { ticket, ops })
     }
 
-    /// The batch in flight is durable.
+    /// Marks the batch in flight as durable.
     ///
     /// # Panics
-    /// When it is not the one in flight.
+    /// Panics if `ticket` is not in flight.
     pub fn on_durable(&mut self, ticket: Ticket) {
         let batch = self.in_flight.take().filter(|batch| batch.ticket == ticket);
-        let batch = batch.unwrap_or_else(|| panic!("ticket {ticket} is the one in flight"));
+        let batch = batch.unwrap_or_else(|| panic!("ticket {ticket} is not in flight"));
         if let Some(durable) = batch.durable {
             self.durable_segment = durable.segment;
             self.unrecorded = durable.acknowledged;
         }
     }
 
-    /// Forgets segments that hold no entry after `index`, and answers what removes their files.
-    /// The caller has a durable snapshot at or after `index`.
+    /// Drops the segments with no entry after `index`, and returns the operations that remove their
+    /// files. The caller must have a durable snapshot at or after `index`.
     pub fn remove_until(&mut self, index: LogIndex) -> Vec<DiskOp> {
-        // The same rule as recovery's: reading starts at the newest segment that begins in time.
-        // One that is not yet durable may not be there then.
+        // Keep the segment at which recovery would start. Consider only durable segments, since a
+        // crash may lose the others.
         let is_durable = |segment: &&SegmentId| segment.sequence <= self.durable_segment;
         let durable = self.segments.iter().filter(is_durable).count();
         let needed = first_needed_segment(self.segments.range(..durable), index);
@@ -320,7 +318,7 @@ impl Wal {
         ops
     }
 
-    /// Starts a segment that follows nothing, because what it would follow is damaged.
+    /// Starts a segment with a new checksum chain, because the previous segment is damaged.
     pub(crate) fn restart_chain(&mut self) {
         self.open = None;
         self.chain = 0;
@@ -351,14 +349,14 @@ impl Wal {
             self.last = position;
             self.push_frame(FrameKind::Last, |_| ());
         } else {
-            // The header says it.
+            // The new segment's header records the position.
             self.seal();
             self.last = position;
             self.start_segment(0);
         }
     }
 
-    /// Makes room for a frame and, behind it, for the trailer.
+    /// Ensures that the open segment has space for a frame and the trailer.
     fn reserve(&mut self, frame_len: usize) {
         if !self.fits(frame_len) {
             self.seal();
@@ -372,13 +370,13 @@ impl Wal {
         })
     }
 
-    /// Ends the open segment. It is synced before its successor gets its name: whoever finds the
-    /// successor knows that every byte here was durable.
+    /// Seals the open segment. It is synced before its successor is renamed into place, so a
+    /// successor proves that the whole segment was durable.
     fn seal(&mut self) {
         if self.open.is_none() {
             return;
         }
-        // Segments of earlier releases may have room for an empty one only.
+        // Segments of earlier releases may only have space for an empty trailer.
         let committed = Some(self.committed).filter(|_| self.fits(framed_len(16) - framed_len(0)));
         self.push_frame(FrameKind::SegmentTrailer, |out| {
             committed.into_iter().for_each(|committed| committed.encode(out));
@@ -428,7 +426,7 @@ impl Wal {
     }
 
     fn push_frame(&mut self, kind: FrameKind, payload: impl FnOnce(&mut Vec<u8>)) {
-        let open = self.open.expect("room was reserved");
+        let open = self.open.expect("space was reserved");
         let segment = *self.segments.back().expect("an open segment is the last");
         let head = self.frame_header(kind, open.batch);
         let codec = FrameCodec::segment(self.config.cluster, segment.sequence);
@@ -448,7 +446,7 @@ impl Wal {
         FrameHeader { kind, group: self.config.group, batch, index, term }
     }
 
-    /// The write that notes in the ring what the last batch has made durable.
+    /// Returns the ring write that acknowledges the last durable batch.
     fn record_acknowledged(&mut self) -> Option<DiskOp> {
         let acknowledged = self.unrecorded.take()?;
         let ring = self.ring.as_mut()?;
@@ -470,7 +468,7 @@ impl Wal {
     }
 }
 
-/// Whether the operations write to the file and do not sync it afterwards.
+/// Returns whether `ops` write to `file` without syncing it afterwards.
 fn is_unsynced(ops: &[DiskOp], file: FileName) -> bool {
     let last = ops.iter().rev().find_map(|op| match op {
         DiskOp::Write { file: written, .. } if *written == file => Some(true),
@@ -480,14 +478,14 @@ fn is_unsynced(ops: &[DiskOp], file: FileName) -> bool {
     last.unwrap_or(false)
 }
 
-/// What makes the ring's file; its name becomes durable with the directory.
+/// Returns the operations that create the ring file. The caller must sync the directory.
 pub(crate) fn create_ring() -> [DiskOp; 2] {
     let file = FileName::Ring;
     [DiskOp::Create { file, len: RING_BYTES }, DiskOp::Sync { file }]
 }
 
-/// The position of the segment at which reading the entries after `index` starts: the newest that
-/// begins at or before the first of them. Older ones hold such entries only if they are gone.
+/// Returns the position of the first segment needed to read the entries after `index`: the newest
+/// one that starts at or before `index + 1`. Any such entries in older segments were truncated.
 pub(crate) fn first_needed_segment<'a>(
     segments: impl DoubleEndedIterator<Item = &'a SegmentId> + ExactSizeIterator,
     index: LogIndex,
@@ -496,7 +494,7 @@ pub(crate) fn first_needed_segment<'a>(
     segments.rposition(|segment| segment.first <= index.next()).unwrap_or(0)
 }
 
-/// The buffer of the write that ends at `offset` of `file`: the last operation, or a new one.
+/// Returns the buffer for appending at `offset` of `file`, reusing the last write if it ends there.
 fn tail_write(ops: &mut Vec<DiskOp>, file: FileName, offset: u32) -> &mut Vec<u8> {
     let continues = matches!(ops.last(), Some(DiskOp::Write { file: last, offset: start, bytes })
         if *last == file && start + bytes.len() as u64 == u64::from(offset));

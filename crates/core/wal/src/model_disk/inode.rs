@@ -1,4 +1,4 @@
-//! A file's bytes: as read, as on disk, and the writes between the two.
+//! A simulated file: cached content, durable content and pending writes.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -6,24 +6,23 @@ use alloc::vec::Vec;
 use super::{PAGE, SECTOR, SyncFailureMode, UnsyncedChange};
 use crate::FileName;
 
-/// Unsynced versions of one sector that are told apart. Kernels write pages back by themselves
-/// within seconds; a sector that is rewritten over and over and never synced, as the ring's are,
-/// must not pile up.
+/// The maximum number of unsynced versions of one sector. Kernels write dirty pages back within
+/// seconds, so versions must not pile up for a sector that is often rewritten and never synced,
+/// such as a ring slot.
 const VERSIONS_MAX: usize = 4;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     current: SparseContent,
     durable: SparseContent,
-    /// In order: sectors written and lengths set since the last sync.
+    /// Changes since the last sync, in order.
     pending: Vec<PendingChange>,
-    /// What failed syncs have left in the cache and not on the disk.
+    /// Writes that failed syncs left only in the cache.
     unwritten: Vec<PendingChange>,
-    /// The numbers of pages that can't be read.
     unreadable_pages: BTreeSet<usize>,
 }
 
-/// Bytes of which those behind the last write are zero and take no memory.
+/// File content whose zeros after the last write take no memory.
 #[derive(Clone, Debug, Default)]
 struct SparseContent {
     written: Vec<u8>,
@@ -58,7 +57,7 @@ impl Inode {
             || self.unreadable_pages.range(offset / PAGE..end.div_ceil(PAGE)).next().is_none()
     }
 
-    /// Whether the pages can be read that are written in part.
+    /// Returns whether all partially written pages of the range are readable.
     pub(super) fn is_writable(&self, offset: usize, len: usize) -> bool {
         let ends = [offset, offset + len].into_iter().filter(|end| !end.is_multiple_of(PAGE));
         ends.into_iter().all(|end| !self.unreadable_pages.contains(&(end / PAGE)))
@@ -182,7 +181,7 @@ impl Inode {
         }
     }
 
-    /// Overwrites what the file has there, durably.
+    /// Durably overwrites existing bytes without extending the file.
     pub(super) fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
         for content in [&mut self.current, &mut self.durable] {
             let fits = bytes.len().min(content.len.saturating_sub(offset));
@@ -190,7 +189,7 @@ impl Inode {
         }
     }
 
-    /// Has what is read there be what the disk has.
+    /// Resets the ranges in `pending` to their durable content.
     fn revert(&mut self, pending: &[PendingChange]) {
         for pending in pending {
             if let PendingChange::Sector { offset, bytes } = pending {
@@ -204,7 +203,7 @@ impl Inode {
 
     fn write_back_versions(&mut self, start: usize, len: usize) {
         let is_version = |pending: &PendingChange| matches!(pending, PendingChange::Sector { offset, bytes } if *offset == start && bytes.len() == len);
-        // The newest are enough: only what is rewritten again and again can pile up.
+        // Only frequently rewritten sectors pile up, so checking recent writes is enough.
         let recent = self.pending.len().saturating_sub(8 * VERSIONS_MAX);
         let versions = self.pending[recent..].iter().filter(|pending| is_version(pending)).count();
         if versions >= VERSIONS_MAX
@@ -261,7 +260,7 @@ impl PendingChange {
         }
     }
 
-    /// Where its bytes lie, and how many they are.
+    /// Returns the offset and length of the write.
     fn extent(&self) -> (usize, usize) {
         match self {
             Self::Length(_) => (0, 0),

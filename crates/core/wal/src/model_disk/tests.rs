@@ -30,7 +30,7 @@ fn crash_keeps_synced_and_selected_writes() {
     });
     let sector = |offset, len| UnsyncedChange::Sector { file: FILE, offset, len };
     assert_eq!(changes, [sector(256, 256), sector(512, 256)]);
-    let content = before.content(FILE).expect("it is there");
+    let content = before.content(FILE).expect("file exists");
     assert_eq!(content.len(), 2048);
     assert_eq!(content[..512], [1; 512], "lost");
     assert_eq!(content[512..768], [2; 256], "survived");
@@ -44,7 +44,7 @@ fn later_surviving_write_wins() {
     write(&mut disk, 0, &[1; 100]);
     write(&mut disk, 50, &[2; 100]);
     disk.crash(|| true);
-    let content = disk.content(FILE).expect("it is there");
+    let content = disk.content(FILE).expect("file exists");
     assert_eq!((content[49], content[50], content[149], content[150]), (1, 2, 2, 0));
 }
 
@@ -76,7 +76,7 @@ fn lost_write_leaves_old_content() {
     assert!(!disk.lose_write(FILE, 1));
     disk.execute(&DiskOp::Sync { file: FILE });
     disk.crash(|| false);
-    let content = disk.content(FILE).expect("it is there");
+    let content = disk.content(FILE).expect("file exists");
     assert_eq!((content[0], content[512]), (1, 3));
 }
 
@@ -102,12 +102,12 @@ fn failed_sync_marks_dirty_pages_clean() {
     });
     assert_eq!(disk.content(FILE), Some(vec![1; 2048]));
     disk.execute(&DiskOp::Sync { file: FILE });
-    // What is written again is written, whatever it is.
+    // Rewriting a sector makes it dirty again, even with identical bytes.
     write(&mut disk, 512, &[1; 512]);
     disk.execute(&DiskOp::Sync { file: FILE });
     assert!(disk.has_unwritten());
     let sectors = |disk: &ModelDisk| -> Vec<u8> {
-        disk.content(FILE).expect("it is there").chunks(512).map(|sector| sector[0]).collect()
+        disk.content(FILE).expect("file exists").chunks(512).map(|sector| sector[0]).collect()
     };
     let mut evicted = disk.clone();
     let mut first = true;
@@ -143,7 +143,7 @@ fn rot_and_misdirected_writes_are_durable() {
     disk.flip_bits(FILE, 2, 3, 0x80);
     disk.misdirect((FILE, 600), (FILE, 511));
     disk.crash(|| false);
-    let content = disk.content(FILE).expect("it is there");
+    let content = disk.content(FILE).expect("file exists");
     assert_eq!(content[..6], [1, 1, 0x81, 0x81, 0x81, 1]);
     assert_eq!(content[512..518], content[..6]);
 }
@@ -157,7 +157,7 @@ fn bounds_unsynced_sector_versions() {
     }
     assert!(disk.unsynced(FILE).len() <= 8);
     disk.crash(|| false);
-    let content = disk.content(FILE).expect("it is there");
+    let content = disk.content(FILE).expect("file exists");
     assert_eq!((content[0], content[512]), (95, 95), "older versions were written back");
 }
 

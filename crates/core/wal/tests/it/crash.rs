@@ -1,4 +1,4 @@
-//! Power is lost after every disk operation, with any part of what was not synced.
+//! Simulates a power loss after each disk operation, keeping any subset of unsynced changes.
 
 use proptest::prelude::*;
 use synod_base::{HardState, MemberId, Term, Xoshiro256};
@@ -7,19 +7,20 @@ use synod_wal::{ModelDisk, Wal, WalRecord};
 use crate::harness::{ModelLog, mixed_log};
 use crate::log::{CONFIG, append, recover, sync};
 
-/// Entries by batch: each number is a payload's length.
+/// Generates batches of payload lengths.
 fn workload() -> impl Strategy<Value = Vec<Vec<usize>>> {
     proptest::collection::vec(proptest::collection::vec(0_usize..900, 1..5), 1..8)
 }
 
-/// What must be there after a crash.
+/// The state that must survive a crash.
 #[derive(Clone, Default)]
 struct AcknowledgedState {
     entries: usize,
     term: u64,
 }
 
-/// Runs the workload until operation `stop`, then crashes. Answers what was promised and written.
+/// Runs the workload until operation `stop`. Returns the acknowledged state and the lengths of all
+/// appended payloads.
 fn run_until(
     wal: &mut Wal,
     disk: &mut ModelDisk,
@@ -46,7 +47,7 @@ fn run_until(
             executed += 1;
         }
         wal.on_durable(batch.ticket);
-        // What only notes in the ring that the batch is durable.
+        // Run the batches that only write the ring.
         while let Some(idle) = with_idle.then(|| wal.next_batch()).flatten() {
             idle.ops.iter().for_each(|op| disk.execute(op));
             wal.on_durable(idle.ticket);
@@ -63,12 +64,12 @@ fn payload(position: usize, len: usize) -> Vec<u8> {
 fn check(disk: &mut ModelDisk, acknowledged: &AcknowledgedState, written: &[usize]) {
     let mut found = recover(disk, 0).expect("a crash is never damage");
     assert!(found.entries.len() >= acknowledged.entries, "an acknowledged entry is gone");
-    assert!(found.hard_state.term.get() >= acknowledged.term, "a vote is forgotten");
+    assert!(found.hard_state.term.get() >= acknowledged.term, "a vote was lost");
     for (position, (index, bytes)) in found.entries.iter().enumerate() {
         assert_eq!(*index as usize, position + 1);
         assert_eq!(*bytes, payload(position, written[position]));
     }
-    // The log goes on, and what it holds then stays.
+    // The recovered log accepts and keeps new entries.
     append(&mut found.wal, b"after the crash");
     sync(&mut found.wal, disk);
     let again = recover(disk, 0).expect("intact after the repair");
@@ -76,7 +77,7 @@ fn check(disk: &mut ModelDisk, acknowledged: &AcknowledgedState, written: &[usiz
     assert_eq!(again.entries.last().expect("one at least").1, b"after the crash");
 }
 
-/// Truncations, a snapshot installed, votes and several segments, cut off after each operation.
+/// Covers truncations, a snapshot installation, votes and several segments.
 #[test]
 fn crash_recovers_durable_or_later_state() {
     for with_snapshot in [false, true] {

@@ -1,4 +1,4 @@
-//! What was acknowledged is never cut silently, and no bytes make recovery panic.
+//! Checks that recovery never silently drops acknowledged data and never panics.
 
 use proptest::prelude::*;
 use synod_base::{HardState, LogIndex, MemberId, Term};
@@ -35,9 +35,9 @@ fn zeroed_record_is_damage() {
     assert!(matches!(recover(&disk, 0), Err(RecoverError::Damaged { .. })));
 }
 
-/// A sector comes back as it was before a crash, with an intact record that was never acknowledged.
-/// It is as long as the one that was, and names the same position: a leader that restarts may make
-/// its entries anew. Only its neighbour knows, in the same segment or the next one.
+/// A sector reverts to its pre-crash content: an intact record that was never acknowledged. It has
+/// the same length and position as the acknowledged record, since a restarted leader may recreate
+/// its entries. Only the next frame's chain reveals it, in the same segment or the next.
 #[test]
 fn stale_record_is_damage() {
     for seals in [false, true] {
@@ -112,7 +112,7 @@ fn reports_missing_segment_unless_snapshotted() {
     let error = recover(&damaged, 0).expect_err("a hole");
     assert!(matches!(error, RecoverError::MissingSegment { .. }), "{error}");
 
-    let FileName::Segment { first, .. } = after else { panic!("{after} is a segment") };
+    let FileName::Segment { first, .. } = after else { panic!("{after} is not a segment") };
     let covered = first.get() - 1;
     let mut found = recover(&damaged, covered).expect("the snapshot covers the hole");
     assert_eq!(found.entries.first().map(|entry| entry.0), Some(first.get()));
@@ -157,16 +157,16 @@ fn zeroes_torn_tail_before_appending() {
     let start = offset_of(&torn.content(file).expect("listed"), 3);
     torn.damage(file, |bytes| bytes[start - 48..start + 104].fill(0));
 
-    let mut found = recover(&torn, 0).expect("a torn tail is no damage");
+    let mut found = recover(&torn, 0).expect("a torn tail is not damage");
     assert_eq!(found.entries.len(), 2);
     append(&mut found.wal, &[5; 10]);
     sync(&mut found.wal, &mut torn);
     let end = frames(&torn, file).last().expect("entries").end;
     let tail = torn.content(file).expect("listed").split_off(end);
-    assert!(tail.iter().all(|byte| *byte == 0), "nothing of it is evidence of anything later");
+    assert!(tail.iter().all(|byte| *byte == 0), "the torn tail must be zeroed");
     let found = recover(&torn, 0).expect("intact");
     let payloads: Vec<u8> = found.entries.iter().map(|entry| entry.1[0]).collect();
-    assert_eq!(payloads, [1, 2, 5], "entry 4 must not come back behind entry 5");
+    assert_eq!(payloads, [1, 2, 5], "entry 4 must not reappear after entry 5");
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn queues_records_while_batch_is_in_flight() {
     assert!(!wal.is_synced());
     wal.on_durable(second.ticket);
     assert!(wal.is_synced());
-    let idle = wal.next_batch().expect("the ring is to say that the second is durable");
+    let idle = wal.next_batch().expect("a ring write for the second batch");
     let is_ring = |op: &DiskOp| matches!(op, DiskOp::Write { file: FileName::Ring, .. });
     assert!(idle.ops.len() == 1 && is_ring(&idle.ops[0]), "no sync: {idle:?}");
     assert!(wal.is_synced() && wal.next_batch().is_none());
@@ -212,7 +212,7 @@ fn syncs_batch_with_trailing_operations() {
     assert_eq!(batch.ops.last(), Some(&DiskOp::Sync { file }), "{batch:?}");
 }
 
-/// A vote must not be taken for another because their numbers are the same.
+/// An overflow would give two hard states the same number.
 #[test]
 fn seals_segment_before_state_count_overflows() {
     let config = synod_wal::WalConfig { segment_bytes: 8 << 20, ..CONFIG };

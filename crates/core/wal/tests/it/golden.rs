@@ -1,4 +1,4 @@
-//! The bytes of a whole segment and of the ring, which later releases must read.
+//! Golden files for the segment and ring formats, which later releases must read.
 
 use std::fmt::Write as _;
 
@@ -8,9 +8,9 @@ use synod_wal::{DiskOp, FileName, ModelDisk, SyncFailureMode, Wal, WalRecord};
 use crate::log::{CONFIG, append, recover, segments, sync, unverified_bytes};
 
 const SEGMENT: &str = include_str!("../../testdata/golden/segment.hex");
-/// As the first release wrote it, zeros included.
+/// A segment written by the first release, including zeros.
 const FIRST_RELEASE: &str = include_str!("../../testdata/golden/segment-first-release.hex");
-/// Where its last frame begins, which seals it.
+/// The offset of the trailer in `FIRST_RELEASE`.
 const TRAILER: usize = 0x1e8;
 const RING: &str = include_str!("../../testdata/golden/ring.hex");
 
@@ -44,8 +44,8 @@ fn segment_and_ring_match_golden_files() {
     assert_eq!(found.marker, Some(LogIndex::new(1)));
 }
 
-/// The first release went on after a failed sync, and what it read then may still be in the kernel's
-/// cache only. The first start of this one puts it on disk.
+/// The first release appended after a failed sync, so its bytes may exist only in the page cache.
+/// The first start after the upgrade writes them to disk.
 #[test]
 fn verifies_first_release_segment_once() {
     let digits = FIRST_RELEASE.split_whitespace().collect::<String>();
@@ -81,7 +81,7 @@ fn check(name: &str, bytes: &[u8], golden: &str) {
     assert_eq!(written, golden, "SYNOD_REWRITE_GOLDEN=1 rewrites it; read the diff");
 }
 
-/// Sixteen bytes a line. A star stands for lines of zeros; the zeros at the end are left out.
+/// Formats sixteen bytes per line. A star replaces lines of zeros, and trailing zeros are omitted.
 fn hex(bytes: &[u8]) -> String {
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let mut text = String::new();
@@ -93,7 +93,7 @@ fn hex(bytes: &[u8]) -> String {
             continue;
         }
         for byte in line {
-            write!(text, "{byte:02x}").expect("strings take text");
+            write!(text, "{byte:02x}").expect("write to string");
         }
         text.push('\n');
     }

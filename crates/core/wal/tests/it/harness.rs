@@ -1,4 +1,4 @@
-//! A log beside an obvious model of it: every state that the log has been in.
+//! Runs a log beside a reference model that records each of its states.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use synod_wal::{DamagePolicy, DiskOp, ModelDisk, RecoverError, RecoveredLog, Wal
 
 use crate::log::{CONFIG, position, recover_from};
 
-/// What a log says.
+/// The logical content of a log.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct ModelLog {
     pub(crate) start: LogPosition,
@@ -23,7 +23,7 @@ impl fmt::Debug for ModelLog {
             write!(f, " {position}({})", payload.len())?;
         }
         let HardState { term, vote } = self.hard_state;
-        write!(f, ", term {term} vote {vote:?}, unknown {}", self.maybe_lost)
+        write!(f, ", term {term} vote {vote:?}, maybe lost {}", self.maybe_lost)
     }
 }
 
@@ -36,7 +36,7 @@ impl ModelLog {
         position == self.start || self.entries.iter().any(|entry| entry.0 == position)
     }
 
-    /// What a recovery from a snapshot at `base` must find.
+    /// Returns the state expected after recovering from a snapshot at `base`.
     pub(crate) fn after(&self, base: LogPosition) -> Self {
         let mut state = self.clone();
         state.start = base;
@@ -76,11 +76,11 @@ pub(crate) struct WalHarness {
     pub(crate) base: LogPosition,
     /// The state after each record, oldest first.
     pub(crate) states: Vec<ModelLog>,
-    /// How many of them are known to be passed for good.
+    /// The index of the newest durable state.
     pub(crate) durable: usize,
-    /// Disk operations that still succeed. Nothing happens after the last.
+    /// The number of disk operations left before the run stops.
     budget: usize,
-    /// Makes every payload another one.
+    /// A counter that makes payloads unique.
     payloads: u64,
 }
 
@@ -89,7 +89,7 @@ impl WalHarness {
         Self::with_budget(usize::MAX)
     }
 
-    /// A history that stops after so many disk operations.
+    /// Creates a harness that stops after `budget` disk operations.
     pub(crate) fn with_budget(budget: usize) -> Self {
         Self {
             wal: Wal::new(CONFIG),
@@ -107,7 +107,7 @@ impl WalHarness {
     }
 
     pub(crate) fn state(&self) -> &ModelLog {
-        self.states.last().expect("there is one at least")
+        self.states.last().expect("states is never empty")
     }
 
     pub(crate) fn append_entry(&mut self, term: u64, len: usize) {
@@ -155,7 +155,7 @@ impl WalHarness {
         self.append_marker();
     }
 
-    /// Cuts a snapshot at an entry that is durable in every state that a crash may leave.
+    /// Takes a snapshot at an entry that survives any crash.
     pub(crate) fn snapshot(&mut self, back: usize) {
         let common = |position: LogPosition| {
             self.states[self.durable..].iter().all(|state| state.contains(position))
@@ -177,7 +177,7 @@ impl WalHarness {
         self.wal.append(WalRecord::SnapshotMarker { index, term });
     }
 
-    /// Executes the next batch. Answers whether there was one.
+    /// Executes the next batch. Returns whether a batch completed.
     pub(crate) fn sync(&mut self) -> bool {
         let Some(batch) = self.wal.next_batch() else { return false };
         let newest = self.states.len() - 1;
@@ -193,17 +193,17 @@ impl WalHarness {
         true
     }
 
-    /// Everything durable, and the ring says so.
+    /// Executes all batches, including the final ring write.
     pub(crate) fn sync_all(&mut self) {
         while self.sync() {}
     }
 
-    /// The operations of the next batch, which is then in flight for ever.
+    /// Returns the next batch's operations and leaves the batch in flight.
     pub(crate) fn take_ops(&mut self) -> Vec<DiskOp> {
         self.wal.next_batch().map_or(Vec::new(), |batch| batch.ops)
     }
 
-    /// Goes on after a crash, from what is durable.
+    /// Recovers after a power loss.
     pub(crate) fn recover(&mut self) -> Result<ModelLog, RecoverError> {
         let state = self.restart()?;
         self.states = vec![state.clone()];
@@ -211,7 +211,7 @@ impl WalHarness {
         Ok(state)
     }
 
-    /// Goes on after a kill, from what was written. Nothing more is durable than before.
+    /// Recovers after a process kill. Unsynced writes stay visible but are still not durable.
     pub(crate) fn restart(&mut self) -> Result<ModelLog, RecoverError> {
         let refusing = recover_from(&self.disk, self.base, DamagePolicy::Refuse);
         let found = recover_from(&self.disk, self.base, DamagePolicy::Repair)?;
@@ -219,7 +219,7 @@ impl WalHarness {
         let state = ModelLog::from_recovered(self.base, &found);
         match refusing {
             Ok(found) => assert_eq!(ModelLog::from_recovered(self.base, &found), state),
-            // A snapshot was installed that the log does not reach: only with peers.
+            // The log ends before an installed snapshot, which only happens with peers.
             Err(RecoverError::EndsEarly { .. }) => assert!(state.entries.is_empty()),
             Err(error) => return Err(error),
         }
@@ -229,8 +229,8 @@ impl WalHarness {
     }
 }
 
-/// Some of everything in several segments, each record or two a batch of its own. The newest batch
-/// is two entries.
+/// Writes a mix of records across several segments, in small batches. The newest batch holds two
+/// entries.
 pub(crate) fn mixed_log(with_snapshot: bool, budget: usize) -> WalHarness {
     let mut harness = WalHarness::with_budget(budget);
     harness.vote(1, 1);
@@ -248,7 +248,7 @@ pub(crate) fn mixed_log(with_snapshot: bool, budget: usize) -> WalHarness {
     harness.append_entry(2, 100);
     harness.append_entry(2, 700);
     harness.sync();
-    // Into an older segment.
+    // Truncate into an older segment.
     harness.vote(3, 2);
     harness.truncate(8);
     harness.sync();
@@ -273,7 +273,7 @@ pub(crate) fn mixed_log(with_snapshot: bool, budget: usize) -> WalHarness {
     harness
 }
 
-/// A place behind everything.
+/// Returns a position `count` entries past the end, in the next term.
 pub(crate) fn beyond(state: &ModelLog, count: u64) -> LogPosition {
     let last = state.last();
     let index = LogIndex::new(last.index.get() + count);

@@ -1,4 +1,4 @@
-//! Driving a log over a model disk.
+//! Helpers that drive a log on a model disk.
 
 use synod_base::{ClusterId, GroupId, HardState, LogIndex, LogPosition, Term};
 use synod_wal::{
@@ -9,7 +9,6 @@ use synod_wal::{
 pub(crate) const CONFIG: WalConfig =
     WalConfig { cluster: ClusterId::new(0xc1), group: GroupId::new(1), segment_bytes: 2048 };
 
-/// What a recovery found.
 #[derive(Debug)]
 pub(crate) struct RecoverySummary {
     pub(crate) wal: Wal,
@@ -18,7 +17,7 @@ pub(crate) struct RecoverySummary {
     pub(crate) marker: Option<LogIndex>,
 }
 
-/// A position in term 1, in which most tests write.
+/// Returns a position in term 1, which most tests use.
 pub(crate) fn term_one_position(index: u64) -> LogPosition {
     if index == 0 { LogPosition::ZERO } else { position(1, index) }
 }
@@ -27,7 +26,7 @@ pub(crate) fn position(term: u64, index: u64) -> LogPosition {
     LogPosition::new(Term::new(term), LogIndex::new(index))
 }
 
-/// A recovery that refuses damage.
+/// Recovers with `DamagePolicy::Refuse`.
 pub(crate) fn recover(disk: &ModelDisk, base: u64) -> Result<RecoverySummary, RecoverError> {
     let found = recover_from(disk, term_one_position(base), DamagePolicy::Refuse)?;
     let entries = found
@@ -50,7 +49,7 @@ pub(crate) fn recover_from(
 ) -> Result<RecoveredLog, RecoverError> {
     let mut recovery = WalRecovery::new(CONFIG, base, &disk.files(), on_damage)?;
     while let Some(file) = recovery.next_file() {
-        let bytes = disk.content(file).expect("it was listed");
+        let bytes = disk.content(file).expect("file exists");
         recovery.on_segment(&bytes)?;
         let unverified = recovery.unverified_range();
         if !disk.is_on_disk(file, unverified.start as u64, unverified.len()) {
@@ -60,20 +59,20 @@ pub(crate) fn recover_from(
     recovery.finish()
 }
 
-/// How many bytes a start would compare with the disk.
+/// Returns the number of bytes that recovery would verify against the disk.
 pub(crate) fn unverified_bytes(disk: &ModelDisk) -> usize {
     let mut recovery =
         WalRecovery::new(CONFIG, term_one_position(0), &disk.files(), DamagePolicy::Refuse)
             .expect("a log");
     let mut bytes = 0;
     while let Some(file) = recovery.next_file() {
-        recovery.on_segment(&disk.content(file).expect("it was listed")).expect("supported");
+        recovery.on_segment(&disk.content(file).expect("file exists")).expect("supported");
         bytes += recovery.unverified_range().len();
     }
     bytes
 }
 
-/// The log's segments, oldest first.
+/// Returns the log's segments, oldest first.
 pub(crate) fn segments(disk: &ModelDisk) -> Vec<FileName> {
     let mut files = disk.files();
     files.retain(|file| matches!(file, FileName::Segment { .. }));
@@ -86,14 +85,14 @@ pub(crate) struct FrameSpan {
     pub(crate) start: usize,
     pub(crate) end: usize,
     pub(crate) kind: FrameKind,
-    /// Where its batch began.
+    /// The start offset of the frame's batch.
     pub(crate) batch: usize,
 }
 
-/// A segment's frames up to the first that is not intact.
+/// Returns a segment's frames up to the first invalid one.
 pub(crate) fn frames(disk: &ModelDisk, file: FileName) -> Vec<FrameSpan> {
-    let FileName::Segment { sequence, .. } = file else { panic!("{file} is a segment") };
-    let bytes = disk.content(file).expect("it was listed");
+    let FileName::Segment { sequence, .. } = file else { panic!("{file} is not a segment") };
+    let bytes = disk.content(file).expect("file exists");
     let codec = FrameCodec::segment(CONFIG.cluster, sequence);
     let (mut frames, mut start) = (Vec::new(), 0);
     while let Ok(frame) = codec.decode(&bytes[start..], start as u64) {
@@ -104,7 +103,7 @@ pub(crate) fn frames(disk: &ModelDisk, file: FileName) -> Vec<FrameSpan> {
     frames
 }
 
-/// The frames that the log itself proves to have been durable: all but those of the newest batch.
+/// Returns the frames that later frames prove durable: all except the newest batch.
 pub(crate) fn proven_frames(disk: &ModelDisk, file: FileName) -> Vec<FrameSpan> {
     let mut frames = frames(disk, file);
     if segments(disk).last() == Some(&file) {
@@ -133,7 +132,7 @@ pub(crate) fn sync(wal: &mut Wal, disk: &mut ModelDisk) {
     }
 }
 
-/// A log of `count` entries of 100 bytes, synced one by one.
+/// Creates a log of `count` 100-byte entries, synced one by one.
 pub(crate) fn filled_log(count: u8) -> (Wal, ModelDisk) {
     let (mut wal, mut disk) = (Wal::new(CONFIG), ModelDisk::new());
     for number in 1..=count {

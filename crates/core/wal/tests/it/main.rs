@@ -1,4 +1,4 @@
-//! The log through its public interface, over a model disk.
+//! Tests of the log's public API on a model disk.
 
 mod crash;
 mod damage;

@@ -1,4 +1,4 @@
-//! Any run of records, batches, crashes and restarts, against the model.
+//! Checks random sequences of records, batches, crashes and restarts against the model.
 
 use proptest::prelude::*;
 use synod_base::{LogIndex, LogPosition, Term, Xoshiro256};
@@ -20,18 +20,18 @@ enum WalStep {
     Entry {
         len: usize,
     },
-    /// A sync of the next batch fails, and the kernel takes what it did not write for written.
+    /// A sync of the next batch fails, and the kernel marks the unwritten pages clean.
     FailSync {
         seed: u64,
     },
     Install {
         ahead: u64,
     },
-    /// The process is killed; the kernel keeps what was written.
+    /// The process is killed, and unsynced writes stay in the page cache.
     Kill {
         ops: usize,
     },
-    /// A record rots that the log itself proves to have been durable.
+    /// Flips a bit in a record that later frames prove durable.
     Rot {
         seed: u64,
     },
@@ -73,8 +73,8 @@ fn step() -> impl Strategy<Value = WalStep> {
     ]
 }
 
-/// Goes on after a crash or kill: the log must be in a state that it was in since the last batch
-/// known to be durable.
+/// Recovers after a crash or kill, and asserts that the log is in its last durable state or a later
+/// one.
 fn assert_recovers(harness: &mut WalHarness, is_kill: bool) {
     let allowed: Vec<ModelLog> =
         harness.states[harness.durable..].iter().map(|state| state.after(harness.base)).collect();
@@ -83,7 +83,7 @@ fn assert_recovers(harness: &mut WalHarness, is_kill: bool) {
     assert!(allowed.contains(&found), "{found:?} is none of {allowed:?}");
 }
 
-/// Loses power; what survives of names, of the ring and of the segments is drawn for each apart.
+/// Simulates a power loss, with separate survival rates for names, the ring and segments.
 fn lose_power(disk: &mut ModelDisk, rng: &mut Xoshiro256) {
     let rates =
         [0; 3].map(|_: u8| [0, 1_000_000, 100_000, 500_000, 900_000][rng.below(5) as usize]);
@@ -118,19 +118,19 @@ fn fail_sync(harness: &mut WalHarness, rng: &mut Xoshiro256) {
     harness.disk.evict(|| rng.chance(evict_rate));
 }
 
-/// Whether something shows behind the log's last record once the power is lost.
+/// Returns whether non-zero bytes would follow the last record after a power loss.
 fn has_torn_tail(mut disk: ModelDisk) -> bool {
     disk.crash(|| false);
     let Some(newest) = segments(&disk).pop() else { return false };
     let end = frames(&disk, newest).last().map_or(0, |frame| frame.end);
-    disk.content(newest).expect("it was listed")[end..].iter().any(|byte| *byte != 0)
+    disk.content(newest).expect("file exists")[end..].iter().any(|byte| *byte != 0)
 }
 
-/// In a copy of the disk, a record rots. The member must start, know its term and vote, and forget
-/// nothing, also when power fails again and again while it repairs that. It can't know them when a torn end
-/// shows again behind the log, because the sync failed that was to remove it: the newest may have been there.
+/// Corrupts a record on a copy of the disk. Recovery must keep the term and vote and account for
+/// all entries, even if power fails repeatedly during the repair. Exception: if a failed sync lets
+/// a torn tail reappear, that tail may hold the newest hard state.
 fn check_bit_rot(harness: &mut WalHarness, seed: u64) {
-    // What an earlier crash has torn is cut by then.
+    // This zeroes the torn tail of an earlier crash.
     harness.sync();
     let (mut disk, mut rng) = (harness.disk.clone(), Xoshiro256::new(seed));
     let sites: Vec<_> = segments(&disk)
@@ -159,12 +159,12 @@ fn check_bit_rot(harness: &mut WalHarness, seed: u64) {
             state.last().max(state.maybe_lost) >= before.last(),
             "{state:?} forgets {before:?}"
         );
-        // Entries may be back whose truncation has rotted, but none is another than it was.
+        // A corrupt truncation record may bring entries back, but no entry changes.
         for (position, payload) in &state.entries {
             let same = before.entries.iter().find(|entry| entry.0 == *position);
             assert!(same.is_none_or(|entry| entry.1 == *payload), "other bytes at {position}");
         }
-        let ops = found.wal.next_batch().expect("what was read is synced").ops;
+        let ops = found.wal.next_batch().expect("recovery queues a sync").ops;
         let stop = rng.below(ops.len() as u64 + 1) as usize;
         ops.iter().take(stop).for_each(|op| disk.execute(op));
         lose_power(&mut disk, &mut rng);
@@ -185,7 +185,7 @@ fn apply_step(harness: &mut WalHarness, term: &mut u64, step: WalStep) {
             assert_recovers(harness, true);
         }
         WalStep::Install { ahead } => {
-            // A newer leader's: positions of snapshots only grow.
+            // The snapshot comes from a newer leader, because snapshot positions only increase.
             let LogPosition { term: newer, index } = beyond(harness.state(), ahead);
             *term = newer.get().max(*term + 1);
             harness.install(LogPosition::new(Term::new(*term), index));

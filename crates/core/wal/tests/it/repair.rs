@@ -1,4 +1,4 @@
-//! Damage anywhere: what was acknowledged is there, or known to be missing; never silently gone.
+//! Checks that after any damage, acknowledged data is either recovered or reported as lost.
 
 use synod_base::{LogPosition, Xoshiro256};
 use synod_wal::{DamagePolicy, DiskOp, FileName, FrameKind, ModelDisk, RecoverError};
@@ -6,10 +6,10 @@ use synod_wal::{DamagePolicy, DiskOp, FileName, FrameKind, ModelDisk, RecoverErr
 use crate::harness::{ModelLog, WalHarness, beyond, mixed_log};
 use crate::log::{append_in, frames, proven_frames, recover_from, segments, sync};
 
-/// What is left of the ring when the damage is found.
+/// The state of the ring at recovery.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum RingCondition {
-    /// It acknowledges everything.
+    /// The ring acknowledges every batch.
     Current,
     /// Power failed before the newest slot was written back.
     Stale,
@@ -22,8 +22,8 @@ struct RepairCase {
     ring: RingCondition,
     base: LogPosition,
     full: ModelLog,
-    /// Without the newest batch or its second entry: rot and tearing of the newest batch are told
-    /// apart by nothing but the ring.
+    /// The states without the newest batch, and without its second entry. Both are acceptable
+    /// unless the ring is current, since only the ring distinguishes rot from a torn write there.
     older: [ModelLog; 2],
 }
 
@@ -37,14 +37,14 @@ impl RepairCase {
             RingCondition::Stale => (),
             RingCondition::Lost => harness.disk.lose_file(FileName::Ring),
         }
-        // As by the kernel, some time later.
+        // Simulate the kernel's delayed writeback.
         if ring != RingCondition::Lost {
             harness.disk.execute(&DiskOp::Sync { file: FileName::Ring });
         }
         Self { disk: harness.disk, ring, base: harness.base, full, older }
     }
 
-    /// Answers whether term and vote are still known for certain.
+    /// Checks recovery from `disk`. Returns whether the term and vote survived.
     fn check(&self, disk: &ModelDisk, context: &str, with_crashes: bool) -> bool {
         let context = format!("{context}, ring {:?}", self.ring);
         let is_allowed = |state: &ModelLog| {
@@ -89,7 +89,7 @@ impl RepairCase {
         }
     }
 
-    /// Power fails within the repair, too.
+    /// Simulates power losses during the repair.
     fn check_repair_survives_crashes(&self, disk: &ModelDisk, state: &ModelLog, context: &str) {
         let mut rng = Xoshiro256::new(disk.files().len() as u64);
         for stop in [0, 3, 6, usize::MAX] {
@@ -107,13 +107,13 @@ impl RepairCase {
                 "{context}, crash at {stop}"
             );
             if stop == usize::MAX {
-                assert_eq!(again.damage, None, "{context}: repaired for good");
+                assert_eq!(again.damage, None, "{context}: the repair must be durable");
                 self.check_accepts_entries(&mut again.wal, &mut disk, state, context);
             }
         }
     }
 
-    /// The log takes entries after the repair, and is no longer damaged for anyone.
+    /// Checks that the repaired log accepts entries and recovers under `Refuse` too.
     fn check_accepts_entries(
         &self,
         wal: &mut synod_wal::Wal,
@@ -139,7 +139,7 @@ fn cases() -> Vec<RepairCase> {
     rings.into_iter().flat_map(histories).collect()
 }
 
-/// One segment, in which only entries follow the newest vote.
+/// Writes one segment in which only entries follow the newest vote.
 fn single_segment_log() -> WalHarness {
     let mut harness = WalHarness::new();
     harness.vote(1, 1);
@@ -174,7 +174,7 @@ fn bit_flip_loses_nothing_silently() {
         for file in case.disk.files() {
             let content = case.disk.content(file).expect("listed");
             let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-            // Frames begin at multiples of 8, so that five meets each of their fields somewhere.
+            // Frames are 8-byte aligned, so a step of five hits every field in some frame.
             let step = if case.ring == RingCondition::Current { 1 } else { 5 };
             for offset in (0..used).step_by(step) {
                 let mut disk = case.disk.clone();
@@ -187,8 +187,8 @@ fn bit_flip_loses_nothing_silently() {
     }
 }
 
-/// However late the ring is: the records behind the damage say how many terms and votes were
-/// written, so only the loss of the newest one itself makes them doubtful.
+/// Holds even with a stale ring: later frames count the hard states, so the newest one is lost only
+/// if its own record is corrupt.
 #[test]
 fn corrupt_record_keeps_newest_vote() {
     let quiet = [RingCondition::Current, RingCondition::Stale, RingCondition::Lost]
@@ -232,8 +232,8 @@ fn ring_preserves_maybe_lost_position() {
     assert_eq!(found.maybe_lost, maybe_lost);
 }
 
-/// Nothing lies behind the newest vote to say that it was one, and the ring is late. Something else
-/// is damaged too, so the broken bytes at the end are not taken for a torn write.
+/// Neither a later frame nor the ring identifies the newest vote. There is earlier damage too, so
+/// the corrupt tail is not treated as a torn write.
 #[test]
 fn never_falls_back_to_older_vote() {
     let mut harness = single_segment_log();
@@ -251,15 +251,15 @@ fn never_falls_back_to_older_vote() {
     assert!(matches!(found, Err(RecoverError::HardStateLost { .. })), "{found:?}");
 }
 
-/// A sector comes back as it was before a crash: intact records that nobody ever acknowledged lie
-/// where acknowledged ones must. Only the ring knows.
+/// A sector reverts to its pre-crash content, so intact but unacknowledged records replace
+/// acknowledged ones. Only the ring can detect this.
 #[test]
 fn ring_detects_stale_record() {
     for (older, newer) in [(98, 90), (198, 90), (98, 190)] {
         let mut harness = single_segment_log();
         harness.sync_all();
         let mut before = harness.disk.clone();
-        // In flight when power failed, and lost; then another is written in the same place.
+        // This entry is lost in a power failure, and another is then written at the same offset.
         let torn = recover_from(&before, harness.base, DamagePolicy::Refuse).expect("intact");
         let mut wal = torn.wal;
         append_in(&mut wal, 2, &vec![0xaa; older]);
@@ -288,7 +288,8 @@ fn bad_sector_loses_nothing_silently() {
         let files = segments(&case.disk);
         for file in files.iter().copied() {
             let len = case.disk.len(file).expect("listed") as u64;
-            // The newest sector holds more than the newest batch. Only the ring can tell there.
+            // The last sector also holds older batches, and only a current ring can detect its
+            // loss.
             let content = case.disk.content(file).expect("listed");
             let used = content.iter().rposition(|byte| *byte != 0).expect("a header");
             let newest = if file == files[files.len() - 1] { used / 512 } else { usize::MAX };
@@ -329,7 +330,7 @@ fn missing_segment_loses_nothing_silently() {
             if position + 1 < files.len() {
                 assert!(case.check(&disk, &format!("{file} is gone"), true));
             } else if case.ring != RingCondition::Lost {
-                // Term and vote were in it, and the ring may be late.
+                // The segment held the term and vote, and the ring may be stale.
                 let refusing = recover_from(&disk, case.base, DamagePolicy::Refuse);
                 assert!(matches!(refusing, Err(RecoverError::MissingNewest { .. })));
                 let repairing = recover_from(&disk, case.base, DamagePolicy::Repair);
@@ -339,7 +340,7 @@ fn missing_segment_loses_nothing_silently() {
     }
 }
 
-/// Each write of the history in turn is lost although the disk has called it good.
+/// Silently drops each write in turn.
 #[test]
 fn lost_write_loses_nothing_silently() {
     let mut lost = 0;
