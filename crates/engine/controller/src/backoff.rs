@@ -1,4 +1,4 @@
-//! How long to leave a store alone that failed.
+//! Backoff for failed store operations.
 
 use std::time::Duration;
 
@@ -7,19 +7,20 @@ use synod_store::Error;
 use tokio::time::{Instant, sleep};
 
 const DELAY_MIN: Duration = Duration::from_millis(20);
-/// Also how long all must go well until the next failure counts as the first.
+/// Also the time without failures after which the backoff resets.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// The pauses after failures: none after the first, since most pass at once, and then longer ones.
+/// Exponential backoff whose first retry is immediate, because most failures are transient.
 #[derive(Clone, Debug, Default)]
 pub struct StoreBackoff {
     delay: Duration,
-    /// When the last pause ended, or will.
+    /// The end of the most recent delay.
     until: Option<Instant>,
 }
 
 impl StoreBackoff {
-    /// The pause after a failure at `now`. Zero says that it is the first in a while.
+    /// Records a failure at `now` and returns the delay, which is zero for the first failure of a
+    /// series.
     pub fn on_failure(&mut self, now: Instant) -> Duration {
         let is_consecutive = self.until.is_some_and(|until| now < until + DELAY_MAX);
         let longer = Backoff::new(DELAY_MIN, DELAY_MAX).after(self.delay);
@@ -28,21 +29,21 @@ impl StoreBackoff {
         self.delay
     }
 
-    /// Waits after a failure that happened now.
+    /// Records a failure and sleeps for the delay.
     pub async fn wait(&mut self) {
         let delay = self.on_failure(Instant::now());
         sleep(delay).await;
     }
 
-    /// The same for a store that somebody is to try again, unless it has stopped.
+    /// Logs `error` and waits before a retry.
     ///
     /// # Errors
-    /// The same one, when the store has stopped.
+    /// Fails with `error` if the store has stopped.
     pub async fn wait_unless_stopped(&mut self, error: Error) -> Result<(), Error> {
         if matches!(error, Error::Stopped { .. }) {
             return Err(error);
         }
-        tracing::warn!(%error, "the store failed; starting over");
+        tracing::warn!(%error, "store request failed; retrying");
         self.wait().await;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A loop that one process of the cluster runs at a time.
+//! Leader election for loops that run in one process of the cluster at a time.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,31 +11,31 @@ use synod_store::{
 
 use crate::{Epoch, RangeWatcher, RoundError, StoreBackoff, renew};
 
-/// Above the keys of epochs, under the names of the loops.
+/// The prefix of epoch keys, which end in the loop's name.
 const LOOPS_PREFIX: &str = "loops/";
 
-/// Who wants to run a loop that runs once in the cluster.
+/// A process that competes to run a cluster-wide singleton loop.
 #[derive(Clone)]
 pub struct LoopCandidate {
-    /// Where the loop's state is.
     pub store: Arc<dyn Store>,
     pub name: &'static str,
-    /// Who runs it. No two processes that run at the same time share a name; a process that comes
-    /// up again under its name goes on at once, without waiting for its former lease to end.
+    /// The name of this process, which must be unique among running processes. A process that
+    /// restarts under the same name takes over at once, without waiting for its old lease to
+    /// expire.
     pub holder: String,
-    /// How long another waits for a holder that fell silent. At least 1 s.
+    /// The time after which another candidate replaces an unresponsive holder. At least 1 s.
     pub lease_ttl: Duration,
 }
 
 impl LoopCandidate {
-    /// Waits until nobody else runs the loop, and runs `rounds` until `cancel` completes; then gives
-    /// the epoch up for another. A round reads everything and acts on it until something interrupts
-    /// it: then the next one begins, in a new epoch if that was lost.
+    /// Acquires the epoch, calls `run_round` repeatedly until `cancel` completes, and then releases
+    /// the epoch. A round reads all state and acts on it until it is interrupted. If the epoch was
+    /// lost, a new one is acquired before the next round.
     ///
-    /// Cancel safety: when dropped, the epoch stays taken until its lease ends.
+    /// Cancel safety: if the future is dropped, the epoch stays held until its lease expires.
     ///
     /// # Errors
-    /// When the store stopped.
+    /// Fails if the store has stopped.
     pub async fn run<R: Future<Output = RoundError>>(
         self,
         cancel: impl Future<Output = ()>,
@@ -49,13 +49,13 @@ impl LoopCandidate {
             stopped = self.run_epochs(&mut held, run_round) => stopped,
         };
         if let Some(Epoch { lease, .. }) = held {
-            // It ends by itself, too.
+            // If this fails, the lease expires anyway.
             let _ = self.store.lease_revoke(lease).await;
         }
         result
     }
 
-    /// Holds epoch after epoch; returns only when the store stopped.
+    /// Acquires one epoch after another. Returns only if the store has stopped.
     async fn run_epochs<R: Future<Output = RoundError>>(
         &self,
         held: &mut Option<Epoch>,
@@ -73,7 +73,8 @@ impl LoopCandidate {
             };
             tracing::info!(name, holder, "epoch taken");
             *held = Some(epoch.clone());
-            // Biased: renewing first, or a flood of changes would cost the epoch.
+            // Poll the renewal first, so that a flood of changes cannot starve it and lose the
+            // epoch.
             tokio::select! {
                 biased;
                 () = renew(&**store, epoch.lease, *lease_ttl) => {}
@@ -84,10 +85,10 @@ impl LoopCandidate {
         }
     }
 
-    /// Waits until nobody holds the epoch, and takes it.
+    /// Waits until the epoch is free and acquires it.
     ///
-    /// A holder of our own name is an earlier life of this process, which cannot write any more
-    /// once its key is gone: its epoch is ended at once.
+    /// A holder with our own name is an earlier run of this process. Its key is deleted at once,
+    /// which fences its writes.
     async fn campaign(&self) -> Result<Epoch, Error> {
         let key = format!("{LOOPS_PREFIX}{}", self.name);
         let mut watcher = RangeWatcher::new(self.store.clone(), SYNOD, [KeyRange::key(&*key)]);
@@ -97,7 +98,7 @@ impl LoopCandidate {
                     self.revoke_epoch(kv).await?;
                 }
                 Some((EventKind::Put, _)) => {
-                    tracing::debug!(name = self.name, "another holds the epoch");
+                    tracing::debug!(name = self.name, "another process holds the epoch");
                 }
                 Some((EventKind::Delete, _)) | None => {
                     if let Some(epoch) = self.try_acquire(&key).await? {
@@ -127,7 +128,7 @@ impl LoopCandidate {
         }
     }
 
-    /// Ends an epoch that was read just now, unless it ended meanwhile.
+    /// Deletes the epoch key `kv`, unless a new epoch has replaced it.
     async fn revoke_epoch(&self, kv: &KeyValue) -> Result<(), Error> {
         let range = KeyRange::Key(kv.key.clone());
         let check = KeyCheck::CreateRevision(CompareOp::Equal, kv.create_revision);
@@ -137,7 +138,7 @@ impl LoopCandidate {
     }
 }
 
-/// Begins round after round until the epoch is lost.
+/// Runs rounds until the epoch is lost.
 async fn run_rounds<R: Future<Output = RoundError>>(
     epoch: &Epoch,
     run_round: &mut impl FnMut(Epoch) -> R,

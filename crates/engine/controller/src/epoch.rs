@@ -7,8 +7,8 @@ use synod_store::{
     SYNOD, Store, Txn,
 };
 
-/// The right to run a loop. Nobody else has it while the key is as it was made, which every write
-/// compares. Cheap to clone.
+/// The exclusive right to run a loop. Every write checks that the epoch's key still has its create
+/// revision. Cheap to clone.
 #[derive(Clone)]
 pub struct Epoch {
     pub(crate) store: Arc<dyn Store>,
@@ -17,12 +17,11 @@ pub struct Epoch {
     pub(crate) created: Revision,
 }
 
-/// Why a loop is to begin anew.
+/// The reason why a round of a loop must restart.
 #[derive(Debug)]
 pub enum RoundError {
-    /// Another holds the epoch, or nobody.
     EpochLost,
-    /// Something else than was read is in the store: read it again.
+    /// The state has changed since the round read it.
     Stale,
     Store(Error),
 }
@@ -34,11 +33,12 @@ impl From<Error> for RoundError {
 }
 
 impl Epoch {
-    /// Makes these changes if the epoch is still ours and all of `compares` hold, which are one
-    /// fewer than the store allows. Returns the revision at which keyspace `synod` has them.
+    /// Applies `then` if the epoch is still held and all `compares` hold. The fence uses one of the
+    /// comparisons that the store allows. Returns the new revision of the keyspace `synod`.
     ///
     /// # Errors
-    /// Says why nothing was changed; when the store failed, that is not known.
+    /// Fails without effect if the epoch is lost or a comparison fails. If the store fails, the
+    /// outcome is unknown.
     pub async fn write(
         &self,
         compares: Vec<Compare>,

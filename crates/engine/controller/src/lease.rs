@@ -1,13 +1,13 @@
-//! A lease that lives as long as its holder.
+//! Lease renewal.
 
 use std::time::Duration;
 
 use synod_store::{Error, LeaseId, Store};
 use tokio::time::sleep;
 
-/// How many renewals fit into the lease's life: two may be lost in a row.
+/// Allows two consecutive renewals to be lost.
 const RENEWALS_PER_TTL: u32 = 3;
-/// How many attempts fit into it once one has failed.
+/// The retry rate after a failed renewal.
 const ATTEMPTS_PER_TTL: u32 = 10;
 
 /// Renews a lease, and returns when it is lost: after a long pause of the process, or when the store
@@ -20,7 +20,7 @@ pub async fn renew(store: &dyn Store, lease: LeaseId, ttl: Duration) {
             Ok(_) => ttl / RENEWALS_PER_TTL,
             Err(Error::Rejected(synod_keyspace::Error::LeaseNotFound(_))) => return,
             Err(error) => {
-                tracing::warn!(%lease, %error, "a lease was not renewed");
+                tracing::warn!(%lease, %error, "failed to renew lease");
                 ttl / ATTEMPTS_PER_TTL
             }
         };

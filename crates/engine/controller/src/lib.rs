@@ -1,33 +1,33 @@
-//! What every layer over the store needs.
+//! Building blocks for controllers on top of the store.
 //!
-//! A layer keeps all its state in the store, so that any part of it may be killed at any moment and
-//! go on elsewhere. Three things are the same in each:
+//! A controller keeps all its state in the store, so that it can be killed at any time and resume
+//! in another process. Controllers share these parts:
 //!
-//! - [`VersionedRecord`]: a value with a version, so that releases can share a store.
-//! - [`RangeWatcher`]: everything in a range of keys, and then each change. [`RecordWatcher`] is the same for
-//!   records of one type.
-//! - [`LoopCandidate`]: a loop that one process of the cluster runs at a time. [`Epoch`] is its right to
-//!   do so, and every write compares it.
+//! - [`VersionedRecord`]: a value with a format version, so that releases can share a store.
+//! - [`RangeWatcher`]: lists ranges of keys and then reports each change. [`RecordWatcher`] does
+//!   the same for records of one type.
+//! - [`LoopCandidate`]: runs a loop in one process of the cluster at a time. Every write is fenced
+//!   by its [`Epoch`].
 //!
 //! ```
 //! # use std::{collections::BTreeMap, sync::Arc};
-//! # use synod_controller::Follow;
+//! # use synod_controller::RangeWatcher;
 //! # use synod_store::{EventKind, KeyRange, SYNOD, Store};
 //! async fn count(store: Arc<dyn Store>) {
 //!     let mut orders = BTreeMap::new();
-//!     let mut follow = Follow::new(store, SYNOD, [KeyRange::prefix("orders/")]);
+//!     let mut watcher = RangeWatcher::new(store, SYNOD, [KeyRange::prefix("orders/")]);
 //!     loop {
-//!         let news = follow.next().await;
-//!         if news.is_all() {
+//!         let update = watcher.next().await;
+//!         if update.is_snapshot() {
 //!             orders.clear();
 //!         }
-//!         for (kind, kv) in news.changes() {
+//!         for (kind, kv) in update.changes() {
 //!             match kind {
 //!                 EventKind::Delete => orders.remove(&kv.key),
 //!                 EventKind::Put => orders.insert(kv.key.clone(), kv.value.clone()),
 //!             };
 //!         }
-//!         println!("{} orders at revision {}", orders.len(), news.revision());
+//!         println!("{} orders at revision {}", orders.len(), update.revision());
 //!     }
 //! }
 //! ```

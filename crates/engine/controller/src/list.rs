@@ -1,4 +1,4 @@
-//! Everything in some ranges of keys, as of one revision.
+//! Reads several ranges of keys at one revision.
 
 use std::sync::Arc;
 
@@ -6,19 +6,19 @@ use synod_store::{
     BoxFuture, Consistency, Error, KeyRange, KeyValue, KeyspaceId, RangeRequest, Revision, Store,
 };
 
-/// Everything in some ranges of keys.
+/// The contents of some key ranges.
 #[derive(Clone, Debug, Default)]
 pub struct RangeListing {
-    /// Range after range, by key.
+    /// The entries, ordered by range and then by key.
     pub kvs: Vec<Arc<KeyValue>>,
-    /// When all of it stood so.
+    /// The revision at which all ranges were read.
     pub revision: Revision,
 }
 
 /// Reads `ranges` at one revision that is not older than any acknowledged write.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub fn list<'a>(
     store: &'a dyn Store,
     keyspace: KeyspaceId,
@@ -53,7 +53,6 @@ async fn list_once(
     Ok(listing)
 }
 
-/// Whether history that was asked for is gone.
 pub(crate) fn is_compacted(error: &Error) -> bool {
     matches!(error, Error::Rejected(synod_keyspace::Error::Compacted { .. }))
 }

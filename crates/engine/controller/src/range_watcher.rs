@@ -1,8 +1,8 @@
-//! Everything in some ranges of keys, and then each change.
+//! Lists ranges of keys and then watches them.
 //!
-//! It begins as a list and goes on with a watch from the revision after it, which is opened when more
-//! is asked for. Whatever ends the watch (compaction that overtook it, a store that was away, one that
-//! was restored), the list is read again: only that says what is so now.
+//! The watch is opened lazily, at the revision after the listing. If it ends for any reason
+//! (compaction, an outage or a restore), the ranges are listed again, because changes may have been
+//! missed.
 
 use std::future::Future;
 use std::pin::pin;
@@ -19,19 +19,18 @@ use tokio::time::{Instant, sleep};
 use crate::StoreBackoff;
 use crate::list::{RangeListing, is_compacted, list};
 
-/// Follows some ranges of keys. Reads nothing until it is asked.
+/// Reports the contents of key ranges and their changes. Reads nothing until it is polled.
 pub struct RangeWatcher {
     source: WatchSource,
     state: WatcherState,
     backoff: StoreBackoff,
 }
 
-/// What a step brought.
 #[derive(Clone, Debug)]
 pub enum RangeUpdate {
-    /// Everything there is. What was known before is void.
+    /// The complete contents, which replace all earlier state.
     Snapshot(RangeListing),
-    /// What has changed since the news before, in order: whole revisions, each once.
+    /// The changes since the previous update: whole revisions, in order, each exactly once.
     Delta(WatchBatch),
 }
 
@@ -43,8 +42,8 @@ struct WatchSource {
 }
 
 enum WatcherState {
-    /// It goes on where it was when a future of ours is dropped. The mutex is never locked: it makes
-    /// the follower `Sync`.
+    /// A list or watch request in flight, stored here for cancel safety. The mutex is never locked;
+    /// it only makes the watcher `Sync`.
     Starting(Mutex<BoxFuture<'static, Result<StartOutcome, Error>>>),
     Watching(Watch),
 }
@@ -55,7 +54,7 @@ enum StartOutcome {
 }
 
 impl RangeWatcher {
-    /// Follows `ranges`: the first news is everything.
+    /// Creates a watcher whose first update is a snapshot.
     #[must_use]
     pub fn new(
         store: Arc<dyn Store>,
@@ -67,8 +66,8 @@ impl RangeWatcher {
         Self { source, state, backoff: StoreBackoff::default() }
     }
 
-    /// Follows `range` for somebody who knows how it stood at `revision`: the first news is what
-    /// changed since, or everything if that can't be told any more.
+    /// Creates a watcher whose first update holds the changes after `revision`, or a snapshot if
+    /// that history is gone.
     #[must_use]
     pub fn since(
         store: Arc<dyn Store>,
@@ -81,10 +80,10 @@ impl RangeWatcher {
         watcher
     }
 
-    /// Waits for news. A store that fails is asked again, after pauses that grow; one that has
-    /// stopped is waited for for ever, since the process is about to end.
+    /// Waits for the next update, retrying store failures with backoff. Never returns once the
+    /// store has stopped, because the process is about to exit.
     ///
-    /// Cancel safety: nothing is lost when the future is dropped.
+    /// Cancel safety: no update is lost if the future is dropped.
     pub async fn next(&mut self) -> RangeUpdate {
         loop {
             match self.try_next().await {
@@ -95,18 +94,17 @@ impl RangeWatcher {
         }
     }
 
-    /// Waits for news, or for a failure to read everything. The next call tries again, after the
-    /// same pauses.
+    /// Like [`next`](Self::next), but returns errors. The next call retries with backoff.
     ///
-    /// Cancel safety: nothing is lost when the future is dropped.
+    /// Cancel safety: no update is lost if the future is dropped.
     ///
     /// # Errors
-    /// When the store fails or has stopped. That a watch was overtaken, or cut off, is no error.
+    /// Fails if the store fails or has stopped. A compacted or disconnected watch is not an error.
     pub async fn try_next(&mut self) -> Result<RangeUpdate, Error> {
         loop {
             match &mut self.state {
                 WatcherState::Starting(start) => {
-                    let start = start.get_mut().expect("nobody locks it").await;
+                    let start = start.get_mut().expect("the mutex is never locked").await;
                     match start.inspect_err(|error| self.on_failure(error))? {
                         StartOutcome::Listed(listing) => {
                             let watch = self.source.clone().watch(listing.revision);
@@ -124,21 +122,21 @@ impl RangeWatcher {
         }
     }
 
-    /// Has the next news be everything, for somebody who could not do what the last ones ask for.
+    /// Makes the next update a snapshot. Call this after failing to process an update.
     pub fn resync(&mut self, error: &Error) {
         self.on_failure(error);
     }
 
     fn on_failure(&mut self, error: &Error) {
         let delay = self.backoff.on_failure(Instant::now());
-        // The first of a row says it all. Everybody hears of a store that has stopped.
+        // Log only the first failure of a series. A stopped store is reported elsewhere.
         if delay.is_zero() && !is_compacted(error) && !matches!(error, Error::Stopped { .. }) {
-            tracing::warn!(%error, "lost sight of the store; it is read anew");
+            tracing::warn!(%error, "store watch failed; resynchronizing");
         }
         self.state = WatcherState::start(self.source.clone().list(delay));
     }
 
-    /// Adds what else has arrived, so that a burst is one piece of news.
+    /// Appends the batches that are already available, so that a burst becomes one update.
     fn coalesce(&mut self, mut batch: WatchBatch) -> WatchBatch {
         while let WatcherState::Watching(watch) = &mut self.state {
             match poll_now(watch.next()) {
@@ -160,13 +158,13 @@ impl RangeWatcher {
 }
 
 impl RangeUpdate {
-    /// Whether what was known before is void.
+    /// Returns whether this update replaces all earlier state.
     #[must_use]
     pub fn is_snapshot(&self) -> bool {
         matches!(self, Self::Snapshot(_))
     }
 
-    /// The revision that is known now.
+    /// Returns the revision that this update brings the state to.
     #[must_use]
     pub fn revision(&self) -> Revision {
         match self {
@@ -175,7 +173,8 @@ impl RangeUpdate {
         }
     }
 
-    /// What to do to a copy, in order; to an empty one when this is all.
+    /// Returns the changes to apply to a local copy, in order. For a snapshot, clear the copy
+    /// first.
     pub fn changes(&self) -> impl Iterator<Item = (EventKind, &Arc<KeyValue>)> {
         let (listed, events) = match self {
             Self::Snapshot(listing) => (&*listing.kvs, &[][..]),
@@ -200,11 +199,11 @@ impl WatchSource {
         list(&*self.store, self.keyspace, &self.ranges).await.map(StartOutcome::Listed)
     }
 
-    /// Watches what comes after `revision`, or lists when the history since is gone.
+    /// Opens a watch after `revision`, or lists if that history was compacted.
     async fn watch(self, revision: Revision) -> Result<StartOutcome, Error> {
         let range = match &*self.ranges {
             [range] => range.clone(),
-            // One watch costs less than several, and tells of them in their order.
+            // One watch is cheaper than several, and keeps changes ordered across ranges.
             _ => KeyRange::all(),
         };
         let request = WatchRequest { keyspace: self.keyspace, range, from: Some(revision.next()) };
@@ -215,7 +214,7 @@ impl WatchSource {
     }
 }
 
-/// The output of a future that has one already.
+/// Polls a future once and returns its output if it is ready.
 fn poll_now<T>(future: impl Future<Output = T>) -> Option<T> {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Some(output),

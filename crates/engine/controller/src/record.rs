@@ -1,15 +1,15 @@
-//! A stored value with a version.
+//! Stored values with a format version.
 //!
-//! - What the first release wrote is format 1, for ever: the bare form. A later format wraps it, as
-//!   in `{"format":2,"value":{…}}`, which the first release refuses as unreadable and leaves alone.
-//!   Nothing but a wrapped value begins so.
-//! - A value is written in the oldest format that can say all of it. So older builds at the same
-//!   store read whatever does not need a newer one.
-//! - A reader refuses a format that is newer than its own, and says so.
-//! - A field that is added gets a default, which is what earlier releases did without it. If a reader
-//!   that does not know it would do wrong, or lose it by writing the value again, it needs a new
-//!   format; if not, older readers pass over it.
-//! - Nothing is taken away, renamed, or given another meaning.
+//! - Format 1 is the bare JSON that the first release wrote, and never changes. Later formats use
+//!   an envelope, `{"format":2,"value":{…}}`, which the first release rejects as unreadable and
+//!   leaves untouched. No bare value starts like an envelope.
+//! - A value is written in the oldest format that can represent it, so that older builds on the
+//!   same store can read it whenever possible.
+//! - A reader rejects a format newer than its own, with an explicit error.
+//! - A new field gets a default that matches the behavior of earlier releases. It needs a new
+//!   format if an older reader would misbehave without it, or lose it by rewriting the value.
+//!   Otherwise older readers ignore it.
+//! - Fields are never removed, renamed or redefined.
 
 use std::fmt::{Debug, Display};
 
@@ -17,29 +17,29 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use synod_store::KeyValue;
 
-/// What the first release writes.
+/// The format of the first release.
 pub const FIRST_FORMAT: u32 = 1;
 
-/// A value kept under a key that says whose it is.
+/// A typed value in the store, identified by its key.
 pub trait VersionedRecord: Clone + Debug + Serialize + DeserializeOwned {
-    /// The key, taken apart.
+    /// The parsed form of the store key.
     type Key: Clone + Debug + Ord;
 
     /// The newest format that this build reads.
     const NEWEST_FORMAT: u32 = FIRST_FORMAT;
 
-    /// Takes the text of a key apart; `None` when it is not this record's.
+    /// Parses a store key. Returns `None` if it is not a key of this record type.
     fn parse_key(key: &str) -> Option<Self::Key>;
 
-    /// The oldest format that can say all of it.
+    /// Returns the oldest format that can represent this value.
     fn format(&self) -> u32 {
         FIRST_FORMAT
     }
 
-    /// Refuses a value that belongs under another key.
+    /// Checks that the value matches its key.
     ///
     /// # Errors
-    /// Says whose it is.
+    /// Fails if the value belongs under another key.
     fn check(&self, _: &Self::Key) -> Result<(), String> {
         Ok(())
     }
@@ -48,77 +48,72 @@ pub trait VersionedRecord: Clone + Debug + Serialize + DeserializeOwned {
         encode(self.format(), self).expect("records have string keys and no failing serializers")
     }
 
-    /// Reads a value.
+    /// Decodes and checks a value.
     ///
     /// # Errors
-    /// When the value is not this record's, belongs under another key, or is of a later release.
+    /// Fails if the value is malformed, belongs under another key, or has a newer format.
     fn decode(key: &Self::Key, value: &[u8]) -> Result<Self, String> {
         let this: Self = decode(Self::NEWEST_FORMAT, value).map_err(|error| error.to_string())?;
         this.check(key)?;
         Ok(this)
     }
 
-    /// Reads a version of a key.
+    /// Parses both the key and the value of a store entry.
     ///
     /// # Errors
-    /// When it is not usable.
+    /// Fails if either is invalid.
     fn result(kv: &KeyValue) -> Result<(Self::Key, Self), CorruptValueError> {
         let text = kv.key.to_text_lossy();
-        let read = Self::parse_key(&text).ok_or_else(|| "the key has no place here".into());
+        let read = Self::parse_key(&text).ok_or_else(|| "unexpected key".into());
         let read = read.and_then(|key| Self::decode(&key, &kv.value).map(|value| (key, value)));
         read.map_err(|reason| CorruptValueError { key: text, reason })
     }
 }
 
-/// A value in the store that is not what its key promises, or one that cannot be written.
+/// A stored value that cannot be decoded, or a value that cannot be encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the value at `{key}` is not usable: {reason}")]
 pub struct CorruptValueError {
     pub key: String,
-    /// What is wrong with the value.
     pub reason: String,
 }
 
 impl CorruptValueError {
-    /// The value at `key`, and what is wrong with it.
     pub fn new(key: impl Into<String>, reason: &impl Display) -> Self {
         Self { key: key.into(), reason: reason.to_string() }
     }
 }
 
-/// Why bytes are not the value that they should be.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordDecodeError {
-    /// It is damaged, or somebody else's.
+    /// The value is corrupt or of another type.
     #[error(transparent)]
     Malformed(#[from] serde_json::Error),
-    /// A later release wrote it.
+    /// A later release wrote the value.
     #[error(
         "it was written by a newer synod, in format {format}, and this one reads up to {newest}; \
          use the newer one"
     )]
     NewerFormat {
-        /// What it is written in.
         format: u32,
-        /// What this build reads.
+        /// The newest format that this build reads.
         newest: u32,
     },
 }
 
-/// A value that needs more than the first format.
+/// Wraps a value in any format after the first.
 #[derive(Serialize, Deserialize)]
 struct FormatEnvelope<T> {
     format: u32,
     value: T,
 }
 
-/// How a value in a format behind the first begins.
 const ENVELOPE_PREFIX: &[u8] = br#"{"format":"#;
 
-/// The bytes of a value in a format.
+/// Encodes a value in `format`.
 ///
 /// # Errors
-/// When the value has no JSON form, such as a path that is not UTF-8.
+/// Fails if the value has no JSON form, such as a path that is not UTF-8.
 pub fn encode<T: Serialize>(format: u32, value: &T) -> serde_json::Result<Vec<u8>> {
     match format {
         FIRST_FORMAT => serde_json::to_vec(value),
@@ -126,10 +121,10 @@ pub fn encode<T: Serialize>(format: u32, value: &T) -> serde_json::Result<Vec<u8
     }
 }
 
-/// The value of bytes in any format up to `newest`.
+/// Decodes a value in any format up to `newest`.
 ///
 /// # Errors
-/// When the bytes are something else, or of a later format.
+/// Fails if the bytes are malformed or have a newer format.
 pub fn decode<T: DeserializeOwned>(newest: u32, bytes: &[u8]) -> Result<T, RecordDecodeError> {
     #[derive(Deserialize)]
     struct FormatHeader {
@@ -138,7 +133,7 @@ pub fn decode<T: DeserializeOwned>(newest: u32, bytes: &[u8]) -> Result<T, Recor
     if !bytes.starts_with(ENVELOPE_PREFIX) {
         return Ok(serde_json::from_slice(bytes)?);
     }
-    // A value of a later format may have any form.
+    // Read only the format first, because a newer value may have any shape.
     let FormatHeader { format } = serde_json::from_slice(bytes)?;
     if format > newest {
         return Err(RecordDecodeError::NewerFormat { format, newest });

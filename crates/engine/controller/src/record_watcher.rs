@@ -1,4 +1,4 @@
-//! The records of one type, as a copy that stays current.
+//! An in-memory cache of the records of one type, kept current by a watch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +8,11 @@ use tokio::sync::watch;
 
 use crate::{CorruptValueError, RangeUpdate, RangeWatcher, VersionedRecord};
 
-/// What readers of a copy see: all of it, as of one revision.
+/// All cached records at one revision.
 pub type RecordSnapshot<R> = Arc<BTreeMap<<R as VersionedRecord>::Key, R>>;
 
-/// The records of one type in keyspace `synod`, as a copy that stays current. See [`RecordWatcher::next`].
+/// Caches the records of one type in the keyspace `synod`. Call [`RecordWatcher::next`] to keep it
+/// current.
 pub struct RecordWatcher<R: VersionedRecord> {
     watcher: RangeWatcher,
     filter: KeyFilter<R>,
@@ -20,33 +21,32 @@ pub struct RecordWatcher<R: VersionedRecord> {
     revision: Revision,
 }
 
-/// Which keys of the range belong to the copy.
+/// Selects the keys to cache.
 type KeyFilter<R> = Box<dyn Fn(&<R as VersionedRecord>::Key) -> bool + Send + Sync>;
 
-/// What one step of [`RecordWatcher`] brought.
+/// One update of a [`RecordWatcher`].
 #[derive(Clone, Debug)]
 pub struct RecordChanges<R: VersionedRecord> {
-    /// The copy is now as the store was at this revision.
+    /// The revision that the cache now reflects.
     pub revision: Revision,
-    /// What differs from before, oldest first. Empty when only unreadable values changed, or what
-    /// changed was changed back.
+    /// The changes, oldest first. Empty if only corrupt values changed, or the changes cancelled
+    /// out.
     pub changes: Vec<RecordChange<R>>,
 }
 
-/// A difference between the copy before and after a step.
 #[derive(Clone, Debug)]
 pub enum RecordChange<R: VersionedRecord> {
-    /// The record is new or was written again.
+    /// The record was created or rewritten.
     Put(R::Key, R),
-    /// The record is gone or can no longer be read.
+    /// The record was deleted or became corrupt.
     Remove(R::Key),
 }
 
 impl<R: VersionedRecord> RecordWatcher<R> {
-    /// Reads `range`, and follows those keys of it that are `wanted`.
+    /// Loads and watches the keys in `range` that pass `filter`.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn start(
         store: Arc<dyn Store>,
         range: KeyRange,
@@ -64,24 +64,24 @@ impl<R: VersionedRecord> RecordWatcher<R> {
         Ok(this)
     }
 
-    /// The copy.
     #[must_use]
     pub fn entries(&self) -> &BTreeMap<R::Key, R> {
         &self.entries
     }
 
-    /// What could not be read, by key. Such keys are absent from the copy.
+    /// Returns the errors of the values that failed to decode, ordered by key. These keys are not
+    /// in the cache.
     pub fn corrupt(&self) -> impl Iterator<Item = &CorruptValueError> {
         self.corrupt.values()
     }
 
-    /// The revision that the copy is as of.
+    /// Returns the revision that the cache reflects.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Gives `readers` each new state of the copy, for ever.
+    /// Sends a snapshot to `readers` after each update. Never returns.
     pub async fn publish(mut self, readers: watch::Sender<RecordSnapshot<R>>) {
         loop {
             self.next().await;
@@ -89,10 +89,10 @@ impl<R: VersionedRecord> RecordWatcher<R> {
         }
     }
 
-    /// Waits for the next change, brings the copy up to it, and says what it was. Outlasts a store
-    /// that is away, as [`RangeWatcher::next`] does.
+    /// Waits for the next changes, applies them and returns them. Retries store failures like
+    /// [`RangeWatcher::next`].
     ///
-    /// Cancel safety: nothing is lost when the future is dropped; the copy is never half changed.
+    /// Cancel safety: if the future is dropped, no change is lost or partly applied.
     pub async fn next(&mut self) -> RecordChanges<R> {
         loop {
             let update = self.watcher.next().await;
@@ -102,19 +102,20 @@ impl<R: VersionedRecord> RecordWatcher<R> {
         }
     }
 
-    /// Brings the copy up to the news; `None` when they hold nothing that is wanted.
+    /// Applies an update to the cache. Returns `None` if it affects no watched key.
     fn apply(&mut self, update: &RangeUpdate) -> Option<RecordChanges<R>> {
         let (mut before, mut since) = (BTreeMap::new(), Revision::ZERO);
         if update.is_snapshot() {
             before = std::mem::take(&mut self.entries);
             self.corrupt.clear();
-            // What was written since is told by its revision, so records need not be comparable. A
-            // store that is behind the copy was restored: its revisions say nothing.
+            // Changes are detected by revision, so records need not be comparable. A store that is
+            // behind the cache was restored, and then every record counts as changed.
             if self.revision <= update.revision() {
                 since = self.revision;
             }
         }
-        // Told even when it all came out the same: someone may wait for the revision.
+        // Report a snapshot even if nothing changed, because a caller may be waiting for its
+        // revision.
         let mut should_report = update.is_snapshot();
         let mut written = Vec::new();
         for (kind, kv) in update.changes() {
@@ -129,7 +130,8 @@ impl<R: VersionedRecord> RecordWatcher<R> {
         should_report.then_some(RecordChanges { revision: self.revision, changes })
     }
 
-    /// Takes in one version of a key: what that changes, if it is wanted.
+    /// Applies one event. Returns `None` if the key is filtered out, and `Some(None)` if the cached
+    /// records are unchanged.
     fn apply_event(&mut self, kind: EventKind, kv: &KeyValue) -> Option<Option<RecordChange<R>>> {
         let text = kv.key.to_text_lossy();
         let key = R::parse_key(&text);
@@ -144,7 +146,7 @@ impl<R: VersionedRecord> RecordWatcher<R> {
                     return Some(Some(RecordChange::Put(key, record)));
                 }
                 Err(corrupt) => {
-                    tracing::warn!(%corrupt, "skipping a value");
+                    tracing::warn!(%corrupt, "skipping a corrupt value");
                     self.corrupt.insert(text, corrupt);
                 }
             }

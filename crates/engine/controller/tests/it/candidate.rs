@@ -1,4 +1,4 @@
-//! Loops that run once in the cluster. `synod-jobs` has more, with a loop that does something.
+//! Leader election. `synod-jobs` has further tests with a real control loop.
 
 use std::future::pending;
 use std::time::Duration;
@@ -22,7 +22,7 @@ async fn failing_loop_keeps_epoch_until_cancelled() {
     let (rounds, mut started) = mpsc::unbounded_channel();
     let start = Instant::now();
     let first = candidate("first").run(sleep(TTL * 10), move |_| {
-        // Fails when there is nobody left to be told.
+        // The receiver may have been dropped.
         let _ = rounds.send(());
         async { RoundError::Store(unreachable_error()) }
     });

@@ -1,4 +1,4 @@
-//! What layers rely on, over an in-memory store that can fail.
+//! Tests against an in-memory store with injected faults.
 
 mod candidate;
 mod range_watcher;

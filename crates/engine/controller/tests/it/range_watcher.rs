@@ -1,4 +1,4 @@
-//! A follower misses nothing and is told nothing twice, whatever happens to the store and to it.
+//! A watcher reports every change exactly once, despite store faults and cancellation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
@@ -28,7 +28,7 @@ async fn change(store: &FaultyStore, op: Op) -> Option<Revision> {
     response.changed.first().map(|(_, revision)| *revision)
 }
 
-/// A follower, what it has told, and what there was to be told.
+/// A watcher, the state built from its updates, and the writes that it must report.
 struct CheckedMirror {
     store: Arc<FaultyStore>,
     ranges: Vec<KeyRange>,
@@ -62,8 +62,10 @@ impl CheckedMirror {
     }
 
     async fn next(&mut self) -> RangeUpdate {
-        // On a clock that runs only while everyone waits.
-        let update = timeout(Duration::from_secs(3600), self.watcher.next()).await.expect("news");
+        // The paused clock advances only while all tasks are idle.
+        let update = timeout(Duration::from_secs(3600), self.watcher.next())
+            .await
+            .expect("timed out waiting for an update");
         self.apply(&update);
         update
     }
@@ -90,13 +92,13 @@ impl CheckedMirror {
         self.revision = update.revision();
     }
 
-    /// Goes on until all is told, and compares it with what there is.
+    /// Waits for all outstanding updates, then compares the mirror with the store.
     async fn catch_up(&mut self) {
         while self.written.last().is_some_and(|last| self.revision < *last) {
             self.next().await;
         }
         let listing = loop {
-            // Some reads may still be to fail.
+            // Some injected read failures may remain.
             if let Ok(listing) = list(&*self.store, SYNOD, &self.ranges).await {
                 break listing;
             }
@@ -138,7 +140,7 @@ async fn resyncs_after_compaction() {
     assert!(mirror.next().await.is_snapshot());
     mirror.catch_up().await;
     mirror.put("a/1", "end").await;
-    assert!(!mirror.next().await.is_snapshot(), "and it watches again");
+    assert!(!mirror.next().await.is_snapshot(), "the watch resumes");
 }
 
 #[tokio::test(start_paused = true)]
@@ -149,14 +151,14 @@ async fn reports_or_retries_store_outage() {
     assert!(mirror.next().await.is_snapshot());
     mirror.store.fail_reads(&unreachable_error(), 20);
     mirror.put("a/1", "x").await;
-    // Whoever waits for it does so for other things, too, and begins anew after each.
+    // Cancel and restart the future repeatedly, as a `select!` loop does.
     let poll_timeout = Duration::from_millis(5);
     let mut timeouts = 0;
     while timeout(poll_timeout, mirror.next()).await.is_err() {
         timeouts += 1;
-        assert!(timeouts < 3000, "the pauses go on meanwhile");
+        assert!(timeouts < 3000, "cancellation must not restart the delay");
     }
-    assert!(timeouts > 1000, "{timeouts}: the pauses grow");
+    assert!(timeouts > 1000, "{timeouts}: the delay must grow");
     mirror.catch_up().await;
 }
 
@@ -186,11 +188,11 @@ async fn resumes_from_revision_unless_compacted() {
     assert_eq!((update.is_snapshot(), update.changes().count()), (true, 3));
 }
 
-/// Something that happens to the store, or to the follower.
+/// A random action on the store or the watcher.
 #[derive(Clone, Copy, Debug)]
 enum WatchAction {
     FailReads(usize),
-    /// It is polled so many times, and then given up.
+    /// Polls `next` this many times and then drops it.
     Cancel(usize),
     CatchUp,
     Compact,
@@ -223,7 +225,7 @@ async fn run_actions(prefixes: &[&str], steps: &[WatchAction]) {
                 }
             }
             WatchAction::CatchUp => mirror.catch_up().await,
-            // Refused when that much is compacted already, which changes nothing.
+            // This fails harmlessly if the revision is already compacted.
             WatchAction::Compact => drop(mirror.store.compact(SYNOD, newest).await),
             WatchAction::Delete(key) => {
                 if let Some(revision) = delete(&mirror.store, KEYS[key]).await {
@@ -236,12 +238,12 @@ async fn run_actions(prefixes: &[&str], steps: &[WatchAction]) {
     mirror.catch_up().await;
 }
 
-/// Lets what was written get to the follower.
+/// Lets pending writes reach the watcher.
 async fn settle() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
-/// Polls a future so many times, lets others run in between, and drops it.
+/// Polls a future up to `polls` times, yielding in between, and then drops it.
 async fn poll_times<T>(polls: usize, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     for _ in 0..polls {
