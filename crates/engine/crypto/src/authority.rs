@@ -19,14 +19,14 @@ use crate::{Error, MemberCredentials, MemberIdentity, MemberKey, Sha256Digest, i
 
 const ERROR_SUBJECT: &str = "the cluster's authority";
 
-/// How long the authority and its certificates are good for. A member is kept out by taking it from
-/// the membership, so a short life would only add a day on which the cluster falls apart.
+/// The lifetime of the CA and its certificates. Access is revoked through the membership, so a
+/// short lifetime would only risk an outage at expiry.
 const VALID_FOR: Duration = Duration::from_secs(20 * 365 * 86_400);
 
-/// Clocks differ: a new certificate must be good on a member whose clock is behind.
+/// Certificates are backdated by this much, so that members with slow clocks accept them.
 const CLOCK_SKEW: Duration = Duration::from_secs(86_400);
 
-/// Signs the certificates of one cluster's members. Whoever holds it can make members.
+/// Signs the certificates of one cluster's members. Its holder can create any member identity.
 pub struct ClusterCa {
     cluster: ClusterId,
     certificate: CertificateDer<'static>,
@@ -34,10 +34,10 @@ pub struct ClusterCa {
 }
 
 impl ClusterCa {
-    /// The authority of a new cluster.
+    /// Creates the CA of a new cluster.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// Fails if the system's random number generator fails.
     pub fn create(cluster: ClusterId) -> Result<Self, Error> {
         let key = KeyPair::generate().map_err(Error::invalid(ERROR_SUBJECT))?;
         let mut params =
@@ -49,20 +49,20 @@ impl ClusterCa {
         Ok(Self { cluster, certificate, issuer: Issuer::new(params, key) })
     }
 
-    /// Reads what [`save`](Self::save) wrote.
+    /// Loads a file written by [`save`](Self::save).
     ///
     /// # Errors
-    /// When the file can't be read or holds something else.
+    /// Fails if the file is unreadable or invalid.
     pub fn load(path: &Path) -> Result<Self, Error> {
         let pem = std::fs::read_to_string(path)
             .map_err(|source| Error::File { path: path.into(), source })?;
         Self::from_pem(&pem)
     }
 
-    /// Reads what [`to_pem`](Self::to_pem) gave.
+    /// Parses the output of [`to_pem`](Self::to_pem).
     ///
     /// # Errors
-    /// When the text holds something else, or the key is not that of the certificate.
+    /// Fails if the text is invalid or the key does not match the certificate.
     pub fn from_pem(pem: &str) -> Result<Self, Error> {
         let key = parse_key(pem, ERROR_SUBJECT)?;
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes())
@@ -74,7 +74,7 @@ impl ClusterCa {
         let (_, parsed) =
             X509Certificate::from_der(&certificate).map_err(Error::invalid(ERROR_SUBJECT))?;
         if *parsed.public_key().subject_public_key.data != *key.public_key_raw() {
-            return Err(Error::invalid(ERROR_SUBJECT)("its key is not that of its certificate"));
+            return Err(Error::invalid(ERROR_SUBJECT)("its key does not match its certificate"));
         }
         let issuer =
             Issuer::from_ca_cert_der(&certificate, key).map_err(Error::invalid(ERROR_SUBJECT))?;
@@ -84,36 +84,37 @@ impl ClusterCa {
     /// Writes certificate and key to one file that only this user can read.
     ///
     /// # Errors
-    /// When the file can't be written; an older one stays then.
+    /// Fails if the file cannot be written. An existing file is then left intact.
     pub fn save(&self, path: &Path) -> Result<(), Error> {
         replace(path, self.to_pem().as_bytes(), Durability::Durable)
             .map_err(|source| Error::File { path: path.into(), source })
     }
 
-    /// Certificate and key as text. It is a secret.
+    /// Returns the certificate and the private key as PEM. Keep the result secret.
     #[must_use]
     pub fn to_pem(&self) -> String {
         pem("CERTIFICATE", &self.certificate) + &self.issuer.key().serialize_pem()
     }
 
-    /// The cluster that it was made for. It also serves the clusters that are restored from that one.
+    /// Returns the cluster that the CA was created for. Clusters restored from that one use the
+    /// same CA.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// SHA-256 of the certificate: what a [`JoinToken`](crate::JoinToken) carries.
+    /// Returns the SHA-256 of the certificate, as carried by a [`JoinToken`](crate::JoinToken).
     #[must_use]
     pub fn digest(&self) -> Sha256Digest {
         sha256(&self.certificate)
     }
 
-    /// The certificate of `member` for the key in `request`, followed by the authority's own. Of
-    /// the request only the key counts: who someone is is not for them to say. `hosts` are names
-    /// and addresses under which other programs may want to reach the member by TLS.
+    /// Issues a certificate to `member` and returns it followed by the CA's certificate. Only the
+    /// public key is taken from `request`, so the requester cannot choose its identity. `hosts` are
+    /// the names and addresses under which other programs may reach the member over TLS.
     ///
     /// # Errors
-    /// When the request is malformed or not signed by its key, or a host is no host name.
+    /// Fails if the request is malformed or not signed by its key, or a host name is invalid.
     pub fn issue(
         &self,
         member: MemberId,
@@ -123,10 +124,10 @@ impl ClusterCa {
         self.issue_to(MemberIdentity { cluster: self.cluster, member }, request, hosts)
     }
 
-    /// A new key with its certificate, for a member on this machine.
+    /// Generates a key and a certificate for a local member.
     ///
     /// # Errors
-    /// When the system has no randomness, or a host is no host name.
+    /// Fails if key generation fails or a host name is invalid.
     pub fn credentials(
         &self,
         identity: MemberIdentity,
@@ -137,10 +138,10 @@ impl ClusterCa {
         key.with_certificates(certificates)
     }
 
-    /// As [`issue`](Self::issue), for a member of any cluster: a restored one has another id.
+    /// Like [`issue`](Self::issue), but for any cluster id, since a restored cluster has a new one.
     ///
     /// # Errors
-    /// As `issue`.
+    /// See `issue`.
     pub fn issue_to(
         &self,
         identity: MemberIdentity,

@@ -1,4 +1,4 @@
-//! A certificate in files that somebody else renews.
+//! Reloads a certificate and key from files that are renewed externally.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,12 +15,13 @@ use crate::Error;
 use crate::pem::parse_certificates;
 use crate::provider::provider;
 
-/// How long files are taken to be as they were. They are small and looked at while a client waits, but
-/// not for each of many that come at once.
+/// The minimum interval between checks for changed files. The files are small, so the check runs
+/// during a handshake, but not during each one of a burst.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Shows the certificate that the files hold at the time, so that a new one needs no restart. What can't
-/// be used, as when only one of the two is written yet, changes nothing.
+/// Presents the certificate currently in the files, so that renewal needs no restart. If the files
+/// are invalid, for example because only one has been rewritten, the previous certificate stays in
+/// use.
 #[derive(Debug)]
 pub(crate) struct CertificateFiles {
     certificate: PathBuf,
@@ -28,7 +29,7 @@ pub(crate) struct CertificateFiles {
     cache: Mutex<CachedCertificate>,
 }
 
-/// What the files held when they were good, and how they looked last.
+/// The last valid certificate and the most recently seen file metadata.
 #[derive(Debug)]
 struct CachedCertificate {
     pair: Arc<CertifiedKey>,
@@ -36,11 +37,11 @@ struct CachedCertificate {
     checked_at: Instant,
 }
 
-/// Time of change and length of both files, where they are there.
+/// The modification time and length of both files; `None` for a missing file.
 type PemFileStamps = [Option<(SystemTime, u64)>; 2];
 
 impl CertificateFiles {
-    /// Certificates, leaf first, and their key (PEM).
+    /// Loads a certificate chain, leaf first, and its key from PEM files.
     pub(crate) fn open(certificate: &Path, key: &Path) -> Result<Self, Error> {
         let stamps = stat_files(certificate, key);
         let pair = Arc::new(load(certificate, key)?);
@@ -52,7 +53,7 @@ impl CertificateFiles {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         if now.saturating_duration_since(cache.checked_at) >= CHECK_INTERVAL {
             cache.checked_at = now;
-            // Before they are read: what is written meanwhile is a change for the next time.
+            // Stat before reading, so that the next check detects a concurrent write.
             let stamps = stat_files(&self.certificate, &self.key);
             if stamps != cache.stamps {
                 cache.stamps = stamps;
@@ -67,11 +68,11 @@ impl CertificateFiles {
         match load(&self.certificate, &self.key) {
             Ok(new) => {
                 *pair = Arc::new(new);
-                tracing::info!(%file, "a new certificate is shown from now on");
+                tracing::info!(%file, "reloaded the certificate");
             }
             Err(error) => {
                 let reason = std::error::Error::source(&error).map(ToString::to_string);
-                tracing::warn!(%file, %error, reason, "the new certificate can't be used; the old one stays");
+                tracing::warn!(%file, %error, reason, "failed to load the new certificate; keeping the old one");
             }
         }
     }
@@ -124,7 +125,7 @@ mod tests {
         let [certificate, key, new] =
             ["certificate", "key", "new"].map(|name| directory.path().join(name));
         let authority = ClusterCa::create(ClusterId::new(1)).unwrap();
-        // Names of different lengths, since the clock of files may not tell two writes apart.
+        // Use names of different lengths, since two writes may get the same modification time.
         let issue = |host: &str, path: &Path| {
             let key = MemberKey::create().unwrap();
             let issued = authority.issue(MemberId::new(1), &key.request().unwrap(), &[host.into()]);
@@ -144,7 +145,7 @@ mod tests {
         std::fs::write(&key, "half a k").unwrap();
         assert_eq!(presented(2), old, "the key is half written");
         std::fs::copy(&new, &key).unwrap();
-        assert_eq!(presented(2), old, "it was looked at just now");
+        assert_eq!(presented(2), old, "the check interval has not elapsed");
         assert_eq!(presented(3), renewed);
         std::fs::remove_file(&key).unwrap();
         assert_eq!(presented(4), renewed);

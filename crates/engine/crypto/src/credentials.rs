@@ -18,27 +18,28 @@ const ERROR_SUBJECT: &str = "the member's certificate";
 pub struct MemberKey(KeyPair);
 
 impl MemberKey {
-    /// A new key.
+    /// Generates a key.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// Fails if the system's random number generator fails.
     pub fn create() -> Result<Self, Error> {
         KeyPair::generate().map(Self).map_err(Error::invalid("the member's key"))
     }
 
-    /// A certificate request (PKCS #10, DER) for [`ClusterCa::issue`](crate::ClusterCa::issue).
+    /// Returns a certificate request (PKCS #10, DER) for
+    /// [`ClusterCa::issue`](crate::ClusterCa::issue).
     ///
     /// # Errors
-    /// When the key can't sign.
+    /// Fails if signing fails.
     pub fn request(&self) -> Result<Vec<u8>, Error> {
         let request = CertificateParams::default().serialize_request(&self.0);
         Ok(request.map_err(Error::invalid("the member's key"))?.der().to_vec())
     }
 
-    /// Joins the key with the certificate that was issued for it and the authority's, in this order.
+    /// Combines the key with its certificate and the CA's certificate, in that order.
     ///
     /// # Errors
-    /// When they are not a member's certificate for this key and that of its authority.
+    /// Fails unless the chain consists of a member certificate for this key and a CA certificate.
     pub fn with_certificates(
         self,
         certificates: Vec<CertificateDer<'static>>,
@@ -53,7 +54,7 @@ impl std::fmt::Debug for MemberKey {
     }
 }
 
-/// What a member proves itself with: its key, its certificate and its cluster's authority.
+/// A member's private key, its certificate and the certificate of its cluster's CA.
 pub struct MemberCredentials {
     identity: MemberIdentity,
     key: KeyPair,
@@ -64,20 +65,20 @@ impl MemberCredentials {
     fn new(key: KeyPair, certificates: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let [certificate, _authority] = &certificates[..] else {
             return Err(Error::invalid(ERROR_SUBJECT)(
-                "it does not come with its authority's and no other",
+                "it must be followed by exactly one CA certificate",
             ));
         };
         let identity = MemberIdentity::from_certificate(certificate)?;
         let credentials = Self { identity, key, certificates };
-        // The one check of key against certificate is that of whoever signs with them.
+        // Building a TLS configuration checks that the key matches the certificate.
         member_tls::member_server(&credentials)?;
         Ok(credentials)
     }
 
-    /// Reads what [`save`](Self::save) wrote.
+    /// Loads a file written by [`save`](Self::save).
     ///
     /// # Errors
-    /// When the file can't be read or holds something else.
+    /// Fails if the file is unreadable or invalid.
     pub fn load(path: &Path) -> Result<Self, Error> {
         let pem = std::fs::read_to_string(path)
             .map_err(|source| Error::File { path: path.into(), source })?;
@@ -91,7 +92,7 @@ impl MemberCredentials {
     /// Writes everything to one file that only this user can read.
     ///
     /// # Errors
-    /// When the file can't be written; an older one stays then.
+    /// Fails if the file cannot be written. An existing file is then left intact.
     pub fn save(&self, path: &Path) -> Result<(), Error> {
         let certificates = self.certificates.iter().map(|der| pem("CERTIFICATE", der));
         let text = certificates.collect::<String>() + &self.key.serialize_pem();
@@ -99,13 +100,12 @@ impl MemberCredentials {
             .map_err(|source| Error::File { path: path.into(), source })
     }
 
-    /// Whom they speak for.
     #[must_use]
     pub fn identity(&self) -> MemberIdentity {
         self.identity
     }
 
-    /// The certificate of the authority that all members of the cluster trust.
+    /// Returns the certificate of the authority that all members of the cluster trust.
     #[must_use]
     pub fn authority_certificate(&self) -> &CertificateDer<'static> {
         &self.certificates[1]

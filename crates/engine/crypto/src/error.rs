@@ -1,9 +1,9 @@
-//! Why keys and certificates could not be used.
+//! The crate's error type.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why keys and certificates could not be used.
+/// A key or certificate could not be created, loaded or used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -14,21 +14,19 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// Something is not what it should be.
+    /// A key, certificate or other input is invalid.
     #[error("{what} is not usable: {reason}")]
     Invalid {
-        /// What was looked at.
+        /// The invalid object, such as "the certificate".
         what: &'static str,
-        /// What is wrong with it.
         reason: String,
     },
-    /// The system gave no randomness.
-    #[error("the system gives no randomness")]
+    #[error("the system's random number generator failed")]
     Random,
 }
 
 impl Error {
-    /// An error about `what`, for use in `map_err`.
+    /// Returns a closure for `map_err` that reports `what` as invalid.
     pub(crate) fn invalid<E: ToString>(what: &'static str) -> impl Fn(E) -> Self {
         move |reason| Self::Invalid { what, reason: reason.to_string() }
     }

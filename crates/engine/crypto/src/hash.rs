@@ -1,21 +1,19 @@
-//! Hashes, keyed hashes, comparison without a clock to read, and randomness.
+//! Hashes, HMACs, constant-time comparison and randomness.
 
 use ring::rand::SecureRandom;
 use ring::{digest, hmac};
 
 use crate::Error;
 
-/// The 32 bytes of a SHA-256 hash.
 pub type Sha256Digest = [u8; 32];
 
-/// SHA-256 of `bytes`.
 #[must_use]
 pub fn sha256(bytes: &[u8]) -> Sha256Digest {
     let digest = digest::digest(&digest::SHA256, bytes);
     digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// SHA-256 of bytes that come in parts.
+/// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub struct Sha256(digest::Context);
 
@@ -26,19 +24,17 @@ impl Default for Sha256 {
 }
 
 impl Sha256 {
-    /// Adds a part.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The hash of all parts.
     #[must_use]
     pub fn finish(self) -> Sha256Digest {
         self.0.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 }
 
-/// HMAC-SHA-256 of `bytes` under `key` (RFC 2104).
+/// Returns the HMAC-SHA-256 of `bytes` under `key` (RFC 2104).
 #[must_use]
 pub fn hmac_sha256(key: &[u8], bytes: &[u8]) -> Sha256Digest {
     HmacKey::new(key).sign(bytes)
@@ -67,11 +63,11 @@ impl HmacKey {
     }
 }
 
-/// Whether two secrets are equal, in a time that tells only whether their lengths are.
+/// Compares two secrets. The running time reveals only whether their lengths match.
 #[must_use]
 pub fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
-    // Hashing both under a key that nobody knows hides where they differ. The key is drawn once per
-    // comparison; without one the answer is no.
+    // Comparing HMACs under a fresh random key hides where the inputs differ. Fail closed if no key
+    // can be generated.
     let Ok(key) = random::<32>() else { return false };
     one.len() == other.len() && {
         let key = HmacKey::new(&key);
@@ -79,10 +75,10 @@ pub fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     }
 }
 
-/// `N` unpredictable bytes.
+/// Returns `N` cryptographically secure random bytes.
 ///
 /// # Errors
-/// When the system has no randomness to give, which a booted system always has.
+/// Fails if the system's random number generator is unavailable, which does not happen after boot.
 pub fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| Error::Random)?;

@@ -1,4 +1,4 @@
-//! Certificates of an operator, who names hosts in them and not members.
+//! Operator-supplied certificates, which name hosts instead of members.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,10 +7,11 @@ use rustls::{ClientConfig, ServerConfig};
 
 use crate::{ClientAuth, ClientCertificate, Error, client_config, server_config};
 
-/// What a member shows to the others where an operator makes the certificates, as is usual with etcd.
+/// TLS configurations for peer connections with operator-supplied certificates, as is usual with
+/// etcd.
 ///
-/// Whoever has a certificate of the authority is let in, and says itself which member it is. Whoever is
-/// connected to must have one for the host that was meant.
+/// Any client with a certificate from the CA is accepted and declares its own member id. A server's
+/// certificate must match the dialed host.
 #[derive(Clone, Debug)]
 pub struct HostCredentials {
     server: Arc<ServerConfig>,
@@ -18,11 +19,11 @@ pub struct HostCredentials {
 }
 
 impl HostCredentials {
-    /// Reads PEM files: certificates, leaf first, their key, and the authorities to trust. New
-    /// certificates are shown from the next handshake on.
+    /// Loads PEM files: the certificate chain (leaf first), its key, and the trusted CAs. Renewed
+    /// certificates apply to later handshakes.
     ///
     /// # Errors
-    /// When a file can't be read or holds no key or certificate, or they do not fit.
+    /// Fails if a file is unreadable or invalid, or the key does not match the certificate.
     pub fn open(certificate: &Path, key: &Path, authorities: &Path) -> Result<Self, Error> {
         let authorities = std::fs::read(authorities)
             .map_err(|source| Error::File { path: authorities.into(), source })?;
@@ -32,13 +33,13 @@ impl HostCredentials {
         Ok(Self { server, client })
     }
 
-    /// For those who connect to this member.
+    /// Returns the configuration for incoming connections.
     #[must_use]
     pub fn server(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.server)
     }
 
-    /// For connections to others.
+    /// Returns the configuration for outgoing connections.
     #[must_use]
     pub fn client(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.client)

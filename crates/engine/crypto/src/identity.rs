@@ -1,4 +1,4 @@
-//! Who a certificate speaks for.
+//! Member identities in certificates.
 
 use rustls::pki_types::CertificateDer;
 use synod_base::{ClusterId, MemberId};
@@ -16,10 +16,10 @@ pub struct MemberIdentity {
 }
 
 impl MemberIdentity {
-    /// What `certificate` says. Whether to believe it depends on who signed.
+    /// Extracts the identity from `certificate` without verifying its signature.
     ///
     /// # Errors
-    /// When it is no certificate of a member.
+    /// Fails if it is not a member certificate.
     pub fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
         let uri = uri(certificate)?;
         Self::parse(&uri).ok_or_else(|| Error::Invalid {
@@ -36,7 +36,7 @@ impl MemberIdentity {
         let (cluster, member) = uri.split_once("/member/")?;
         let member = MemberId::new(u64::from_str_radix(member, 16).ok()?);
         let identity = Self { cluster: parse_cluster_uri(cluster)?, member };
-        // Numbers have more than one spelling; identities do not.
+        // Accept only the canonical spelling of the numbers.
         (identity.uri() == uri).then_some(identity)
     }
 }
@@ -50,8 +50,7 @@ pub(crate) fn parse_cluster_uri(uri: &str) -> Option<ClusterId> {
     u64::from_str_radix(cluster, 16).ok().map(ClusterId::new)
 }
 
-/// The common name of a certificate's subject: whom it stands for where nothing better was agreed
-/// upon. `None` if it has none, or more than one.
+/// Returns the common name of a certificate's subject, or `None` unless there is exactly one.
 #[must_use]
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
@@ -60,7 +59,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     names.next().is_none().then_some(name)
 }
 
-/// The one URI among the names of a certificate.
+/// Returns the only URI among a certificate's subject alternative names.
 pub(crate) fn uri(certificate: &CertificateDer<'_>) -> Result<String, Error> {
     let invalid = Error::invalid("the certificate");
     let (_, parsed) =

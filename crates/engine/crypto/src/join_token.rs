@@ -1,4 +1,4 @@
-//! One-use permissions to join a cluster.
+//! Single-use tokens for joining a cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,8 +13,8 @@ use crate::{ClusterCa, Error, Sha256Digest, random, sha256};
 
 const PREFIX: &str = "synod-join-";
 
-/// What `--join ADDR --token T` is given: the authority to trust, and a secret that is good once.
-/// Displayed as the text to hand over; its `Debug` hides the secret.
+/// The token of `--join ADDR --token T`: the digest of the CA to trust, and a single-use secret.
+/// `Display` prints the full token; `Debug` hides it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     authority: Sha256Digest,
@@ -22,7 +22,7 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
-    /// The digest of the authority, for [`ClusterTrust::Digest`](crate::ClusterTrust::Digest).
+    /// Returns the CA's digest, for [`ClusterTrust::Digest`](crate::ClusterTrust::Digest).
     #[must_use]
     pub fn authority(&self) -> Sha256Digest {
         self.authority
@@ -54,33 +54,30 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Why a token lets nobody in.
+/// The reason a join token was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinTokenError {
-    /// Its time is over.
     #[error("the join token has expired: make a new one")]
     Expired,
-    /// It is no token.
-    #[error("this is no join token: it begins with {PREFIX} and has 86 characters more")]
+    #[error("invalid join token: expected {PREFIX} followed by 86 characters")]
     Malformed,
-    /// It was never given out, or was used.
+    /// The token was never issued or was already used.
     #[error("the join token is unknown or was used: make a new one")]
     Unknown,
 }
 
-/// The tokens that were given out and not used: of each only the hash and the time of its end.
+/// The hash and expiry time of each unused token.
 ///
-/// A value to be kept in the store, written with a compare, so that no two members redeem the same
-/// token.
+/// Write this value to the store with a compare-and-swap, so that two members cannot redeem the
+/// same token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinTokens(BTreeMap<Sha256Digest, u64>);
 
 impl JoinTokens {
-    /// Makes a token that is good for `valid_for` from `now` on, and forgets those whose time is
-    /// over.
+    /// Creates a token that expires `valid_for` after `now`, and removes expired tokens.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// Fails if the system's random number generator fails.
     pub fn create(
         &mut self,
         authority: &ClusterCa,
@@ -93,12 +90,12 @@ impl JoinTokens {
         Ok(token)
     }
 
-    /// Uses `token` up. Write the tokens back before letting anyone in.
+    /// Consumes `token`. The caller must store the updated set before admitting the member.
     ///
     /// # Errors
-    /// When it is not good, or no longer.
+    /// Fails if the token is unknown, used or expired.
     pub fn redeem(&mut self, token: &JoinToken, now: SystemTime) -> Result<(), JoinTokenError> {
-        // Looked up by hash, so the time this takes says nothing about the secrets.
+        // The lookup is by hash, so its timing reveals nothing about the secrets.
         match self.0.remove(&sha256(&token.secret)) {
             None => Err(JoinTokenError::Unknown),
             Some(expires) if expires <= unix_seconds(now) => Err(JoinTokenError::Expired),

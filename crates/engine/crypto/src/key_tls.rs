@@ -1,7 +1,7 @@
-//! TLS 1.3 between parties that know each other only by their ed25519 keys (raw public keys, RFC 7250).
+//! TLS 1.3 between peers identified only by their ed25519 keys (raw public keys, RFC 7250).
 //!
-//! The handshake proves that each side holds the key that it shows, and no more. The caller must ask
-//! [`peer_key`] and decide whose key that is, before it sends or believes anything.
+//! The handshake proves only that each side holds the key it presents. The caller must get that key
+//! from [`peer_key`] and authorize it before sending or trusting any data.
 
 use std::sync::Arc;
 
@@ -20,23 +20,25 @@ use rustls::{
 use crate::ed25519::{PublicKey, SigningKey, is_weak, verify};
 use crate::provider::provider;
 
-/// What precedes the key in a `SubjectPublicKeyInfo` (RFC 8410 §4): the algorithm 1.3.101.112, and the head
-/// of a bit string.
+/// The bytes before the key in a `SubjectPublicKeyInfo` (RFC 8410 §4): the algorithm 1.3.101.112,
+/// and the header of a bit string.
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
-/// For accepting connections as the holder of `key`. A client must prove a key too, but any will do.
+/// Returns a server configuration that authenticates with `key`. Clients must authenticate too,
+/// with any key.
 #[must_use]
 pub fn key_server(key: &SigningKey) -> Arc<ServerConfig> {
     server(certified(&key.public_key(), key))
 }
 
-/// For making connections as the holder of `key`. A server must prove a key too, but any will do.
+/// Returns a client configuration that authenticates with `key`. Servers must authenticate too,
+/// with any key.
 #[must_use]
 pub fn key_client(key: &SigningKey) -> Arc<ClientConfig> {
     client(certified(&key.public_key(), key))
 }
 
-/// The key that the other side holds, once the handshake is over.
+/// Returns the peer's authenticated key once the handshake is complete.
 #[must_use]
 pub fn peer_key(connection: &CommonState) -> Option<PublicKey> {
     let presented = connection.peer_certificates().filter(|_| !connection.is_handshaking())?;
@@ -49,7 +51,7 @@ fn server(own: Arc<CertifiedKey>) -> Arc<ServerConfig> {
         .expect("the provider speaks TLS 1.3")
         .with_client_cert_verifier(Arc::new(AnyKeyVerifier))
         .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
-    // Each connection proves its key anew.
+    // Disable resumption, so that every connection proves possession of its key.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config)
@@ -77,7 +79,7 @@ fn parse_spki(presented: &[u8]) -> Result<PublicKey, rustls::Error> {
     key.ok_or_else(|| CertificateError::BadEncoding.into())
 }
 
-/// A signature proves nothing for a weak key, since anyone can make it.
+/// Verifies the handshake signature. Rejects weak keys, whose signatures can be forged.
 fn verify_handshake_signature(
     message: &[u8],
     presented: &[u8],
@@ -91,7 +93,7 @@ fn verify_handshake_signature(
     valid.ok_or_else(|| CertificateError::BadSignature.into())
 }
 
-/// Accepts whoever holds the ed25519 key that it shows.
+/// Accepts any peer that holds the ed25519 key it presents.
 #[derive(Debug)]
 struct AnyKeyVerifier;
 
@@ -181,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    /// The keys that the server and the client see, or why one of the two gave up.
+    /// Runs a handshake and returns the peer keys seen by the server and the client.
     fn handshake(
         client: Arc<ClientConfig>,
         server: Arc<ServerConfig>,

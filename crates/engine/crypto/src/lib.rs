@@ -1,23 +1,23 @@
 //! Keys, certificates, tokens and hashes: the only crate that names the crypto provider.
 //!
-//! A cluster has one authority, [`ClusterCa`], and every member a certificate of it that names
-//! cluster and member. Members trust each other by the authority alone; host names decide nothing.
-//! One that joins has no certificate yet: its [`JoinToken`] carries the authority's digest, so that
-//! it talks to the right cluster from the first byte.
+//! A cluster has one certificate authority, [`ClusterCa`], which issues each member a certificate
+//! that names the cluster and the member. Members authenticate each other by the CA alone and
+//! ignore host names. A joining member has no certificate yet. Its [`JoinToken`] carries the CA's
+//! digest, so that it can authenticate the cluster from the first byte.
 //!
-//! 1. The joining member makes a [`MemberKey`] and connects with [`ClusterTrust::Digest`].
+//! 1. The joining member generates a [`MemberKey`] and connects with [`ClusterTrust::Digest`].
 //! 2. It sends the token and [`MemberKey::request`].
-//! 3. A member that holds the authority redeems the token from its [`JoinTokens`] and answers with
+//! 3. A member that holds the CA redeems the token from its [`JoinTokens`] and responds with
 //!    [`ClusterCa::issue`].
-//! 4. The key and the answer make the [`MemberCredentials`] for everything after.
+//! 4. The key and the issued certificates form the [`MemberCredentials`] for all later connections.
 //!
-//! An operator may make the members' certificates instead, as [`HostCredentials`]. They name hosts, and
-//! whoever has one of the right authority is taken for a member.
+//! An operator may supply the members' certificates instead, as [`HostCredentials`]. These name
+//! hosts, and any holder of a certificate from the trusted CA is accepted as a member.
 //!
-//! Parties that share no authority know each other by their [`ed25519`] keys.
+//! PBFT members share no CA and authenticate each other by their [`ed25519`] keys.
 //!
-//! Nothing here knows a socket or the store. Certificates are not revoked: who was removed from the
-//! membership is kept out by the membership.
+//! This crate uses neither sockets nor the store. Certificates are never revoked: the membership
+//! check rejects removed members.
 
 mod authority;
 mod certificate_files;

@@ -1,4 +1,4 @@
-//! Passwords at rest.
+//! Password hashing.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -12,15 +12,15 @@ use crate::{Error, Sha256Digest, random};
 
 const ALGORITHM: pbkdf2::Algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
 
-/// What OWASP's password storage notes ask of PBKDF2 with SHA-256: about a tenth of a second.
-/// Whoever checks often keeps a cache of what was right.
+/// OWASP's recommendation for PBKDF2 with SHA-256, which takes about 100 ms. Frequent callers
+/// should cache successful checks.
 const ROUNDS: u32 = 600_000;
 
-/// More than this is no hash of ours, but someone's attempt to keep the processor busy.
+/// Hashes with more rounds are rejected, to prevent CPU exhaustion.
 const ROUNDS_MAX: u32 = 10_000_000;
 
-/// A salted, slow hash of a password (PBKDF2, RFC 8018). Its text says how it was made, so that
-/// later ones can be slower: `$pbkdf2-sha256$i=600000$<salt>$<hash>`.
+/// A salted, slow hash of a password (PBKDF2, RFC 8018). The text form includes the parameters, so
+/// that the cost can be raised later: `$pbkdf2-sha256$i=600000$<salt>$<hash>`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PasswordHash {
     rounds: NonZeroU32,
@@ -29,12 +29,12 @@ pub struct PasswordHash {
 }
 
 impl PasswordHash {
-    /// Hashes `password`. Takes about a tenth of a second of processor time: not for async tasks.
+    /// Hashes `password`. Takes about 100 ms of CPU time, so do not call it from an async task.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// Fails if the system's random number generator fails.
     pub fn create(password: &str) -> Result<Self, Error> {
-        Self::with_rounds(password, NonZeroU32::new(ROUNDS).expect("it is not zero"))
+        Self::with_rounds(password, NonZeroU32::new(ROUNDS).expect("ROUNDS is not zero"))
     }
 
     fn with_rounds(password: &str, rounds: NonZeroU32) -> Result<Self, Error> {
@@ -43,7 +43,7 @@ impl PasswordHash {
         Ok(Self { rounds, salt, hash })
     }
 
-    /// Whether `password` is the one. Takes as long as making the hash did.
+    /// Returns whether `password` matches. Takes as long as creating the hash.
     #[must_use]
     pub fn verify(&self, password: &str) -> bool {
         let Self { rounds, salt, hash } = self;
@@ -94,7 +94,7 @@ mod tests {
         assert!(hash.verify("correct horse"));
         assert!(!hash.verify("correct horsf") && !hash.verify(""));
         let again = PasswordHash::with_rounds("correct horse", rounds).unwrap();
-        assert_ne!(hash, again, "the salt is drawn anew");
+        assert_ne!(hash, again, "each hash has a fresh salt");
         let text = hash.to_string();
         assert_eq!(text.parse::<PasswordHash>().unwrap(), hash);
         for text in ["", "$pbkdf2-sha256$i=0$AA$AA", &text.replace("i=10$", "i=4000000000$")] {

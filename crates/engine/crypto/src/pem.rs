@@ -1,4 +1,4 @@
-//! Keys and certificates as text.
+//! PEM encoding and parsing.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,23 +8,23 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::Error;
 
-/// The one private key in a text that may hold certificates too.
+/// Parses the private key in a PEM text that may also contain certificates.
 pub(crate) fn parse_key(pem: &str, what: &'static str) -> Result<KeyPair, Error> {
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(Error::invalid(what))?;
     KeyPair::try_from(&key).map_err(Error::invalid(what))
 }
 
-/// The certificates in a text, of which there must be one.
+/// Parses the certificates in a PEM text, requiring at least one.
 pub(crate) fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     let certificates = certificates.map_err(Error::invalid("the certificate"))?;
     if certificates.is_empty() {
-        return Err(Error::invalid("the certificate")("the PEM text holds none"));
+        return Err(Error::invalid("the certificate")("the PEM text contains no certificate"));
     }
     Ok(certificates)
 }
 
-/// RFC 7468: base64 in lines of 64 characters between two marks.
+/// Encodes `der` as PEM (RFC 7468).
 pub(crate) fn pem(label: &str, der: &[u8]) -> String {
     let text = STANDARD.encode(der);
     let mut out = format!("-----BEGIN {label}-----\n");

@@ -1,13 +1,13 @@
-//! The crypto provider of everything that speaks TLS.
+//! The crypto provider for all TLS connections.
 
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-/// Makes ours the provider of libraries that ask for the process's own. Our configurations name it
-/// themselves. Harmless when called again.
+/// Installs the process-wide default provider, for libraries that rely on it. This crate's
+/// configurations set the provider explicitly. Idempotent.
 pub fn install_provider() {
-    // An error means that there is one already; there is only one in the tree.
+    // An error means that a provider is already installed, and the build contains only this one.
     let _ = ring().install_default();
 }
 

@@ -1,12 +1,13 @@
 //! PBFT's signatures: ed25519 over the protocol's hashes.
 //!
-//! The same key signs TLS handshakes. Those texts are longer than a hash, so neither passes for the other.
+//! The same key signs TLS handshakes. Handshake messages are longer than a hash, so a signature
+//! cannot be reused across the two.
 
 use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer, Verifier};
 
 use crate::ed25519::{self, SigningKey};
 
-/// Checks signatures where there is no key to sign with.
+/// An ed25519 verifier that needs no signing key.
 #[derive(Clone, Copy, Debug)]
 pub struct Ed25519;
 

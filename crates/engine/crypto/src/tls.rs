@@ -14,23 +14,22 @@ use crate::provider::provider;
 
 pub(crate) const ERROR_SUBJECT: &str = "the TLS configuration";
 
-/// Which clients a server accepts.
+/// A server's policy for client certificates.
 #[derive(Clone, Copy, Debug)]
 pub enum ClientAuth<'a> {
-    /// Everyone: no certificate is asked for.
+    /// No client certificate is requested.
     Disabled,
-    /// Those with a certificate of one of these authorities (PEM).
+    /// Clients must present a certificate from one of these CAs (PEM).
     Required(&'a [u8]),
-    /// Those, and clients without any certificate.
+    /// Like `Required`, but clients without a certificate are accepted too.
     Optional(&'a [u8]),
 }
 
-/// For a front that speaks TLS with a certificate of the operator's own, in files (PEM, leaf first). New
-/// files are shown from the next handshake on. `protocols` are those offered by ALPN, the preferred one
-/// first.
+/// Returns a server configuration for an operator's certificate files (PEM, leaf first). Renewed
+/// files apply to later handshakes. `protocols` lists the ALPN protocols in order of preference.
 ///
 /// # Errors
-/// When a file can't be read or holds no key or certificate, or they do not fit.
+/// Fails if a file is unreadable or invalid, or the key does not match the certificate.
 pub fn server_config(
     certificate: &Path,
     key: &Path,
@@ -58,17 +57,17 @@ pub fn server_config(
     Ok(Arc::new(config))
 }
 
-/// Files with what a client shows to a server that asks for it (PEM, leaf first).
+/// The paths of a client's certificate chain (PEM, leaf first) and key.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientCertificate<'a> {
     pub certificate: &'a Path,
     pub key: &'a Path,
 }
 
-/// For connections to servers known by name, under one of the given authorities (PEM).
+/// Returns a client configuration that verifies server names against the given CAs (PEM).
 ///
 /// # Errors
-/// When the PEM text holds no certificate, or the client's own can't be used.
+/// Fails if `authorities` contains no certificate, or the client certificate is invalid.
 pub fn client_config(
     authorities: &[u8],
     own: Option<ClientCertificate<'_>>,

@@ -1,4 +1,4 @@
-//! Which server is a member of the right cluster.
+//! Verifies that a server is a member of the expected cluster.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureSc
 
 use crate::{MemberIdentity, Sha256Digest, sha256};
 
-/// Whom a client takes for a member of its cluster.
+/// The CA that must have issued a server's member certificate.
 #[derive(Clone, Debug)]
 pub enum ClusterTrust {
-    /// Whoever has a member's certificate of this authority.
+    /// The CA with this certificate.
     Authority(CertificateDer<'static>),
-    /// The same, of an authority that shows itself and has this digest: what a join token says.
+    /// The CA in the server's chain that has this digest, which comes from a join token.
     Digest(Sha256Digest),
 }
 
-/// Members are known by the identity in their certificate. Host names are not looked at: members
-/// move, and an address proves nothing that the identity does not.
+/// Verifies a member by the identity in its certificate. Host names are ignored: members move, and
+/// an address proves no more than the identity.
 #[derive(Debug)]
 pub(crate) struct MemberVerifier {
     pub(crate) trust: ClusterTrust,

@@ -1,4 +1,4 @@
-//! When certificates in files stop being valid, in seconds since the Unix epoch.
+//! Expiry times of certificate files, in seconds since the Unix epoch.
 
 use std::path::Path;
 
@@ -9,19 +9,20 @@ use crate::Error;
 use crate::certificate_files::load;
 use crate::pem::parse_certificates;
 
-/// When the first certificate of a chain ends.
+/// Returns the earliest expiry time in a certificate chain.
 ///
 /// # Errors
-/// When a file can't be read or holds no key or certificate, or they do not fit.
+/// Fails if a file is unreadable or invalid, or the key does not match the certificate.
 pub fn chain_expiry(certificate: &Path, key: &Path) -> Result<u64, Error> {
     let chain = load(certificate, key)?;
     chain.cert.iter().try_fold(u64::MAX, |first, certificate| Ok(first.min(expiry(certificate)?)))
 }
 
-/// When the last authority in a file ends. While one is replaced, the file holds the old and the new.
+/// Returns the latest expiry time in a CA file, which holds both the old and the new CA during a
+/// rotation.
 ///
 /// # Errors
-/// When the file can't be read or holds no certificate.
+/// Fails if the file is unreadable or contains no certificate.
 pub fn ca_expiry(path: &Path) -> Result<u64, Error> {
     let pem = std::fs::read(path).map_err(|source| Error::File { path: path.into(), source })?;
     parse_certificates(&pem)?

@@ -12,11 +12,11 @@ use crate::tls::{ERROR_SUBJECT, roots};
 use crate::trust::MemberVerifier;
 use crate::{ClusterTrust, Error, MemberCredentials};
 
-/// For the member's port. Members show their certificates, which are checked; one that joins has
-/// none, so whoever accepts must look whether there is one.
+/// Returns the server configuration for the peer port. Client certificates are verified but
+/// optional, since a joining member has none. The caller must check whether one was presented.
 ///
 /// # Errors
-/// When the key does not fit the certificate.
+/// Fails if the key does not match the certificate.
 pub fn member_server(credentials: &MemberCredentials) -> Result<Arc<ServerConfig>, Error> {
     let provider = provider();
     let roots = Arc::new(roots([credentials.authority_certificate().clone()])?);
@@ -33,10 +33,11 @@ pub fn member_server(credentials: &MemberCredentials) -> Result<Arc<ServerConfig
     Ok(Arc::new(config))
 }
 
-/// For connections to members. Without credentials only a joining member's questions are answered.
+/// Returns the client configuration for connections to members. Without credentials, only join
+/// requests are served.
 ///
 /// # Errors
-/// When the key does not fit the certificate.
+/// Fails if the key does not match the certificate.
 pub fn member_client(
     trust: ClusterTrust,
     credentials: Option<&MemberCredentials>,
@@ -54,7 +55,7 @@ pub fn member_client(
             .with_client_auth_cert(credentials.certificates(), credentials.key())
             .map_err(Error::invalid(ERROR_SUBJECT))?,
     };
-    // All members pass for one server name, and a session must not be resumed with another member.
+    // All members use the same server name, and a session must not be resumed with another member.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

@@ -11,15 +11,16 @@ use rustls::pki_types::pem::PemObject;
 use super::SigningKey;
 use crate::pem::pem;
 
-/// What precedes the seed (RFC 8410 §7): version 0, the algorithm 1.3.101.112, and the heads of two nested
-/// octet strings. DER allows no other bytes for a key without attributes.
+/// The bytes before the seed (RFC 8410 §7): version 0, the algorithm 1.3.101.112, and the headers
+/// of two nested octet strings. DER allows no other bytes for a key without attributes.
 const PKCS8_PREFIX: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// A key has 119 bytes. The bound keeps a wrong path, such as a device's, from being read for ever.
+/// A key file has 119 bytes. The limit prevents an endless read from a wrong path, such as a
+/// device.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Why a key file could not be read or written.
+/// A key file could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
     #[error(
@@ -51,7 +52,7 @@ pub enum KeyFileError {
 
 impl SigningKey {
     /// # Errors
-    /// When the file can't be read, or holds something else than an ed25519 private key.
+    /// Fails if the file is unreadable or does not contain an ed25519 private key.
     pub fn read(path: &Path) -> Result<Self, KeyFileError> {
         let mut text = Vec::new();
         File::open(path)
@@ -60,10 +61,10 @@ impl SigningKey {
         Self::from_pem(&text).ok_or_else(|| KeyFileError::Invalid { path: path.into() })
     }
 
-    /// Writes the key to a new file that only this user can read. The file outlives a power cut.
+    /// Durably writes the key to a new file that only this user can read.
     ///
     /// # Errors
-    /// When something is at `path` already, which then stays as it is, or the file can't be written.
+    /// Fails if `path` exists, in which case it is left unchanged, or if the write fails.
     pub fn write_new(&self, path: &Path) -> Result<(), KeyFileError> {
         create(path, &pem("PRIVATE KEY", &self.to_pkcs8())).map_err(|source| match source.kind() {
             io::ErrorKind::AlreadyExists => KeyFileError::Exists { path: path.into() },
@@ -89,7 +90,7 @@ fn create(path: &Path, text: &str) -> io::Result<()> {
         .and_then(|()| file.sync_all())
         .and_then(|()| path.parent().map_or(Ok(()), synod_sys::file::sync_directory));
     if written.is_err() {
-        // Half a key would stand in the way of the next attempt.
+        // A partial file would make the next attempt fail.
         let _ = fs::remove_file(path);
     }
     written

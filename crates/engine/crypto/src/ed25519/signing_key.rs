@@ -1,4 +1,4 @@
-//! The secret half of a key.
+//! Ed25519 private keys.
 
 use std::fmt;
 
@@ -10,15 +10,16 @@ use crate::{Error, random};
 pub struct SigningKey(ed25519_zebra::SigningKey);
 
 impl SigningKey {
-    /// A new key from the system's randomness.
+    /// Generates a random key.
     ///
     /// # Errors
-    /// When the system has no randomness to give, which a booted system always has.
+    /// Fails if the system's random number generator is unavailable, which does not happen after
+    /// boot.
     pub fn generate() -> Result<Self, Error> {
         random().map(Self::from_seed)
     }
 
-    /// The key that RFC 8032 §5.1.5 derives from `seed`. The seed is the secret.
+    /// Derives the key from the secret `seed` (RFC 8032 §5.1.5).
     #[must_use]
     pub fn from_seed(seed: [u8; 32]) -> Self {
         Self(seed.into())
@@ -29,7 +30,7 @@ impl SigningKey {
         ed25519_zebra::VerificationKeyBytes::from(&self.0).into()
     }
 
-    /// The same message always gets the same signature.
+    /// Signs `message` deterministically.
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> Signature {
         self.0.sign(message).to_bytes()

@@ -1,7 +1,7 @@
-//! Checking signatures, alone and in batches.
+//! Single and batch signature verification.
 //!
-//! No decompressed keys are kept. The library's batch takes only their bytes, and decompresses each key once
-//! however often it occurs.
+//! No decompressed keys are kept. The library's batch takes only their bytes, and decompresses each
+//! key once however often it occurs.
 
 use std::convert::Infallible;
 
@@ -11,15 +11,15 @@ use rand_core::{TryCryptoRng, TryRng, utils};
 use super::{PublicKey, Signature};
 use crate::{hmac_sha256, random};
 
-/// Whether `signature` is valid for `key` and `message`.
+/// Returns whether `signature` is valid for `key` and `message`.
 #[must_use]
 pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
     let signature = ed25519_zebra::Signature::from_bytes(signature);
     VerificationKey::try_from(*key).is_ok_and(|key| key.verify(&signature, message).is_ok())
 }
 
-/// Whether [`verify`] holds for every item, which is true of none. One equation checks them all, and so it
-/// does not tell which item is wrong.
+/// Returns whether every item passes [`verify`]; `true` if there are none. A single equation checks
+/// them all, so an invalid item cannot be identified.
 #[must_use]
 pub fn verify_all<'a, M: AsRef<[u8]>>(
     items: impl IntoIterator<Item = (&'a PublicKey, M, &'a Signature)>,
@@ -40,20 +40,22 @@ pub fn verify_all<'a, M: AsRef<[u8]>>(
     batch.verify(rng).is_ok()
 }
 
-/// Whether `key` is no point of the curve, or one of small order. Nobody can sign for the first kind, and
-/// anyone for the second.
+/// Returns whether `key` is not a curve point, so that no signature is valid, or has small order,
+/// so that signatures can be forged.
 #[must_use]
 pub fn is_weak(key: &PublicKey) -> bool {
-    // With the neutral point as R and s = 0 the equation is [8][k]A = 0, which holds just for a small A.
+    // With the neutral point as R and s = 0 the equation is [8][k]A = 0, which holds only if A has
+    // small order.
     let mut forged = [0; 64];
     forged[0] = 1;
     VerificationKey::try_from(*key).is_err() || verify(key, b"", &forged)
 }
 
-/// The random factors of one batch. A signer who knew them could make two wrong signatures cancel out.
+/// The random coefficients of one batch. A signer who knew them could make two wrong signatures
+/// cancel out.
 ///
-/// They are HMACs of a counter under a fresh secret. So a batch costs one system call, and that call fails
-/// before the batch begins or not at all.
+/// They are HMACs of a counter under a fresh secret. So a batch costs one system call, and that
+/// call fails before the batch starts or not at all.
 struct BatchRng {
     secret: [u8; 32],
     counter: u64,

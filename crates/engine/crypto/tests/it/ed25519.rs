@@ -56,7 +56,7 @@ const ORDER: &str = "edd3f55c1a631258d69cf7a2def9de14000000000000000000000000000
 /// No point has y = 2.
 const OFF_CURVE: &str = "0200000000000000000000000000000000000000000000000000000000000000";
 
-/// The first key of RFC 8032 as `openssl pkey` writes it, between the marks.
+/// The first key of RFC 8032 as `openssl pkey` writes it, without the PEM header and footer.
 const OPENSSL: &str = "MC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g";
 
 fn bytes(hex: &str) -> Vec<u8> {
@@ -72,7 +72,8 @@ fn pem(label: &str, body: &str) -> String {
     format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n")
 }
 
-/// The verdict alone, in a batch of one, and at either end of a batch with an honest signature.
+/// Asserts the same result for single verification, a batch of one, and either end of a batch with
+/// valid signatures.
 #[track_caller]
 fn assert_validity(key: &PublicKey, message: &[u8], signature: &Signature, is_valid: bool) {
     let honest = SigningKey::from_seed([7; 32]);
@@ -87,7 +88,7 @@ fn assert_validity(key: &PublicKey, message: &[u8], signature: &Signature, is_va
     assert_eq!(verdicts, [is_valid; 4], "key {}, signature {signature:02x?}", to_hex(key));
 }
 
-/// `signature` with the little-endian `term` added to its `s`, without reduction.
+/// Returns `signature` with the little-endian `term` added to its `s`, without reduction.
 fn add_to_s(mut signature: Signature, term: [u8; 32]) -> Signature {
     let mut carry = 0;
     for (byte, term) in signature[32..].iter_mut().zip(term) {

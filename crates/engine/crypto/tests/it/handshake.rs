@@ -1,4 +1,4 @@
-//! Who gets through a handshake between members, without sockets.
+//! In-memory TLS handshakes between members.
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn trust(credentials: &MemberCredentials) -> ClusterTrust {
     ClusterTrust::Authority(credentials.authority_certificate().clone())
 }
 
-/// Whom the server sees, or why one of the two gave up.
+/// Runs a handshake and returns the client identity seen by the server.
 fn handshake(
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
@@ -57,7 +57,7 @@ fn accepts_only_members_of_same_cluster() {
     let identity = MemberIdentity { cluster: ClusterId::new(1), member: MemberId::new(1) };
     assert_eq!(seen, Some(identity));
     handshake(client(&one), member_server(&foreign).unwrap()).unwrap_err();
-    // The foreign one would trust us, but shows a certificate that we don't know.
+    // The foreign client trusts this cluster, but its certificate is from an unknown CA.
     let client = member_client(trust(&one), Some(&foreign)).unwrap();
     handshake(client, member_server(&two).unwrap()).unwrap_err();
 }
@@ -79,7 +79,7 @@ fn files_are_private_and_round_trip() {
     ours.save(&ca_path).unwrap();
     let loaded = ClusterCa::load(&ca_path).unwrap();
     assert_eq!((loaded.cluster(), loaded.digest()), (ours.cluster(), ours.digest()));
-    // What the loaded one issues is good with what the first one issued.
+    // Certificates from the loaded CA work with those from the original.
     let (one, two) = (member(&ours, 1), member(&loaded, 2));
     two.save(&path).unwrap();
     let two = MemberCredentials::load(&path).unwrap();
@@ -111,7 +111,7 @@ fn enforces_client_auth_policy() {
     let path = directory.path().join("member.pem");
     let ours = authority(1);
     member(&ours, 1).save(&path).unwrap();
-    // One file holds certificate, authority and key: good for all three places.
+    // One file contains the certificate, the CA and the key, so it serves as all three.
     let pem = std::fs::read(&path).unwrap();
     let client = || client_config(&pem, None, &["h2"]).unwrap();
     let server = |clients| server_config(&path, &path, clients, &["h2"]).unwrap();
