@@ -1,60 +1,60 @@
-//! The addresses that a client tries: those that somebody named, and those that it learned from the cluster.
+//! The addresses that a client tries: configured ones, and ones learned from the cluster.
 //!
-//! Nobody has vouched for a learned address, so these rules hold:
+//! Learned addresses are untrusted, so these rules apply:
 //!
-//! - Learned addresses are added to the named ones. The named ones stay, whatever the cluster says.
-//! - A loopback address is taken only from a member that was reached over loopback. From any other member it
-//!   would lead to a stranger on the client's machine.
-//! - A client with TLS takes only addresses with TLS, and checks them against its one authority. A client that
-//!   would send a password without TLS takes none.
-//! - A learned address counts only for the cluster that it was learned from. The machine of a removed member may
-//!   serve another cluster by now.
+//! - Learned addresses extend the configured ones, and never replace them.
+//! - A loopback address is accepted only from a member that was reached over loopback. Otherwise it
+//!   would point to an unrelated process on the client's machine.
+//! - A TLS client accepts only TLS addresses, and verifies them against its one authority. A client
+//!   that sends a password without TLS accepts none.
+//! - A learned address is valid only for the cluster that it was learned from. The machine of a
+//!   removed member may serve another cluster by now.
 
 use std::net::IpAddr;
 
 use synod_base::ClusterId;
 
-/// Where a client looks for its cluster.
+/// The known addresses of a client's cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressBook {
     pub configured: Vec<String>,
     pub learned: Option<LearnedUrls>,
     pub security: ConnectionSecurity,
-    /// The address to try first, if it is among the others.
+    /// The address to try first, if it is in the book.
     pub preferred: Option<String>,
 }
 
-/// What a cluster has said of its members.
+/// The member URLs reported by a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LearnedUrls {
     pub cluster: ClusterId,
-    /// As the members announce them, such as `https://10.0.0.1:2379`.
+    /// The advertised URLs, such as `https://10.0.0.1:2379`.
     pub urls: Vec<String>,
 }
 
-/// What a client's connections carry, and what protects that.
+/// The security of a client's connections, which determines the learned URLs that it may use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ConnectionSecurity {
-    /// A password, in clear.
+    /// The client sends a password without TLS.
     PlaintextPassword,
-    /// Nothing secret, in clear.
+    /// The client uses no TLS and sends no secrets.
     #[default]
     Plain,
     /// Nothing is sent before the member's certificate is checked.
     Tls,
 }
 
-/// One place to try.
+/// An address to try.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DialTarget {
-    /// `host:port`, or whatever was named.
+    /// A learned `host:port`, or a configured address verbatim.
     pub address: String,
-    /// The cluster that has to answer there. None for a named address.
+    /// The cluster that must respond at this address. `None` for a configured address.
     pub cluster: Option<ClusterId>,
 }
 
 impl AddressBook {
-    /// What to try, in order, each once.
+    /// Returns the addresses in the order to try them, without duplicates.
     #[must_use]
     pub fn addresses(&self) -> Vec<DialTarget> {
         let configured = self.configured.iter().map(|address| (address.as_str(), None));
@@ -74,7 +74,8 @@ impl AddressBook {
 }
 
 impl LearnedUrls {
-    /// What a client keeps of the URLs that a member has listed.
+    /// Keeps the usable URLs of a member list. Loopback URLs are kept only if the list came over
+    /// loopback.
     pub fn new(
         cluster: ClusterId,
         urls: impl IntoIterator<Item = String>,
@@ -91,7 +92,7 @@ impl LearnedUrls {
 }
 
 impl ConnectionSecurity {
-    /// The `host:port` of a learned URL, if such a client may connect there.
+    /// Returns the `host:port` of a learned URL, if a client with this security may connect to it.
     #[must_use]
     pub fn admit(self, url: &str) -> Option<&str> {
         let (address, is_tls) = split(url)?;
@@ -103,14 +104,14 @@ impl ConnectionSecurity {
     }
 }
 
-/// Whether `host:port` says that what is sent there stays on this machine.
+/// Returns whether the host of `host:port` is `localhost` or a loopback address.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
     host(address).eq_ignore_ascii_case("localhost")
         || ip(address).is_some_and(|ip| ip.is_loopback())
 }
 
-/// The `host:port` of a URL, and whether it asks for TLS.
+/// Returns a URL's `host:port`, and whether it uses TLS.
 fn split(url: &str) -> Option<(&str, bool)> {
     let (scheme, rest) = url.split_once("://")?;
     let is_tls = match scheme {

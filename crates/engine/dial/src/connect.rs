@@ -6,30 +6,30 @@ use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
 
-/// For looking up a name, and for connecting to each of its addresses.
+/// The timeout for a DNS lookup, and for each connection attempt.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to `host:port`.
 ///
 /// # Errors
-/// When the name is not known, or none of its addresses accepts in time.
+/// Fails if the name does not resolve, or none of its addresses accepts in time.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     connect_any(resolve(address).await?).await
 }
 
-/// The addresses of `host:port`, in the order that the system prefers.
+/// Resolves `host:port`, in the system's order of preference.
 ///
 /// # Errors
-/// When the name is not known, or the resolver does not answer in time.
+/// Fails if the name is unknown or the lookup times out.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(with_timeout(lookup_host(address)).await?.collect())
 }
 
-/// Connects to the first address that accepts. An address that swallows packets does not use up the time of the
-/// next.
+/// Connects to the first address that accepts. Each address has its own timeout, in case one drops
+/// packets.
 ///
 /// # Errors
-/// That of the last address, when none accepts in time.
+/// Fails with the last address's error if none accepts in time.
 pub async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in addresses {
@@ -42,6 +42,6 @@ pub async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 }
 
 async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time"));
+    let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "timed out"));
     tokio::time::timeout(STEP_TIMEOUT, step).await.unwrap_or_else(timed_out)
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::{AddressBook, DialTarget};
 
-/// Where a client looks for its cluster, and where it found it. Clones are the same.
+/// A client's address book and its latest connection. Clones share them.
 #[derive(Clone, Debug)]
 pub struct SharedEndpoints(Arc<Mutex<EndpointsState>>);
 
@@ -18,11 +18,11 @@ struct EndpointsState {
 /// A client's newest connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectedEndpoint {
-    /// As the book has it.
+    /// The address as it appears in the book.
     pub address: String,
-    /// Whether the connection stays on this machine, whatever name led there.
+    /// Whether the connection is local, judged by its socket address.
     pub is_loopback: bool,
-    /// Tells the connection from earlier ones to the same address.
+    /// Distinguishes the connection from earlier ones to the same address.
     sequence: u64,
 }
 
@@ -32,24 +32,24 @@ impl SharedEndpoints {
         Self(Arc::new(Mutex::new(EndpointsState { book, last_connection: None })))
     }
 
-    /// These addresses, each `host:port`, and no others.
+    /// Creates endpoints with only these configured addresses (`host:port`).
     pub fn from_addresses(addresses: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let configured = addresses.into_iter().map(Into::into).collect();
         Self::new(AddressBook { configured, ..AddressBook::default() })
     }
 
-    /// What to try now, in order.
+    /// Returns the addresses in the order to try them.
     #[must_use]
     pub fn addresses(&self) -> Vec<DialTarget> {
         self.state().book.addresses()
     }
 
-    /// Changes what later connections are made to. The present connection stays.
+    /// Changes the book for future connections. The current connection is unaffected.
     pub fn edit(&self, edit: impl FnOnce(&mut AddressBook)) {
         edit(&mut self.state().book);
     }
 
-    /// The client has a new connection, to `peer` or over a unix socket.
+    /// Records a new connection. `peer` is `None` for a unix socket.
     pub fn on_connected(&self, address: &str, peer: Option<SocketAddr>) {
         let is_loopback = peer.is_none_or(|peer| peer.ip().to_canonical().is_loopback());
         let mut state = self.state();
@@ -58,7 +58,8 @@ impl SharedEndpoints {
             Some(ConnectedEndpoint { address: address.to_owned(), is_loopback, sequence });
     }
 
-    /// If this is the same before and after a call, the member at that address has answered the call.
+    /// Returns the latest connection. If it is equal before and after a request, that connection
+    /// served the request.
     #[must_use]
     pub fn last_connection(&self) -> Option<ConnectedEndpoint> {
         self.state().last_connection.clone()

@@ -1,8 +1,8 @@
-//! Where a cluster's members are, and TCP connections to them.
+//! Finds a cluster's members and opens TCP connections to them, for any protocol.
 //!
-//! [`AddressBook`] holds the rules for addresses that a client learns from its cluster. [`SharedEndpoints`] shares a
-//! book between a client and the task that asks for the members. [`connect`] gives each address of a name its own
-//! time. What is spoken on a connection is not known here.
+//! [`AddressBook`] holds the rules for addresses that a client learns from its cluster.
+//! [`SharedEndpoints`] shares a book between a client and the task that discovers members.
+//! [`connect`] gives each address of a host its own timeout.
 
 mod address_book;
 mod connect;
