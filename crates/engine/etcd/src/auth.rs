@@ -1,5 +1,5 @@
-//! Calls in a user's name. Etcd takes name and password once, and gives a token for them that comes with
-//! each call, until it has forgotten it.
+//! Authenticates calls. etcd exchanges a name and password for a token, which is sent with each
+//! call until etcd rejects it.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -23,14 +23,13 @@ use tonic::transport::Channel;
 use crate::idle_timeout;
 use crate::rpc::{RawCodec, UnaryRequest};
 
-/// What etcd says of a call whose token is worth nothing any more. Nothing was done, so it is made again.
+/// etcd's errors for an invalid token. The call had no effect, so it is safe to retry.
 const TOKEN_ERRORS: [&str; 3] = [
     "etcdserver: invalid auth token",
     "etcdserver: revision of auth store is old",
     "etcdserver: user name is empty",
 ];
 
-/// A user of etcd's.
 #[derive(Clone)]
 pub struct EtcdCredentials {
     pub name: String,
@@ -39,14 +38,14 @@ pub struct EtcdCredentials {
 
 impl fmt::Debug for EtcdCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("User").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("EtcdCredentials").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
-/// A token, got when it is needed. There is none where etcd asks nobody who they are.
+/// A token that is fetched on first use. It is `None` if etcd has authentication disabled.
 type LazyToken = Arc<OnceCell<Option<HeaderValue>>>;
 
-/// A user with the token that is good now. Clones share it.
+/// Credentials and their current token. Clones share the token.
 #[derive(Clone, Debug)]
 pub(crate) struct EtcdLogin {
     user: Arc<EtcdCredentials>,
@@ -58,7 +57,7 @@ impl EtcdLogin {
         Self { user: Arc::new(user), token: Arc::default() }
     }
 
-    /// The same user, who keeps this token when the others get another one.
+    /// Returns a login that keeps the current token, even if this login renews it.
     pub(crate) fn pin_token(&self) -> Self {
         Self { user: Arc::clone(&self.user), token: Arc::new(Mutex::new(self.token())) }
     }
@@ -67,16 +66,16 @@ impl EtcdLogin {
         Arc::clone(&self.token.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Has the next call get another token than `refused`.
+    /// Discards `rejected`, so that the next call fetches a new token.
     pub(crate) fn renew(&self, rejected: &LazyToken) {
         let mut token = self.token.lock().unwrap_or_else(PoisonError::into_inner);
-        // Of many calls that were refused together, the first one has done so.
+        // If several calls were rejected together, only the first discards the token.
         if Arc::ptr_eq(&token, rejected) {
             *token = LazyToken::default();
         }
     }
 
-    /// Makes a call, and answers with which token.
+    /// Sends a request, and returns the response with the token that was used.
     async fn call(
         &self,
         mut channel: Channel,
@@ -105,16 +104,16 @@ impl EtcdLogin {
     }
 }
 
-/// What a token is sent as.
 fn token_header(token: String) -> Result<HeaderValue, Status> {
     let header = HeaderValue::try_from(token);
-    let mut header = header.map_err(|_| Status::unknown("etcd gave a token that can't be sent"))?;
-    // It is as good as the password, and not to be printed either.
+    let mut header = header
+        .map_err(|_| Status::unknown("etcd returned a token that is not a valid header value"))?;
+    // The token is as secret as the password, so keep it out of `Debug` output.
     header.set_sensitive(true);
     Ok(header)
 }
 
-/// A channel whose calls are made in a user's name, if there is one.
+/// A channel that adds idle timeouts and, if there is a login, its token.
 #[derive(Clone, Debug)]
 pub(crate) struct AuthChannel {
     pub(crate) channel: Channel,
@@ -156,12 +155,12 @@ impl Service<Request<Body>> for AuthChannel {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let login = self.login.clone();
-        // The one that is ready makes the call.
+        // Use the channel that was polled ready, and leave a clone in its place.
         let other = self.channel.clone();
         let mut channel = replace(&mut self.channel, other);
         Box::pin(async move {
-            // The requests of a watch never end, and its answers rest for any time. Whoever watches sees to
-            // it that it begins anew.
+            // A watch's request stream never ends, and its responses may be idle indefinitely, so
+            // it gets no timeout or retry here. `WatchForwarder` reopens it.
             if request.uri().path().ends_with("/Watch") {
                 return match login {
                     Some(login) => Ok(login.call(channel, request).await?.0),

@@ -1,4 +1,4 @@
-//! The members of the etcd cluster, to be looked at. They are changed with etcd's own tools.
+//! A read-only `Cluster` implementation. Membership is changed with etcd's own tools.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::EtcdStore;
 use crate::error::{CallKind, store_error};
 
 impl EtcdStore {
-    /// The cluster and its members, from one answer. Every user may ask for it, unlike for the status.
+    /// Returns the cluster id and the members. Unlike the status, every user may request these.
     ///
     /// # Errors
-    /// When no member answers.
+    /// Fails if no member responds.
     pub async fn member_list(
         &self,
         consistency: Consistency,
@@ -45,10 +45,10 @@ impl Cluster for EtcdStore {
                 term: Term::new(status.raft_term),
                 committed: LogIndex::new(status.raft_index),
                 applied: LogIndex::new(status.raft_applied_index),
-                // Etcd has none that covers its whole state.
+                // etcd has no digest of its whole state.
                 digest: Digest::default(),
                 is_learner: status.is_learner,
-                // It has no such levels, and can do what the first one brought.
+                // etcd has no feature levels, and supports the operations of level 1.
                 feature_level: 1,
             })
         })

@@ -1,4 +1,4 @@
-//! The way to the cluster.
+//! The connection to the cluster, which fails over when its member has no leader.
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,18 +15,18 @@ use crate::auth::{AuthChannel, EtcdLogin};
 use crate::connector::MemberConnector;
 use crate::rpc::UnaryRequest;
 
-/// How often the member is asked whether it knows a leader, and how long it may know none before another
-/// one is tried: elections are shorter.
+/// The interval of leader checks. After [`LEADERLESS_MAX`] without a leader, which is longer than
+/// an election, another member is tried.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const LEADERLESS_MAX: Duration = Duration::from_secs(4);
 
 const LEADER_CHECK: TaskKind = TaskKind::long_running("etcd-member");
 
-/// A connection to one of the members, made when it is needed and again when it breaks.
+/// A connection to one member. It connects lazily, and reconnects after a failure.
 #[derive(Clone, Debug)]
 pub(crate) struct EtcdConnection {
     channel: watch::Receiver<AuthChannel>,
-    /// With what token the last [`Self::watch`] is opened.
+    /// The login and token used by the last [`Self::watch`].
     watch_login: Option<EtcdLogin>,
 }
 
@@ -48,7 +48,7 @@ impl EtcdConnection {
         LeaseClient::new(self.channel()).max_decoding_message_size(usize::MAX)
     }
 
-    /// For a watch, which is to be opened anew when [`Self::member_changed`] says so.
+    /// Returns a watch client. The watch must be reopened when [`Self::member_changed`] completes.
     pub(crate) fn watch(&mut self) -> WatchClient<AuthChannel> {
         let mut channel = self.channel.borrow_and_update().clone();
         channel.login = channel.login.as_ref().map(EtcdLogin::pin_token);
@@ -56,8 +56,8 @@ impl EtcdConnection {
         WatchClient::new(channel).max_decoding_message_size(usize::MAX)
     }
 
-    /// Has the next call get another token than the last watch, which was refused. Answers whether there
-    /// are any.
+    /// Discards the token with which the last watch was rejected, so that the next call logs in
+    /// again. Returns `false` if there is no login.
     pub(crate) fn renew_token(&self) -> bool {
         let channel = self.channel.borrow();
         let logins = channel.login.as_ref().zip(self.watch_login.as_ref());
@@ -68,17 +68,17 @@ impl EtcdConnection {
         self.channel.borrow().clone()
     }
 
-    /// Completes when another member is used than at the last [`Self::watch`].
+    /// Completes once the connection has switched members since the last [`Self::watch`].
     pub(crate) async fn member_changed(&mut self) {
         if self.channel.changed().await.is_err() {
-            // Nobody looks any more, since the store's tasks are ending.
+            // The leader check has stopped, because the store is shutting down.
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// Leaves a member that has lost the others: it accepts connections and holds watches that never see
-/// anything.
+/// Switches away from a member that has lost its quorum. Such a member still accepts connections,
+/// but its watches get no events.
 async fn fail_over_when_leaderless(
     connector: MemberConnector,
     current: watch::Sender<AuthChannel>,
@@ -92,19 +92,19 @@ async fn fail_over_when_leaderless(
         }
         let channel = current.borrow().clone();
         let status = channel.unary(StatusRequest {}).await;
-        // Without an answer the connection breaks, and the next one is made to another member.
+        // An unresponsive member needs no handling here: its connection breaks, and the next one
+        // goes to another member.
         if !connector.has_multiple_endpoints() || status.map_or(true, |status| status.leader != 0) {
             leaderless_since = None;
         } else if leaderless_since.get_or_insert_with(Instant::now).elapsed() >= LEADERLESS_MAX {
-            tracing::debug!("this member of etcd knows no leader; the next one is tried");
+            tracing::debug!("etcd member has no leader; trying the next member");
             current.send_modify(|channel| channel.channel = connector.channel());
             leaderless_since = None;
         }
     }
 }
 
-/// What is answered to a call, without what comes with it. The [`AuthChannel`] sees to it that nobody waits for
-/// ever.
+/// Awaits a call and discards its metadata. [`AuthChannel`] enforces the timeouts.
 pub(crate) async fn into_message<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {
@@ -122,7 +122,7 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_rejections_renew_token_once() {
-        // Nobody is asked here.
+        // This test sends no requests.
         let user = EtcdCredentials { name: "guest".into(), password: "secret".into() };
         let connector = MemberConnector::new(
             SharedEndpoints::from_addresses(["127.0.0.1:1"]),
@@ -139,7 +139,7 @@ mod tests {
         let second = token(&one);
         assert!(!Arc::ptr_eq(&first, &second));
         assert!(other.renew_token());
-        assert!(Arc::ptr_eq(&second, &token(&other)), "it was good");
+        assert!(Arc::ptr_eq(&second, &token(&other)), "the new token is kept");
         other.watch();
         assert!(other.renew_token());
         assert!(!Arc::ptr_eq(&second, &token(&other)));

@@ -1,7 +1,7 @@
-//! Which member of the cluster is spoken to: one at a time, and the next one when that fails.
+//! Connects to one member at a time, and fails over to the next.
 //!
-//! The gRPC library's own way with several members is to spread calls over all of them, where each that
-//! is away costs every call that it is given.
+//! tonic's own balancing spreads calls over all members, so an unavailable member would fail its
+//! share of the calls.
 
 use std::io;
 use std::sync::Arc;
@@ -24,26 +24,25 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::auth::{AuthChannel, EtcdCredentials, EtcdLogin};
 
-/// How long one member may take for TLS: three ways there and back, and more than half a second each where a
-/// satellite is between.
+/// Allows for three round trips over a satellite link, at more than half a second each.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often the member is asked for a sign of life while somebody waits for it, and how long that may
-/// take. Etcd hangs up on those who ask more than once in five seconds.
+/// The interval of keep-alive pings while calls are in flight. etcd disconnects clients that ping
+/// more than once in five seconds.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The members' addresses as `host:port`, and whose turn it is. Clones take turns together.
+/// Dials the members in round-robin order. Clones share the position.
 #[derive(Clone)]
 pub(crate) struct MemberConnector {
     endpoints: SharedEndpoints,
     next: Arc<AtomicUsize>,
     tls: Option<TlsConnector>,
-    /// In whose name a learned member is asked for its cluster.
+    /// The credentials, which are also used to check a discovered member's cluster id.
     user: Option<EtcdCredentials>,
 }
 
-/// A connection, encrypted or not.
+/// A TCP or TLS stream.
 pub(crate) trait MemberStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> MemberStream for T {}
@@ -61,20 +60,20 @@ impl MemberConnector {
         self.endpoints.addresses().len() > 1
     }
 
-    /// A new connection, which is made when it is needed.
+    /// Returns a new channel that connects and logs in lazily.
     pub(crate) fn auth_channel(&self) -> AuthChannel {
         AuthChannel { channel: self.channel(), login: self.user.clone().map(EtcdLogin::new) }
     }
 
     pub(crate) fn channel(&self) -> Channel {
-        // Who it is, the members decide: this name only stands in the requests.
+        // The connector chooses the address. This name only appears in requests.
         Endpoint::from_static("http://etcd")
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .connect_with_connector_lazy(self.clone())
     }
 
-    /// Connects to the first one that accepts, beginning behind the one that did so last.
+    /// Connects to the first available member, starting after the one used last.
     async fn dial(&self) -> io::Result<Box<dyn MemberStream>> {
         let addresses = self.endpoints.addresses();
         let first = self.next.load(Ordering::Relaxed);
@@ -100,7 +99,7 @@ impl MemberConnector {
             self.check_cluster(address, *cluster).await?;
         }
         let stream = synod_dial::connect(address).await?;
-        // Calls are small and somebody waits for each.
+        // Calls are small and latency-sensitive.
         stream.set_nodelay(true)?;
         let peer = stream.peer_addr()?;
         let stream: Box<dyn MemberStream> = match &self.tls {
@@ -114,7 +113,8 @@ impl MemberConnector {
         Ok(stream)
     }
 
-    /// Asks on a connection of its own, since etcd names its cluster only in answers.
+    /// Checks a member's cluster id. This takes a request on a separate connection, because etcd
+    /// reports the id only in responses.
     async fn check_cluster(&self, address: &str, expected: ClusterId) -> io::Result<()> {
         let single = Self {
             endpoints: SharedEndpoints::from_addresses([address]),
@@ -130,7 +130,7 @@ impl MemberConnector {
     }
 }
 
-/// The host in `host:port`, as a certificate names it.
+/// Returns the TLS server name for `host:port`.
 fn host(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();

@@ -1,4 +1,5 @@
-//! Between the store's words and etcd's: numbers change their sign, keys their beginning.
+//! Conversions between store types and etcd's messages, which use signed integers and prefixed
+//! keys.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use synod_store::{
     SortDirection, SortTarget,
 };
 
-/// Where the keyspace lies among etcd's keys.
+/// The prefix under which the keyspace is stored in etcd.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyPrefix(Vec<u8>);
 
@@ -26,7 +27,7 @@ impl KeyPrefix {
         [&self.0, key].concat()
     }
 
-    /// The first key and the end of a range; no end for a single key.
+    /// Returns etcd's `key` and `range_end` for a range. The end is empty for a single key.
     pub(crate) fn range(&self, range: &KeyRange) -> (Vec<u8>, Vec<u8>) {
         match range {
             KeyRange::From(start) => (self.key(start), self.end()),
@@ -35,16 +36,16 @@ impl KeyPrefix {
         }
     }
 
-    /// The key behind all of the keyspace.
+    /// Returns the exclusive end of the keyspace.
     fn end(&self) -> Vec<u8> {
         match KeyRange::prefix(&self.0[..]) {
             KeyRange::Span(_, end) => end.to_vec(),
-            // To etcd a single zero byte means no end.
+            // In etcd, a single zero byte means unbounded.
             _ => vec![0],
         }
     }
 
-    /// The key in the keyspace, if it is of it.
+    /// Removes the prefix from `key`. Returns `None` for a key outside the keyspace.
     pub(crate) fn strip<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
         key.strip_prefix(&self.0[..]).filter(|key| !key.is_empty())
     }
@@ -60,7 +61,8 @@ impl KeyPrefix {
         })
     }
 
-    /// The event of these bytes. Etcd has one log, in which its revisions are the places.
+    /// Decodes an event. etcd has a single revision sequence, so the revision serves as the log
+    /// index.
     pub(crate) fn event(&self, bytes: &[u8]) -> Result<Arc<Event>, DecodeError> {
         let event = mvccpb::Event::decode(bytes)?;
         let kv = self.key_value(&event.kv.unwrap_or_default());
@@ -82,7 +84,7 @@ impl KeyPrefix {
             sort_order: sort_order.into(),
             sort_target: sort_target.into(),
             keys_only: request.keys_only,
-            // Etcd takes no limit for none at all.
+            // etcd treats a limit of 0 as unlimited.
             count_only: request.count_only || request.limit == Some(0),
             min_mod_revision: bound(filter.min_mod),
             max_mod_revision: bound(filter.max_mod),
@@ -92,7 +94,7 @@ impl KeyPrefix {
         }
     }
 
-    /// What was found, when the cluster was at `at` unless the answer says more.
+    /// Converts a range response. Its revision is the header's, but at least `min_revision`.
     pub(crate) fn range_response(&self, response: &Found, min_revision: Revision) -> RangeResponse {
         let header_revision =
             response.header.as_ref().map_or(Revision::ZERO, |h| revision(h.revision));
@@ -105,7 +107,7 @@ impl KeyPrefix {
     }
 }
 
-/// Only one keyspace is here.
+/// Rejects every keyspace except `SYNOD`.
 pub(crate) fn check_keyspace(keyspace: KeyspaceId) -> Result<(), Refusal> {
     if keyspace == SYNOD { Ok(()) } else { Err(Refusal::UnknownKeyspace(keyspace)) }
 }
@@ -140,12 +142,12 @@ pub(crate) fn revision(number: i64) -> Revision {
     Revision::new(unsigned(number))
 }
 
-/// Etcd's counts are never negative.
+/// Converts one of etcd's counts, which are never negative.
 pub(crate) fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or_default()
 }
 
-/// An id is a name: its sign means nothing.
+/// Converts a lease id. Ids are opaque, so the sign has no meaning.
 pub(crate) fn lease_number(lease: LeaseId) -> i64 {
     lease.get().cast_signed()
 }

@@ -1,4 +1,4 @@
-//! What etcd's errors mean. It tells them apart by their texts, which clients in many languages rely on.
+//! Classifies etcd's errors by their texts, which are stable because many clients match them.
 
 use std::error::Error as Cause;
 use std::iter::successors;
@@ -7,19 +7,20 @@ use synod_keyspace::Error as Refusal;
 use synod_store::Error;
 use tonic::{Code, ConnectError, Status};
 
-/// Bytes of a request that etcd takes unless it is told otherwise, and how many more gRPC reads before it
-/// refuses.
+/// etcd's default request size limit. gRPC reads up to [`REQUEST_OVERHEAD`] more bytes before it
+/// rejects a message.
 const REQUEST_BYTES_MAX: usize = 3 << 19;
 const REQUEST_OVERHEAD: usize = 512 << 10;
 
-/// What was asked, and so what a lost answer leaves open.
+/// Determines the error for a lost response: only a write has an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallKind {
     Read,
     Write,
 }
 
-/// An error of etcd's. Those with a name of their own need more than their text to be told.
+/// A classified etcd error. The specific variants need context from the caller to become a store
+/// error.
 #[derive(Clone, Debug)]
 pub(crate) enum EtcdError {
     Compacted,
@@ -29,7 +30,7 @@ pub(crate) enum EtcdError {
     LeaseExists,
     LeaseNotFound,
     Other(Error),
-    /// The request was refused for its length, with the most that is taken where that is told.
+    /// Holds the size limit, if etcd reported it.
     TooLarge(Option<usize>),
 }
 
@@ -49,7 +50,7 @@ impl EtcdError {
             _ if is_grpc_size_error(text) => Self::TooLarge(parse_size_limit(text)),
             _ if is_connect_error(status) => Self::Other(Error::Unreachable { reason: reason() }),
             _ if is_auth_error(status) => Self::Other(Error::Denied { reason: reason() }),
-            // Refused before anything was done.
+            // The request was rejected before it had any effect.
             _ if is_rejection(status.code()) => Self::Other(Error::Unsupported {
                 feature: format!("this request ({})", reason()).into(),
             }),
@@ -61,7 +62,7 @@ impl EtcdError {
     }
 }
 
-/// What etcd says, where nothing needs to be added.
+/// Converts an etcd error without adding context.
 pub(crate) fn store_error(kind: CallKind, status: &Status) -> Error {
     match EtcdError::new(kind, status) {
         EtcdError::KeyNotFound => Refusal::KeyNotFound.into(),
@@ -77,31 +78,31 @@ pub(crate) fn store_error(kind: CallKind, status: &Status) -> Error {
     }
 }
 
-/// That a request of `len` bytes is longer than is taken. Where the limit is not told, it is the usual one,
-/// unless that would have had room.
+/// Returns the error for an oversized request of `len` bytes. If etcd reported no limit, its
+/// default is assumed.
 pub(crate) fn too_large(len: usize, max: Option<usize>) -> Error {
     let max = max.unwrap_or(REQUEST_BYTES_MAX);
     Error::TooLarge { len: len.max(max + 1), max }
 }
 
-/// Whether gRPC refused a message for its length before anybody looked at it.
+/// Returns whether gRPC rejected a message for its size, before etcd processed it.
 fn is_grpc_size_error(text: &str) -> bool {
     text.contains("received message larger than max")
 }
 
-/// What such a refusal tells of the longest request that is taken.
+/// Derives etcd's request size limit from gRPC's size error.
 fn parse_size_limit(text: &str) -> Option<usize> {
     let (_, max) = text.strip_suffix(')')?.rsplit_once(" vs. ")?;
     max.parse::<usize>().ok()?.checked_sub(REQUEST_OVERHEAD)
 }
 
-/// Whether no member even accepted the connection.
+/// Returns whether no member accepted the connection.
 fn is_connect_error(status: &Status) -> bool {
     let mut causes = successors(status.source(), |&error| error.source());
     causes.any(<dyn Cause>::is::<ConnectError>)
 }
 
-/// Whether the user may not do that, or there is none.
+/// Returns whether authentication or authorization failed.
 fn is_auth_error(status: &Status) -> bool {
     let is_unknown_user = matches!(
         status.message(),
@@ -145,7 +146,7 @@ mod tests {
 
     #[test]
     fn recognizes_oversized_request() {
-        // As etcd 3.5.1 with `--max-request-bytes 2000000` has it.
+        // Captured from etcd 3.5.1 with `--max-request-bytes 2000000`.
         let text = "grpc: received message larger than max (3000018 vs. 2524288)";
         let rejected = EtcdError::new(CallKind::Write, &Status::resource_exhausted(text));
         let EtcdError::TooLarge(max) = rejected else { panic!("{rejected:?}") };
@@ -153,7 +154,7 @@ mod tests {
             too_large(3_000_018, max),
             Error::TooLarge { len: 3_000_018, max: 2_000_000 }
         ));
-        // The same code also comes from HTTP/2, which has hung up.
+        // A closed HTTP/2 connection can produce the same code.
         let lost =
             EtcdError::new(CallKind::Write, &Status::resource_exhausted("h2: too many pings"));
         assert!(matches!(lost, EtcdError::Other(Error::Unknown { .. })), "{lost:?}");
@@ -161,7 +162,7 @@ mod tests {
 
     #[tokio::test]
     async fn unsent_write_is_unreachable() {
-        // Nobody listens on port 1.
+        // Nothing listens on port 1.
         let connector =
             MemberConnector::new(SharedEndpoints::from_addresses(["127.0.0.1:1"]), None, None);
         let connection = EtcdConnection::new(connector, &Tasks::new());

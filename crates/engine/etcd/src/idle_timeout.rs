@@ -1,5 +1,5 @@
-//! How long an answer is waited for: as long as it comes, and not much longer when nothing does. Many keys
-//! over a slow link may take minutes.
+//! Times out calls only when no data arrives, because a large range over a slow link may take
+//! minutes.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,13 +12,15 @@ use tonic::body::Body;
 use tonic::codegen::StdError;
 use tonic::codegen::http::Response;
 
-/// How long a member may say nothing: longer than etcd itself waits for a quorum.
+/// Longer than etcd's own timeout for reaching a quorum.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of a request per second on the slowest link that is waited for. What has left is not told.
+/// The slowest supported upload rate, in bytes per second. Upload progress cannot be observed, so
+/// the time is estimated.
 const REQUEST_RATE_MIN: u64 = 32 << 10;
 
-/// Waits for the answer to a request of so many bytes, and limits the pauses in what follows.
+/// Awaits a response, with extra time to send `request_len` bytes. Then applies [`IDLE_TIMEOUT`] to
+/// each frame of the body.
 pub(crate) async fn enforce(
     request_len: usize,
     call: impl Future<Output = Result<Response<Body>, StdError>>,
@@ -36,7 +38,7 @@ pub(crate) async fn enforce(
 }
 
 fn timed_out() -> Status {
-    Status::deadline_exceeded(format!("the member said nothing for {IDLE_TIMEOUT:?}"))
+    Status::deadline_exceeded(format!("no response from the member for {IDLE_TIMEOUT:?}"))
 }
 
 #[cfg(test)]
@@ -49,7 +51,7 @@ mod tests {
 
     use super::*;
 
-    /// A body of so many parts, each after such a pause.
+    /// Returns a body of `parts` frames, each sent after `delay`.
     fn slow_body(parts: u32, delay: Duration) -> Body {
         let frames = stream::unfold(0, move |sent| async move {
             sleep(delay).await;

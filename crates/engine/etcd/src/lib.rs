@@ -1,10 +1,10 @@
-//! An etcd cluster as a body of the store's port, for teams that run one already.
+//! A `Store` implementation backed by an existing etcd cluster.
 //!
-//! Keyspace [`SYNOD`](synod_store::SYNOD) lives below a prefix of etcd's keys, so that others may use
-//! the cluster, too. Its revisions are etcd's, which also advance for other people's keys: they
-//! increase, but not by one. What etcd can't do is refused by name: further keyspaces, suffixes made at
-//! apply, leases that leave their keys, bounded reads, and client sessions. Without the last, a write
-//! whose answer is lost has an unknown outcome. A compaction concerns all of etcd's keys.
+//! The keyspace [`SYNOD`](synod_store::SYNOD) is stored under a key prefix, so the cluster can be
+//! shared. Its revisions are etcd's, and have gaps where other keys changed. Features that etcd
+//! lacks return `Unsupported`: additional keyspaces, key suffixes generated at apply time, leases
+//! that detach their keys, bounded reads, and client sessions. Without sessions, a write whose
+//! response is lost has an unknown outcome. A compaction affects all of etcd's keys.
 
 mod auth;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The port, spoken to etcd.
+//! Implements `Store` with etcd's gRPC API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,40 +30,40 @@ use crate::rpc::UnaryRequest;
 use crate::txn;
 use crate::watch::WatchForwarder;
 
-/// Operations per list of a transaction that etcd takes unless it is told otherwise.
+/// etcd's default limit on the operations in one list of a transaction.
 const OPS_MAX: usize = 128;
 
-/// What a lease may live, in seconds.
+/// The valid lease TTLs.
 const TTL_SECONDS: std::ops::RangeInclusive<u64> = 1..=9_000_000_000;
 
-/// Batches that wait for a watcher. The rest waits at etcd.
+/// Batches buffered per watch. etcd holds back the rest.
 const WATCH_BATCHES: usize = 4;
 
 const WATCH_FORWARDER: TaskKind = TaskKind::transient("etcd-watch");
 
-/// Where etcd is, and what of it is ours.
+/// Options for [`EtcdStore::connect`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct EtcdStoreOptions {
-    /// Its members as `host:port`.
+    /// The members' addresses, as `host:port`.
     pub endpoints: SharedEndpoints,
-    /// What the keys begin with. Whoever uses the same prefix uses the same store.
+    /// The prefix of all keys. Clients with the same prefix share one store.
     pub prefix: String,
-    /// Where watches run as tasks.
+    /// The parent of the store's background tasks.
     pub tasks: Tasks,
-    /// How connections are encrypted, if they are.
+    /// `None` disables TLS.
     pub tls: Option<Arc<ClientConfig>>,
-    /// In whose name calls are made, where etcd asks for one.
+    /// The credentials to use if etcd requires authentication.
     pub user: Option<EtcdCredentials>,
-    /// A key that this user may read, whether it is there or not: what etcd answers with tells the newest
-    /// revision.
+    /// A key that is read to learn the newest revision. It need not exist, but the user must be
+    /// allowed to read it.
     pub probe_key: String,
-    /// Whether a member of a PBFT store will do, although its answers prove nothing.
+    /// Whether to accept a member of a PBFT store, whose etcd responses are unverified.
     pub allow_unverified: bool,
 }
 
 impl EtcdStoreOptions {
-    /// Keys below `synod/`, and a task tree of the store's own.
+    /// Returns options with the prefix `synod/` and a separate task tree.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             endpoints: SharedEndpoints::from_addresses(endpoints),
@@ -77,18 +77,18 @@ impl EtcdStoreOptions {
     }
 }
 
-/// What a cluster holds, and what it may.
+/// The size and quota of an etcd cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorageUsage {
     /// Bytes in use, history included.
     pub used: u64,
-    /// The most that there may be, where that is told: by etcd since 3.6.
+    /// The quota in bytes, which etcd reports since 3.6.
     pub quota: Option<u64>,
 }
 
-/// A store in an etcd cluster. Clones are the same store.
+/// A store in an etcd cluster. Clones share the connection.
 ///
-/// Cancel safety: as the port says.
+/// Cancel safety is as documented on [`Store`].
 #[derive(Clone, Debug)]
 pub struct EtcdStore {
     pub(crate) connection: EtcdConnection,
@@ -98,15 +98,15 @@ pub struct EtcdStore {
 }
 
 impl EtcdStore {
-    /// Connects, and asks the cluster for its newest revision to see whether it works. Each member is
-    /// tried, since one that accepts connections may still say nothing.
+    /// Connects, and checks the cluster with a read. The read is attempted once per member, because
+    /// a member may accept connections without responding.
     ///
     /// # Errors
-    /// When no member answers, or the cluster has no leader. [`Error::Unsupported`] when it is a PBFT
-    /// store, unless the options take that.
+    /// Fails if no member responds or the cluster has no leader. Fails with [`Error::Unsupported`]
+    /// for a PBFT store, unless `allow_unverified` is set.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn connect(options: EtcdStoreOptions) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let count = options.endpoints.addresses().len();
@@ -134,10 +134,10 @@ impl EtcdStore {
         })
     }
 
-    /// How full the cluster is.
+    /// Returns the cluster's size and quota.
     ///
     /// # Errors
-    /// When no member answers.
+    /// Fails if no member responds.
     pub async fn storage_usage(&self) -> Result<StorageUsage, Error> {
         let status = self.connection.unary(pb::StatusRequest {}).await;
         let status = status.map_err(|status| store_error(CallKind::Read, &status))?;
@@ -145,10 +145,10 @@ impl EtcdStore {
         Ok(StorageUsage { used: unsigned(status.db_size_in_use), quota })
     }
 
-    /// The newest revision, agreed by a quorum.
+    /// Returns the newest revision, with a linearizable read.
     ///
     /// # Errors
-    /// When no member answers, or the user may not read the probe.
+    /// Fails if no member responds, or the user may not read the probe key.
     pub async fn newest_revision(&self) -> Result<Revision, Error> {
         match self.connection.unary(self.probe_request()).await {
             Ok(response) => Ok(self.prefix.range_response(&response, Revision::ZERO).revision),
@@ -182,7 +182,7 @@ impl EtcdStore {
         }
     }
 
-    /// What etcd says of a revision, with the numbers that it leaves out.
+    /// Converts an error about a revision, and fetches the revision numbers that etcd's text omits.
     async fn revision_error(
         &self,
         kind: CallKind,
@@ -203,8 +203,8 @@ impl EtcdStore {
         }
     }
 
-    /// The compaction revision when `compacted` is gone. Etcd tells it only those who watch from before it,
-    /// so nobody hears of the first revision.
+    /// Returns the compaction revision, or `compacted` if it cannot be determined. etcd reports it
+    /// only to a watch that starts before it, so a compaction at revision 1 is never reported.
     async fn compaction_revision(&self, compacted: Revision) -> Result<Revision, Error> {
         let (sender, mut batches) = mpsc::channel(1);
         let mut forwarder = self.watch_forwarder(self.probe.clone(), Revision::new(1));
@@ -212,7 +212,7 @@ impl EtcdStore {
             forwarder.open().await.map_err(|status| store_error(CallKind::Read, &status))?;
         let first_batch = async {
             tokio::select! {
-                // When it ends, what it told is still to be read.
+                // The forwarder may have sent a batch just before it finished.
                 () = forwarder.run(responses, sender) => batches.try_recv().ok(),
                 batch = batches.recv() => batch,
             }
@@ -249,7 +249,7 @@ impl EtcdStore {
         }
     }
 
-    /// Which of the transaction's leases is gone.
+    /// Finds the transaction's missing lease, and returns the error for it.
     async fn missing_lease_error(&self, txn: &Txn) -> Error {
         let leases = txn::leases(txn);
         for lease in &leases {
@@ -257,11 +257,11 @@ impl EtcdStore {
                 return error;
             }
         }
-        // It was there again just now, or never was.
+        // All leases exist again by now, or the transaction has none.
         leases.first().map_or(Error::Busy, |lease| Refusal::LeaseNotFound(*lease).into())
     }
 
-    /// That etcd has no room, and how much it has used.
+    /// Returns `QuotaExceeded` with the current usage.
     async fn quota_error(&self) -> Error {
         let usage = self.storage_usage().await.unwrap_or(StorageUsage { used: 0, quota: None });
         let quota = usage.quota.unwrap_or(usage.used);
@@ -276,14 +276,14 @@ impl EtcdStore {
         let request = pb::LeaseTimeToLiveRequest { id: lease_number(id), keys };
         let result = self.connection.unary(request).await;
         let lease = result.map_err(|status| lease_error(CallKind::Read, &status, id))?;
-        // One whose time is over lives on until etcd has ended it, and then its keys go, too. Only what is
-        // gone was never granted any time.
+        // An expired lease and its keys exist until etcd revokes it. Only a missing lease has a
+        // granted TTL of zero.
         let is_gone = lease.ttl < 0 && lease.granted_ttl == 0;
         if is_gone { Err(Refusal::LeaseNotFound(id).into()) } else { Ok(lease) }
     }
 }
 
-/// What etcd says of a lease.
+/// Converts the error of a request for the lease `id`.
 fn lease_error(kind: CallKind, status: &Status, id: LeaseId) -> Error {
     match EtcdError::new(kind, status) {
         EtcdError::LeaseExists => Refusal::LeaseExists(id).into(),
@@ -321,7 +321,7 @@ impl Store for EtcdStore {
         _: u64,
     ) -> BoxFuture<'a, Result<KeyspaceId, Error>> {
         Box::pin(async move {
-            if name == "synod" { Ok(SYNOD) } else { unsupported("keyspaces beside `synod`") }
+            if name == "synod" { Ok(SYNOD) } else { unsupported("keyspaces other than `synod`") }
         })
     }
 
@@ -366,7 +366,7 @@ impl Store for EtcdStore {
     }
 
     fn stats(&self, _: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
-        Box::pin(async { unsupported("telling how full a keyspace is") })
+        Box::pin(async { unsupported("keyspace statistics") })
     }
 
     fn compact(
@@ -393,7 +393,7 @@ impl Store for EtcdStore {
     ) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
         Box::pin(async move {
             let is_short = ttl < Duration::from_secs(*TTL_SECONDS.start());
-            // Etcd counts whole seconds, of which a lease gets no less than it asked for.
+            // etcd's TTLs are whole seconds, so round up.
             let ttl_secs = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
             if is_short || !TTL_SECONDS.contains(&ttl_secs) {
                 return Err(Refusal::LeaseTtlOutOfRange.into());

@@ -1,4 +1,4 @@
-//! Transactions, there and back.
+//! Converts transactions to etcd's requests, and their responses back.
 
 use synod_base::{LeaseId, Revision};
 use synod_etcd_proto::etcdserverpb as pb;
@@ -12,7 +12,7 @@ use synod_store::{
 
 use crate::convert::{KeyPrefix, check_keyspace, lease_number, revision, signed, unsigned};
 
-/// The transaction in etcd's words. It must have been checked.
+/// Converts a transaction, which must have been validated.
 pub(crate) fn to_request(prefix: &KeyPrefix, txn: &Txn) -> Result<pb::TxnRequest, Error> {
     let ops =
         |ops: &[Op]| ops.iter().map(|op| convert_op(prefix, op)).collect::<Result<Vec<_>, Error>>();
@@ -49,7 +49,7 @@ fn convert_op(prefix: &KeyPrefix, op: &Op) -> Result<pb::RequestOp, Error> {
 fn convert_put(prefix: &KeyPrefix, put: &Put) -> Result<pb::PutRequest, Error> {
     check_keyspace(put.keyspace)?;
     if put.suffix.is_some() {
-        return Err(Error::Unsupported { feature: "suffixes made at apply".into() });
+        return Err(Error::Unsupported { feature: "generated key suffixes".into() });
     }
     let lease = match put.lease {
         LeaseChange::Clear | LeaseChange::Keep => 0,
@@ -57,7 +57,7 @@ fn convert_put(prefix: &KeyPrefix, put: &Put) -> Result<pb::PutRequest, Error> {
             lease_number(attach.lease)
         }
         LeaseChange::Set(_) => {
-            return Err(Error::Unsupported { feature: "leases that leave their keys".into() });
+            return Err(Error::Unsupported { feature: "leases that detach their keys".into() });
         }
     };
     let value = match &put.value {
@@ -78,7 +78,7 @@ fn convert_compare(prefix: &KeyPrefix, compare: &Compare) -> Result<pb::Compare,
     check_keyspace(compare.keyspace)?;
     let (key, range_end) = prefix.range(&compare.range);
     let (ordering, target, union) = match &compare.check {
-        // A key that is there was created at some revision.
+        // Every existing key has a nonzero create revision.
         KeyCheck::Absent => {
             (CompareOp::Equal, CompareTarget::Create, TargetUnion::CreateRevision(0))
         }
@@ -113,7 +113,7 @@ fn convert_compare(prefix: &KeyPrefix, compare: &Compare) -> Result<pb::Compare,
     })
 }
 
-/// What came of `txn`.
+/// Converts etcd's response to `txn`.
 pub(crate) fn from_response(
     prefix: &KeyPrefix,
     txn: &Txn,
@@ -126,7 +126,7 @@ pub(crate) fn from_response(
     converted
 }
 
-/// The answer, and whether anything was written.
+/// Converts a possibly nested response, and returns whether anything was written.
 fn convert_response(
     prefix: &KeyPrefix,
     txn: &Txn,
@@ -165,7 +165,7 @@ fn convert_response(
     (TxnResponse { succeeded: txn_response.succeeded, changed: Vec::new(), responses }, has_changed)
 }
 
-/// The leases that a transaction attaches keys to.
+/// Returns the leases that a transaction attaches keys to.
 pub(crate) fn leases(txn: &Txn) -> Vec<LeaseId> {
     let ops = txn.then.iter().chain(&txn.otherwise);
     let leases = ops.flat_map(|op| match op {

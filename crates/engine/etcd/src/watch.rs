@@ -1,4 +1,4 @@
-//! Watches. A stream that breaks is opened anew behind the last revision that was delivered.
+//! Forwards etcd's watch events. A broken stream is reopened after the last delivered revision.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::idle_timeout::IDLE_TIMEOUT;
 
 const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 
-/// A watch of etcd's, and where it goes on when its stream breaks.
+/// Forwards one watch to a channel, and tracks the revision at which to resume.
 pub(crate) struct WatchForwarder {
     pub(crate) connection: EtcdConnection,
     pub(crate) prefix: KeyPrefix,
@@ -30,7 +30,7 @@ impl WatchForwarder {
     /// Starts the watch. It is registered when this returns.
     pub(crate) async fn open(&mut self) -> Result<Streaming<WatchResponse>, Status> {
         match self.create().await {
-            // It says so, too, when the token is worth nothing any more.
+            // An expired token causes the same error, so retry once with a new token.
             Err(status) if is_rejection(&status) && self.connection.renew_token() => {
                 self.create().await
             }
@@ -45,12 +45,13 @@ impl WatchForwarder {
             range_end: range_end.into(),
             start_revision: signed(self.next_revision),
             prev_kv: true,
-            // Now and then it says how far it is, so that a long rest is no reason to start anew.
+            // Progress notifications advance the resume revision, so that an idle watch does not
+            // fall behind compaction.
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The watch lasts as long as the requests do.
+        // Keep the request stream open, because the watch ends with it.
         let requests = stream::iter([request]).chain(stream::pending());
         let mut client = self.connection.watch();
         let opened = async {
@@ -62,10 +63,10 @@ impl WatchForwarder {
             }
         };
         let opened = tokio::time::timeout(IDLE_TIMEOUT, opened).await;
-        opened.unwrap_or_else(|_| Err(Status::deadline_exceeded("the watch was not taken")))
+        opened.unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out creating the watch")))
     }
 
-    /// Delivers batches until the watcher is gone or the watch can't go on.
+    /// Delivers batches until the receiver is dropped or the watch fails.
     pub(crate) async fn run(
         mut self,
         mut responses: Streaming<WatchResponse>,
@@ -74,7 +75,7 @@ impl WatchForwarder {
         let mut delay = BACKOFF.min;
         loop {
             let response = tokio::select! {
-                // In this order, because a watcher that is gone wants nothing.
+                // Check for a dropped receiver first.
                 biased;
                 () = sender.closed() => return,
                 () = self.connection.member_changed() => Ok(None),
@@ -94,7 +95,7 @@ impl WatchForwarder {
                 _ => match self.reopen(&sender, &mut delay).await {
                     Some(Ok(reopened)) => responses = reopened,
                     Some(Err(status)) => {
-                        // A watcher that is gone wants nothing.
+                        // The receiver may have been dropped.
                         let _ = sender.send(Err(store_error(CallKind::Read, &status))).await;
                         return;
                     }
@@ -104,7 +105,7 @@ impl WatchForwarder {
         }
     }
 
-    /// Whether the watch was ended for its token, maybe: a new one will show.
+    /// Renews the token and returns `true` if the watch may have been cancelled because of it.
     fn renew_token_if_cancelled(&self, response: &WatchResponse) -> bool {
         response.canceled && response.compact_revision == 0 && self.connection.renew_token()
     }
@@ -125,12 +126,12 @@ impl WatchForwarder {
         let events: Vec<_> = match events.collect() {
             Ok(events) => events,
             Err(error) => {
-                let reason = format!("etcd sent an event that can't be read: {error}");
+                let reason = format!("etcd sent an invalid event: {error}");
                 return Some(Err(Error::Unknown { reason }));
             }
         };
         let Some(last) = events.last() else {
-            // Everything up to here was sent, and the watch waits for what comes.
+            // This is a progress notification: all events up to its revision have been sent.
             let progress =
                 response.header.as_ref().map_or(Revision::ZERO, |h| revision(h.revision));
             self.next_revision = self.next_revision.max(progress.next());
@@ -141,7 +142,7 @@ impl WatchForwarder {
         Some(Ok(WatchBatch { events, revision }))
     }
 
-    /// Tries until etcd takes or refuses the watch, or the watcher is gone.
+    /// Retries until etcd accepts or rejects the watch. Returns `None` if the receiver is dropped.
     async fn reopen(
         &mut self,
         sender: &mpsc::Sender<Result<WatchBatch, Error>>,
@@ -157,13 +158,13 @@ impl WatchForwarder {
             match self.open().await {
                 Ok(responses) => return Some(Ok(responses)),
                 Err(status) if is_rejection(&status) => return Some(Err(status)),
-                Err(error) => tracing::debug!(%error, "a watch of etcd waits for a connection"),
+                Err(error) => tracing::debug!(%error, "failed to reopen an etcd watch; retrying"),
             }
         }
     }
 }
 
-/// Whether etcd does not want whoever asks, as against being away.
+/// Returns whether etcd rejected the request, as opposed to being unavailable.
 fn is_rejection(status: &Status) -> bool {
     matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated)
 }

@@ -1,4 +1,4 @@
-//! The store against a real etcd, if there is one: the port's conformance suite, and members that fail.
+//! Runs the conformance suite and failover tests against a real etcd, if one is installed.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -24,19 +24,19 @@ use synod_store::{
 use synod_testkit::conformance;
 use tonic::transport::{Channel, Endpoint};
 
-/// Ports are chosen before etcd takes them, so that somebody else may be faster.
+/// Ports are chosen before etcd binds them, so another process may take them first.
 const START_ATTEMPTS: usize = 5;
 
-/// The pause before a program that is just starting is asked again.
+/// The delay between connection attempts while etcd starts.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The longest that any awaited event may take on a busy machine.
+/// Long enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Watches that are opened at once.
 const WATCHES: usize = 20;
 
-/// An etcd of one member in a directory of its own.
+/// A single-member etcd in a temporary directory.
 struct EtcdTestProcess {
     process: Child,
     address: String,
@@ -59,7 +59,7 @@ impl EtcdTestProcess {
                 return (etcd, store);
             }
         }
-        panic!("{} does not start", program.display());
+        panic!("{} failed to start", program.display());
     }
 
     fn spawn(program: &Path) -> Self {
@@ -73,7 +73,7 @@ impl EtcdTestProcess {
             .args(["--listen-peer-urls", &url(&peer), "--initial-advertise-peer-urls", &url(&peer)])
             .args(["--initial-cluster", &format!("default={}", url(&peer))])
             .args(["--log-level", "error", "--unsafe-no-fsync"])
-            // It leads a tenth of a second after its start, not a whole one.
+            // Elect the leader after 100 ms instead of a second.
             .args(["--heartbeat-interval", "10", "--election-timeout", "100"])
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -82,7 +82,7 @@ impl EtcdTestProcess {
         Self { process, address: client, _directory: directory }
     }
 
-    /// Lets another member into the cluster that never comes, without which there is no quorum.
+    /// Breaks the quorum by adding a member that never starts.
     async fn lose_quorum(&self) {
         let channel = Endpoint::from_shared(format!("http://{}", self.address)).unwrap();
         let peer_urls = vec!["http://127.0.0.1:1".to_owned()];
@@ -95,7 +95,7 @@ impl EtcdTestProcess {
         AuthClient::new(endpoint.connect_lazy())
     }
 
-    /// Makes a root, whom nobody is asked for yet.
+    /// Adds the root user, without enabling authentication.
     async fn add_root(&self) -> EtcdCredentials {
         let (name, password) = ("root".to_owned(), "secret".to_owned());
         let user = EtcdCredentials { name: name.clone(), password: password.clone() };
@@ -106,7 +106,7 @@ impl EtcdTestProcess {
         user
     }
 
-    /// Ends every token of the user's, as a new password does, also when it is the same again.
+    /// Invalidates the user's tokens by setting the same password again.
     async fn invalidate_tokens(&self, EtcdCredentials { name, password }: EtcdCredentials) {
         let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
         let token = self.auth_client().authenticate(login).await.unwrap().into_inner().token;
@@ -116,7 +116,7 @@ impl EtcdTestProcess {
         self.auth_client().user_change_password(change).await.unwrap();
     }
 
-    /// How often it was given a password.
+    /// Returns the number of `Authenticate` calls.
     fn login_count(&self) -> u64 {
         let mut metrics = TcpStream::connect(&self.address).unwrap();
         metrics.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
@@ -127,7 +127,7 @@ impl EtcdTestProcess {
         line.rsplit_once(' ').unwrap().1.parse().unwrap()
     }
 
-    /// Tries until etcd answers; none when it has ended.
+    /// Retries until etcd responds. Returns `None` if the process has exited.
     async fn connect(&mut self, options: EtcdStoreOptions) -> Option<EtcdStore> {
         while let Ok(None) = self.process.try_wait() {
             if let Ok(store) = EtcdStore::connect(options.clone()).await {
@@ -139,7 +139,8 @@ impl EtcdTestProcess {
     }
 }
 
-/// The program in `SYNOD_ETCD`, or `etcd` on the path. Without one it says that the test is skipped.
+/// Returns `$SYNOD_ETCD`, or `etcd` from `PATH`. If there is neither, prints that the test is
+/// skipped.
 fn find_etcd() -> Option<PathBuf> {
     if let Some(program) = env::var_os("SYNOD_ETCD") {
         return Some(program.into());
@@ -148,7 +149,7 @@ fn find_etcd() -> Option<PathBuf> {
     let mut programs = env::split_paths(&path).map(|directory| directory.join("etcd"));
     let program = programs.find(|etcd| etcd.is_file());
     if program.is_none() {
-        // Not by a macro, whose words are kept back when a test passes.
+        // The test harness would capture the output of `eprintln!`.
         let skipped = "\nSKIPPED: no etcd to test against; name one in SYNOD_ETCD\n\n";
         io::stderr().write_all(skipped.as_bytes()).unwrap();
     }
@@ -163,7 +164,7 @@ async fn passes_conformance_suite() {
         let (running, program) = (Arc::clone(&running), program.clone());
         async move {
             let (etcd, store) = EtcdTestProcess::start(&program).await;
-            // The one before is done with.
+            // This stops the previous case's etcd.
             *running.lock().unwrap() = Some(etcd);
             let store: Arc<dyn Store> = Arc::new(store);
             store
@@ -188,7 +189,7 @@ async fn retries_with_new_token() {
     put(&store, "key").await.unwrap();
 }
 
-/// On one thread, so that all are sent before the first one is refused.
+/// Runs on one thread, so that all watches are sent before the first is rejected.
 #[tokio::test]
 async fn concurrent_rejected_watches_log_in_once() {
     let Some(program) = find_etcd() else { return };
@@ -211,7 +212,7 @@ async fn concurrent_rejected_watches_log_in_once() {
 async fn skips_unresponsive_member() {
     let Some(program) = find_etcd() else { return };
     let (etcd, _) = EtcdTestProcess::start(&program).await;
-    // Connections wait here for somebody to accept them.
+    // This listener never accepts its connections.
     let silent = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let members = [silent.local_addr().unwrap().to_string(), etcd.address.clone()];
     let store = EtcdStore::connect(EtcdStoreOptions::new(members)).await.unwrap();
@@ -221,7 +222,8 @@ async fn skips_unresponsive_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn fails_over_from_member_without_quorum() {
     let Some(program) = find_etcd() else { return };
-    // Two clusters, so that one can fail alone. Their revisions are the same: a watch goes on there.
+    // Two separate clusters stand in for two members, so that one can fail alone. Their revisions
+    // match, so the watch can resume on the second.
     let (first, _) = EtcdTestProcess::start(&program).await;
     let (second, direct) = EtcdTestProcess::start(&program).await;
     let both = EtcdStoreOptions::new([first.address.clone(), second.address.clone()]);
@@ -233,7 +235,7 @@ async fn fails_over_from_member_without_quorum() {
         while put(&store, "key").await.is_err() {}
         watch.next().await.unwrap()
     };
-    let batch = tokio::time::timeout(TIMEOUT, moved).await.expect("the second one is used");
+    let batch = tokio::time::timeout(TIMEOUT, moved).await.expect("the store fails over");
     assert_eq!(&batch.events[0].kv.key[..], b"key");
     let key = RangeRequest::new(SYNOD, KeyRange::key("key"));
     assert_eq!(direct.range(key, Consistency::Linearizable).await.unwrap().count, 1);
@@ -252,7 +254,7 @@ async fn lease_exists_until_etcd_revokes_it() {
         }
     };
     assert!(matches!(end, Error::Rejected(Refusal::LeaseNotFound(_))), "{end}");
-    assert!(remaining.contains(&Duration::ZERO), "its last second is one, too");
+    assert!(remaining.contains(&Duration::ZERO), "the lease exists during its last second");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,7 @@
 //! The messages and services of the etcd v3 API, generated from the files in `proto/`.
 //!
-//! The generated code is committed, so that building Synod takes no protobuf compiler. A test
-//! generates it anew and fails when it differs; with `SYNOD_REWRITE` set, it writes it instead.
+//! The generated code is committed, so building Synod needs no protobuf compiler. A test
+//! regenerates it and fails if it differs. With `SYNOD_REWRITE` set, the test updates it instead.
 
 macro_rules! generated {
     ($($(#[$doc:meta])* $name:ident = $file:literal;)+) => {
@@ -23,9 +23,9 @@ macro_rules! generated {
 generated! {
     /// Users, roles and permissions.
     authpb = "authpb";
-    /// The API itself.
+    /// The KV, Watch, Lease, Cluster, Maintenance and Auth services.
     etcdserverpb = "etcdserverpb";
-    /// gRPC's own health check.
+    /// The standard gRPC health service.
     health = "grpc.health.v1";
     /// Keys, values and events.
     mvccpb = "mvccpb";
@@ -35,10 +35,10 @@ generated! {
     v3lockpb = "v3lockpb";
 }
 
-/// All messages and services as a `google.protobuf.FileDescriptorSet`, for those who translate them
-/// to something else than gRPC's bytes.
+/// All messages and services as a `google.protobuf.FileDescriptorSet`, for conversion to other
+/// formats such as JSON.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 
-/// The header, with the value `no`, on every response of a member of a PBFT store. One member's answer
-/// proves nothing there.
+/// A header that PBFT members set to `no` on every response, because a single member's response
+/// cannot be trusted.
 pub const VERIFIED_HEADER: &str = "synod-verified";

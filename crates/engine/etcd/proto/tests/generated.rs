@@ -1,4 +1,4 @@
-//! The committed code is what the protos say.
+//! Checks that the committed code matches the proto files.
 
 use std::path::Path;
 use std::{env, fs};
@@ -36,7 +36,7 @@ fn generate(protos: &Path, out: &Path) {
     .unwrap();
     tonic_prost_build::configure()
         .bytes(".")
-        // Servers answer by path, see `synod-etcd`.
+        // `synod-etcd` routes by path, and needs no generated servers.
         .build_server(false)
         .build_transport(false)
         .out_dir(out)
@@ -44,7 +44,8 @@ fn generate(protos: &Path, out: &Path) {
         .unwrap();
 }
 
-/// The descriptors without comments, and with the events of a watch as the messages they are.
+/// Strips the descriptors' comments, and declares `WatchResponse.events` as messages instead of
+/// bytes.
 fn runtime_descriptors(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
     descriptors.file.iter_mut().for_each(|file| file.source_code_info = None);
     let messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
