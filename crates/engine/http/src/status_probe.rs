@@ -10,7 +10,7 @@ use synod_task::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How many bytes to read in search of the status line, and again for the body.
+/// The maximum number of bytes to read for the status line, and again for the body.
 const READ_BYTES_MAX: usize = 4096;
 
 /// A response whose status line has been read.
