@@ -1,7 +1,7 @@
-//! Where the other members are reached, kept beside the log.
+//! Persists the peers' addresses in a file beside the log.
 //!
-//! The store says it too. But after a power cut of all members, nobody knows which entries of the
-//! log are committed before a leader is elected, and for that they must reach each other.
+//! The store also holds them. But after all members lose power, none knows which entries are
+//! committed until a leader is elected, and the election needs the addresses.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,20 +23,20 @@ pub(crate) struct AddressFile(PathBuf);
 
 pub(crate) type KnownPeers = BTreeMap<MemberId, KnownPeer>;
 
-/// What is noted of a member.
+/// A member's last known name and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KnownPeer {
-    /// Empty until the store has told it.
+    /// Empty until it is read from the store.
     pub(crate) name: String,
     pub(crate) peer_urls: Vec<String>,
-    /// Where the operator has said that it is no more. The store goes on naming these URLs until the member itself
-    /// has had a quorum to correct them.
+    /// URLs that the operator has replaced. The store still lists them until the member has a
+    /// quorum to update its record.
     pub(crate) former_urls: Vec<String>,
-    /// The last `member update` of it that was seen.
+    /// The revision of the last `member update` seen for this member.
     pub(crate) updated: Option<u64>,
 }
 
-/// A [`KnownPeer`] in the file.
+/// The stored form of a [`KnownPeer`].
 #[derive(Serialize, Deserialize)]
 struct StoredPeer {
     id: String,
@@ -50,14 +50,15 @@ struct StoredPeer {
 }
 
 impl KnownPeer {
-    /// Takes the operator's word for where the member is.
+    /// Replaces the URLs at the operator's request.
     pub(crate) fn move_to(&mut self, urls: Vec<String>) {
         self.former_urls.append(&mut self.peer_urls);
         self.former_urls.retain(|former| !urls.iter().any(|url| is_same_address(url, former)));
         self.peer_urls = urls;
     }
 
-    /// Takes the store's word, unless the operator has said that it is out of date, and has not repeated it since.
+    /// Applies the store's record. Ignores URLs that the operator has replaced, unless a later
+    /// `member update` set them again.
     pub(crate) fn apply_record(&mut self, record: &MemberRecord) {
         if !record.name.is_empty() {
             self.name.clone_from(&record.name);
@@ -77,7 +78,7 @@ impl AddressFile {
         Self(data_dir.join(FILE_NAME))
     }
 
-    /// The addresses written last, if any.
+    /// Returns the stored addresses, or `None` if the file does not exist.
     pub(crate) fn read(&self) -> io::Result<Option<PeerAddresses>> {
         Ok(self.read_peers()?.as_ref().map(addresses))
     }
@@ -95,7 +96,8 @@ impl AddressFile {
         let entries: Vec<StoredPeer> = serde_json::from_slice(&text)?;
         let peer = |StoredPeer { id, name, peer_urls, former_urls, updated }| {
             let member = u64::from_str_radix(&id, 16);
-            let member = member.map_err(|_| io::Error::other(format!("{id:?} is no member")))?;
+            let member =
+                member.map_err(|_| io::Error::other(format!("invalid member id {id:?}")))?;
             Ok((MemberId::new(member), KnownPeer { name, peer_urls, former_urls, updated }))
         };
         entries.into_iter().map(peer).collect::<io::Result<_>>().map(Some)
@@ -107,7 +109,7 @@ impl AddressFile {
             StoredPeer { id: id.to_string(), name, peer_urls, former_urls, updated }
         };
         let entries: Vec<StoredPeer> = peers.iter().map(to_stored).collect();
-        let text = serde_json::to_vec_pretty(&entries).expect("strings become JSON");
+        let text = serde_json::to_vec_pretty(&entries).expect("peers serialize to JSON");
         replace(&self.0, &text, Durability::Durable)
     }
 }
@@ -116,7 +118,7 @@ pub(crate) fn addresses(peers: &KnownPeers) -> PeerAddresses {
     peers.iter().map(|(id, peer)| (*id, peer.peer_urls.clone())).collect()
 }
 
-/// Members of which only the addresses are known.
+/// Creates unnamed peers from their addresses.
 pub(crate) fn peers(addresses: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> KnownPeers {
     let peer = |(id, peer_urls)| (id, KnownPeer { peer_urls, ..KnownPeer::default() });
     addresses.into_iter().map(peer).collect()

@@ -1,8 +1,9 @@
-//! The backups that a running member hands out.
+//! Streams backups from a running member.
 //!
-//! With a quorum a backup is a snapshot that the member cuts. Without one the member can't apply the end of its log,
-//! and after a restart none of it, although it may hold acknowledged writes. So it reads its own directory as
-//! `--force-new-cluster` would, and holds a second state in memory meanwhile.
+//! With a quorum, a backup is a fresh snapshot. Without one, the member cannot apply the tail of
+//! its log (after a restart, any of it), although the log may hold acknowledged writes. It then
+//! reads its own directory as `--force-new-cluster` would, and temporarily holds a second copy of
+//! the state in memory.
 
 use std::fs::File;
 use std::io;
@@ -23,15 +24,13 @@ use crate::roster::MemberRoster;
 use crate::salvage::salvage;
 use crate::store::MemberStore;
 
-/// How long a quorum may take to answer: enough for an election or two.
+/// Long enough for an election or two.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bytes of a snapshot handed out at a time.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Parts read ahead.
 const READ_AHEAD_CHUNKS: usize = 4;
 
-/// Hands out a snapshot. Nobody loses anything with it but who reads.
+/// Streams a snapshot. A failure affects only its reader.
 const SNAPSHOT_TASK: TaskKind = TaskKind::transient("snapshot");
 
 #[derive(Clone)]
@@ -42,7 +41,8 @@ pub(crate) struct BackupSource {
 }
 
 impl BackupSource {
-    /// When this answers `None`, the member has applied all that was acknowledged before.
+    /// Returns the end of the log if no quorum responds. `None` means that the member has applied
+    /// every write acknowledged before the call.
     pub(crate) async fn log_end_without_quorum(&self) -> Result<Option<LogPosition>, Error> {
         let view = self.leader.view().await?;
         if view.membership.is_only_voter(view.status.id) {
@@ -58,7 +58,7 @@ impl BackupSource {
         }
     }
 
-    /// A snapshot of what the member has applied.
+    /// Streams a snapshot of the applied state.
     pub(crate) async fn stream_applied(&self) -> Result<SnapshotStream, Error> {
         let files = self.take_snapshot().await?;
         let len = files.iter().map(|(_, len)| len).sum();
@@ -67,10 +67,11 @@ impl BackupSource {
         Ok(SnapshotStream { len, parts })
     }
 
-    /// A snapshot of the state after the last entry of the log.
+    /// Streams a snapshot of the state after the last entry of the log.
     pub(crate) async fn stream_with_log(&self) -> Result<SnapshotStream, Error> {
         let (path, (stream_sender, stream)) = (self.data_dir.clone(), oneshot::channel());
-        // A reader that stalls keeps this thread waiting, and the runtime would wait for one of its own at its end.
+        // Not `spawn_blocking`: a stalled reader blocks this thread, and the runtime waits for its
+        // own threads at shutdown.
         let thread = std::thread::Builder::new().name("synod-backup".into());
         thread
             .spawn(move || stream_salvaged_state(&path, stream_sender))
@@ -78,8 +79,8 @@ impl BackupSource {
         stream.await.unwrap_or_else(|error| Err(read_error(&error)))
     }
 
-    /// Cuts a snapshot and opens its file, before a newer one takes its place, and those of the records that
-    /// belong to it. Answers also how much of each that is.
+    /// Takes a snapshot, and opens it and its record files before a newer snapshot replaces it.
+    /// Returns each file with the length to read.
     async fn take_snapshot(&self) -> Result<Vec<(File, u64)>, Error> {
         loop {
             let index = self.store.snapshot().await?;
@@ -105,7 +106,7 @@ impl BackupSource {
     }
 }
 
-/// Applies the log in `path`, and encodes the state for as long as somebody wants it.
+/// Applies the log in `path`, and streams the resulting state until the receiver is dropped.
 fn stream_salvaged_state(
     path: &Path,
     stream_sender: oneshot::Sender<Result<SnapshotStream, Error>>,
@@ -119,11 +120,11 @@ fn stream_salvaged_state(
         index = %report.last.index,
         uncertain = report.uncertain,
         damage = ?report.log_corruption,
-        "no quorum answers: a backup is made of this member's whole log, and later writes may be missing"
+        "no quorum: backing up this member's whole log; later writes may be missing"
     );
     let (len, file) = backup.into_file(synod_machine::MachineOptions::default());
     let (sender, parts) = mpsc::channel(READ_AHEAD_CHUNKS);
-    // If nobody waits any more, the first part finds that out.
+    // If the receiver is gone, sending the first chunk fails.
     let _ = stream_sender.send(Ok(SnapshotStream { len, parts }));
     for chunk in file {
         let chunk = chunk.map(Bytes::from).map_err(|error| read_error(&error));
@@ -134,7 +135,7 @@ fn stream_salvaged_state(
     }
 }
 
-/// Reads the files, one after the other, for as long as somebody wants them.
+/// Streams the files in order until the receiver is dropped.
 async fn stream_files(files: Vec<(File, u64)>, sender: mpsc::Sender<Result<Bytes, Error>>) {
     for (file, len) in files {
         if !stream_file(Arc::new(file), len, &sender).await {
@@ -143,7 +144,7 @@ async fn stream_files(files: Vec<(File, u64)>, sender: mpsc::Sender<Result<Bytes
     }
 }
 
-/// Answers whether it came to the end.
+/// Returns whether all `len` bytes were sent.
 async fn stream_file(
     file: Arc<File>,
     len: u64,
@@ -171,5 +172,5 @@ async fn stream_file(
 }
 
 fn read_error(error: &impl std::fmt::Display) -> Error {
-    Error::Unknown { reason: format!("the snapshot can't be read: {error}") }
+    Error::Unknown { reason: format!("failed to read the snapshot: {error}") }
 }

@@ -1,7 +1,7 @@
-//! What a member begins with, as long as its data directory is empty.
+//! The initial configuration of a member with an empty data directory.
 //!
-//! The members of a new cluster agree on who they are without talking: every id is derived from what
-//! all of them are told, the cluster's token and the members' peer URLs.
+//! The members of a new cluster agree on their ids without communicating: every id is derived from
+//! the cluster token and the peer URLs, which all members are given.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,10 +12,10 @@ use thiserror::Error as ThisError;
 
 use crate::url::check_url;
 
-/// Members and where each is reached.
+/// The peer URLs of each member.
 pub type PeerAddresses = Vec<(MemberId, Vec<String>)>;
 
-/// What a member begins with.
+/// The identity, membership and peer addresses that a new member starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterBootstrap {
     pub(crate) fresh: BootstrapConfig,
@@ -23,10 +23,10 @@ pub struct ClusterBootstrap {
 }
 
 impl ClusterBootstrap {
-    /// A cluster of its own.
+    /// Configures a single-member cluster with random ids.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// Fails if the system's random source is unavailable.
     pub fn single_member() -> io::Result<Self> {
         let (cluster, member) = (ClusterId::new(random_id()?), MemberId::new(random_id()?));
         let identity = StoreIdentity { cluster, member };
@@ -39,25 +39,25 @@ impl ClusterBootstrap {
         self.fresh.identity
     }
 
-    /// Where the members are reached.
     #[must_use]
     pub fn addresses(&self) -> &PeerAddresses {
         &self.addresses
     }
 
-    /// A member that was added to a running cluster, whose members are reached at `addresses`.
+    /// Configures a member that was added to a running cluster, whose members are reached at
+    /// `addresses`.
     #[must_use]
     pub fn joining(identity: StoreIdentity, addresses: PeerAddresses) -> Self {
         Self { fresh: BootstrapConfig { identity, membership: Membership::default() }, addresses }
     }
 }
 
-/// Any number but zero, which means nobody.
+/// Returns a random id other than zero, which means "no member".
 pub(crate) fn random_id() -> io::Result<u64> {
     synod_sys::random::bytes().map(|bytes| u64::from_le_bytes(bytes).max(1))
 }
 
-/// The members that a new cluster is to have, as each of them is told.
+/// The members of a new cluster, as given to each of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
     token: String,
@@ -65,34 +65,31 @@ pub struct InitialCluster {
     members: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// What is wrong with the description of a new cluster.
+/// An invalid description of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 #[non_exhaustive]
 pub enum InitialClusterError {
-    /// Something that is not `name=url`.
     #[error("{0:?} is not NAME=URL; members are written n1=http://10.0.0.1:2380,n2=...")]
     InvalidPair(String),
-    /// The member that is to be started is not among them.
+    /// The member to start is not listed.
     #[error("member {name:?} is not among the members of the new cluster: {known}")]
     UnknownMember {
         name: String,
-        /// Those that are.
+        /// The listed names, separated by commas.
         known: String,
     },
-    /// A URL that can't be one.
     #[error("{0}")]
     InvalidUrl(String),
-    /// Two members are reached at one place.
     #[error("{0} is given for two members")]
     DuplicateUrl(String),
 }
 
 impl InitialCluster {
-    /// Reads `n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380`; a name may come several times, once
-    /// for each of its URLs. The token tells apart clusters that have the same members.
+    /// Parses `n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380`. A name is repeated for each of its
+    /// URLs. The token distinguishes clusters that have the same members.
     ///
     /// # Errors
-    /// When a part is no pair, or a URL is none or is given twice.
+    /// Fails if an item is not `name=url`, or a URL is invalid or duplicated.
     pub fn parse(token: &str, text: &str) -> Result<Self, InitialClusterError> {
         let mut members = BTreeMap::<String, BTreeSet<String>>::new();
         let mut seen = BTreeSet::new();
@@ -113,15 +110,15 @@ impl InitialCluster {
         Ok(Self { token: token.to_owned(), members })
     }
 
-    /// Names and peer URLs.
+    /// Returns each member's name and peer URLs.
     pub fn members(&self) -> impl Iterator<Item = (&str, Vec<String>)> {
         self.members.iter().map(|(name, urls)| (name.as_str(), urls.iter().cloned().collect()))
     }
 
-    /// What the member called `name` begins with.
+    /// Returns the initial configuration of the member called `name`.
     ///
     /// # Errors
-    /// When there is none of that name.
+    /// Fails if no member has that name.
     pub fn bootstrap_config(&self, name: &str) -> Result<ClusterBootstrap, InitialClusterError> {
         let Some(urls) = self.members.get(name) else {
             let known = self.members.keys().cloned().collect::<Vec<_>>().join(", ");
@@ -188,7 +185,7 @@ mod tests {
         assert_eq!((two.member, two.cluster == one.cluster), (one.member, false));
     }
 
-    /// Ids are on disk, and a member started anew derives them again.
+    /// Ids are stored on disk, and a member with an empty directory derives them again.
     #[test]
     fn ids_never_change() {
         let one = InitialCluster::parse("synod", "n1=http://127.0.0.1:2380").unwrap();

@@ -1,11 +1,11 @@
-//! The two clocks that a replica is given.
+//! The monotonic clock and the wall clock that drive a replica.
 
 use std::time::Instant;
 
 use synod_base::Time;
 use synod_sys::clock::unix_time;
 
-/// A monotone clock for timers, counted from its making.
+/// The clock for timers. It starts at zero when it is created.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MonotonicClock {
     origin: Instant,
@@ -25,7 +25,7 @@ impl MonotonicClock {
     }
 }
 
-/// The wall clock for entries. Before 1970 it stands still.
+/// Returns the wall-clock time for log entries, or zero before 1970.
 pub(crate) fn wall_clock() -> Time {
     Time::ZERO + unix_time()
 }

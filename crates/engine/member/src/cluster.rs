@@ -1,4 +1,4 @@
-//! The cluster's port, spoken to a member in this process.
+//! Implements [`Cluster`] for an in-process Raft member.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,11 +20,11 @@ use crate::roster::{MemberRecord, MemberRoster};
 use crate::rpc::{RpcHandler, admission, authority};
 use crate::store::MemberStore;
 
-/// The cluster that a member belongs to. Clones are the same.
+/// A cloneable handle to a member's cluster.
 #[derive(Clone)]
 pub struct MemberCluster {
     backups: BackupSource,
-    /// The members as they were noted at the start. Without a quorum the records may not be applied yet.
+    /// The peers known at startup. Without a quorum, their records may not be applied yet.
     known_peers: KnownPeers,
     rpc: RpcHandler,
     metrics: MetricsHandle,
@@ -108,7 +108,7 @@ impl Cluster for MemberCluster {
             match self.leader.call(LeaderRequest::AddMember(member)).await? {
                 LeaderResponse::Member(member) => Ok(member),
                 other => {
-                    let reason = format!("an addition answered by {other:?}");
+                    let reason = format!("unexpected response to adding a member: {other:?}");
                     Err(ClusterChangeError::Store(Error::Unknown { reason }))
                 }
             }
@@ -130,7 +130,8 @@ impl Cluster for MemberCluster {
     ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(async move {
             let changed = self.change(LeaderRequest::UpdateMember(id, peer_urls.clone())).await;
-            // A member that applies a new address of the leader hangs up on it, before the answer has come.
+            // A member that applies the leader's new address closes its connection before the
+            // response arrives.
             if let Err(ClusterChangeError::Store(Error::Unknown { .. })) = changed
                 && let Ok(roster) = MemberRoster::read(&self.store, Consistency::Serializable).await
                 && roster.records.get(&id).is_some_and(|record| record.peer_urls == peer_urls)
@@ -149,7 +150,7 @@ impl Cluster for MemberCluster {
             match self.leader.call(LeaderRequest::Transfer(to)).await? {
                 LeaderResponse::Transferred(to) => Ok(to),
                 other => {
-                    let reason = format!("a transfer answered by {other:?}");
+                    let reason = format!("unexpected response to a leadership transfer: {other:?}");
                     Err(ClusterChangeError::Store(Error::Unknown { reason }))
                 }
             }

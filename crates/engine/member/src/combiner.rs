@@ -1,13 +1,12 @@
-//! Who works on the core: flat combining.
+//! Flat combining: the thread that submits work also runs the core.
 //!
-//! A thread that brings work does it at once if no other thread is at work on the core. A read is
-//! answered so without another thread, and a write wakes only the one that waits for the disk, which
-//! then carries on with the core itself: every thread woken costs more than what it is woken for. A
-//! thread that finds the core taken leaves its work to the one that is there. The core's own thread
-//! looks after timers, after what is long, and after what has piled up.
+//! Waking a thread costs more than the work itself, so a submitter runs the core at once if it is
+//! free. A read then needs no other thread. A write wakes only the log writer, which runs the core
+//! after the sync. If the core is locked, the submitter leaves its work to the lock holder. The
+//! dedicated core thread handles timers, long operations and backlogs.
 //!
-//! Nothing may be left lying. Whoever leaves the core looks for work once more, and whoever brings
-//! work says so before trying the core: of two threads that do so at the same time, one sees the other.
+//! No work may be missed. A submitter sets `has_work` before it tries the lock, and a lock holder
+//! checks `has_work` after it unlocks. If the two race, at least one sees the other.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -18,31 +17,30 @@ use crate::sync::{
     park_timeout, run_or_defer,
 };
 
-/// Turns that a thread takes which has other things to do. What comes in meanwhile is for the core's
-/// own thread then.
+/// The most steps that a submitter runs before it leaves the remaining work to the core thread.
 const INLINE_STEPS_MAX: usize = 4;
 
-/// What is worked on by one thread at a time.
+/// A state machine that one thread at a time runs.
 pub(crate) trait Core {
-    /// Does what has come and what is due. Returns whether all that has come was taken.
+    /// Processes queued work and due timers. Returns whether the queue was drained.
     fn step(&mut self) -> bool;
 
-    /// Whether there are no turns any more.
+    /// Returns whether the core has stopped permanently.
     fn is_finished(&self) -> bool;
 
-    /// How long there is nothing to do unless something comes; `None` for ever. The core's own thread
-    /// asks, and is back by then.
+    /// Returns how long the core thread may park, or `None` for no limit. That thread wakes by
+    /// then.
     fn prepare_park(&mut self) -> Option<Duration>;
 
-    /// Whether something is due before the thread that [rests](Self::rest) is back.
+    /// Returns whether a timer is due before the [parked](Self::prepare_park) core thread wakes.
     fn is_due_early(&self) -> bool;
 }
 
 #[derive(Debug)]
 pub(crate) struct Combiner<C> {
-    /// `None` before the core's thread begins and after it has ended.
+    /// `None` before the core thread starts and after it exits.
     core: Mutex<Option<C>>,
-    /// Something was brought that nobody may have seen yet.
+    /// Set when submitted work may still be unprocessed.
     has_work: AtomicBool,
     thread: OnceLock<Thread>,
 }
@@ -54,18 +52,18 @@ impl<C> Default for Combiner<C> {
 }
 
 impl<C: Core> Combiner<C> {
-    /// Leaves what was just brought to the core's own thread.
+    /// Wakes the core thread to process newly submitted work.
     pub(crate) fn defer_to_core_thread(&self) {
         self.has_work.store(true, Ordering::SeqCst);
         self.wake_thread();
     }
 
-    /// Does what was just brought, unless another thread is at work on the core already.
+    /// Processes newly submitted work on this thread, unless another thread is running the core.
     pub(crate) fn run_inline(&self) {
         self.has_work.store(true, Ordering::SeqCst);
         for _ in 0..INLINE_STEPS_MAX {
-            // With the one in `has_work`: either the core is free here, or the thread that leaves it
-            // sees that there is work.
+            // Pairs with the fence in `has_work`: either the lock is free here, or its holder sees
+            // the work after unlocking.
             fence(Ordering::SeqCst);
             let Ok(mut slot) = self.core.try_lock() else { return };
             self.run_step(&mut slot);
@@ -82,15 +80,15 @@ impl<C: Core> Combiner<C> {
         self.wake_thread();
     }
 
-    /// Looks after the core until that is over, and says so by `end` before it is dropped. One that
-    /// panics is dropped without.
+    /// Runs the core until it finishes, then calls `on_finish` and drops the core. A panic in the
+    /// core skips `on_finish`.
     pub(crate) fn run_core_thread(&self, core: C, on_finish: impl FnOnce()) {
         let _ = self.thread.set(current());
         *self.lock_core() = Some(core);
         loop {
             let mut slot = self.lock_core();
             self.run_step(&mut slot);
-            // It is gone if it panicked.
+            // The slot is empty if the core panicked.
             let Some(core) = &mut *slot else { return };
             if core.is_finished() {
                 on_finish();
@@ -107,8 +105,8 @@ impl<C: Core> Combiner<C> {
         }
     }
 
-    /// Lets the core take a turn if it can. One that panics is gone, and everybody who waits for it
-    /// hears so.
+    /// Runs one step unless the core has finished. A core that panics is dropped, which fails all
+    /// pending requests.
     fn run_step(&self, slot: &mut Option<C>) {
         let Some(core) = slot.as_mut().filter(|core| !core.is_finished()) else { return };
         self.has_work.store(false, Ordering::SeqCst);
@@ -119,7 +117,7 @@ impl<C: Core> Combiner<C> {
         }
     }
 
-    /// To be asked after the core was left.
+    /// Checks for new work. Call it after unlocking the core.
     fn has_work(&self) -> bool {
         fence(Ordering::SeqCst);
         self.has_work.load(Ordering::SeqCst)
@@ -130,18 +128,19 @@ impl<C: Core> Combiner<C> {
     }
 
     fn lock_core(&self) -> MutexGuard<'_, Option<C>> {
-        // Panics of the core are caught while it is held.
+        // Panics in the core are caught before the lock is released.
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<C: Core + 'static> Combiner<C> {
-    /// Does what was just brought when all that comes with it is there as well.
+    /// Schedules [`run_inline`](Self::run_inline) for after concurrent requests have been queued,
+    /// so that they share a step.
     pub(crate) fn run_inline_batched(self: &Arc<Self>) {
         self.has_work.store(true, Ordering::SeqCst);
         let combiner = Arc::clone(self);
         run_or_defer(move || {
-            // Whoever took a turn since then has done this, too.
+            // Another step may have processed the work already.
             if combiner.has_work() {
                 combiner.run_inline();
             }

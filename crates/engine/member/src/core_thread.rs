@@ -1,4 +1,5 @@
-//! The core: owns the replica and carries out what it decides, on whichever thread that is.
+//! The member's core, which feeds inputs to the replica and executes its outputs. Any thread may
+//! run it; see [`crate::combiner`].
 
 pub(crate) mod mailbox;
 pub(crate) mod pbft_driver;
@@ -28,44 +29,44 @@ use crate::outbox::RaftOutbox;
 use crate::slow_writes::{SlowWriteLog, SlowWriteTracker};
 use crate::view::PeerActivity;
 
-/// Messages taken in a turn. What follows from all of them is carried out at once, so that writes
-/// that arrive together share a batch; the limit keeps timers on time.
+/// The most messages handled per step. Their outputs are flushed together, so concurrent writes
+/// share a batch. The limit keeps timers from starving.
 const DRAIN_MAX: usize = 1024;
 
-/// How long a shutdown waits for requests that are under way.
+/// The longest that a shutdown waits for in-flight requests.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The replica and everyone who waits for it.
+/// The replica and its pending requests.
 pub(crate) struct CoreThread {
     replica: AnyReplica,
     flight: Option<FlightLog>,
     clock: MonotonicClock,
     mailbox: Mailbox,
     messages: Receiver<CoreMessage>,
-    /// `None` once it has stopped: that ends the writer threads too.
+    /// `None` once the replica has halted. Dropping the senders stops the writer threads.
     disk: Option<DiskQueues>,
     outbox: RaftOutbox,
-    /// `None` under PBFT, and for a member that nobody else can reach.
+    /// `None` under PBFT, and for a member without a peer transport.
     progress_store: Option<Arc<PeerProgressStore>>,
     last_seen: PeerActivity,
     waiters: Waiters,
     slow_writes: SlowWriteTracker,
-    /// Questions about the keyspaces that came while a snapshot was loaded. Each holds its place in the mailbox.
+    /// Keyspace queries that arrived while a snapshot was loading. Each keeps its request permit.
     deferred: Vec<CoreMessage>,
-    /// When to end although requests wait, once a shutdown was asked for.
+    /// Set by a shutdown request. The core stops at this time even if requests are pending.
     shutdown_deadline: Option<Time>,
-    /// When the core thread looks at the timers next.
+    /// The time at which the parked core thread next checks the timers.
     wakes_at: Option<Time>,
 }
 
-/// A writer thread per lane: nobody may wait for a snapshot's sync but the snapshot.
+/// The queues of the writer threads, one per lane, so that a snapshot's sync never delays the log.
 pub(crate) struct DiskQueues {
     pub(crate) log: Sender<WriterJob>,
     pub(crate) snapshot: Sender<WriterJob>,
 }
 
 impl DiskQueues {
-    /// A writer that has ended has reported why; the report is on its way.
+    /// Queues a job. A send error is ignored, because a writer reports its failure before it exits.
     fn send(&self, job: WriterJob) {
         let _ = match job.lane() {
             DiskLane::Log => self.log.send(job),
@@ -143,7 +144,7 @@ impl Core for CoreThread {
         budget > 0
     }
 
-    /// Whether it is shut down, or stopped by the disk.
+    /// Returns whether the replica has halted or the shutdown is complete.
     fn is_finished(&self) -> bool {
         self.disk.is_none() || self.can_shut_down()
     }
@@ -160,7 +161,6 @@ impl Core for CoreThread {
 }
 
 impl CoreThread {
-    /// The slow writes that it tells of.
     pub(crate) fn slow_writes(&self) -> SlowWriteLog {
         self.slow_writes.log()
     }
@@ -169,7 +169,8 @@ impl CoreThread {
         [self.replica.next_timeout(), self.shutdown_deadline].into_iter().flatten().min()
     }
 
-    /// Requests that wait for a quorum may wait for ever.
+    /// Returns whether a requested shutdown can finish. It needs a deadline, because requests may
+    /// wait for a quorum forever.
     fn can_shut_down(&self) -> bool {
         let has_passed = |deadline| deadline <= self.clock.now();
         self.shutdown_deadline
@@ -213,8 +214,8 @@ impl CoreThread {
                 }
                 completion
             }
-            // Removed, it would serve clients old values; without its data, alone or with others that have
-            // lost theirs, an empty store.
+            // Halt: a removed member would serve stale values. One that lost its data, alone or
+            // together with others, would serve an empty store.
             CoreMessage::Excluded(reason) => ReplicaInput::DiskFailed { reason },
             CoreMessage::WatchLastPosition(keyspace, responder, _permit) => {
                 let last = self.replica.keyspaces().position(keyspace);
@@ -309,12 +310,12 @@ impl CoreThread {
         self.handle_input(now, input);
     }
 
-    /// Carries out what the replica decided at its start.
+    /// Executes the outputs from opening the replica.
     pub(crate) fn start(&mut self, outputs: &mut ReplicaOutputs) {
         self.execute_outputs(self.clock.now(), outputs);
     }
 
-    /// Notes how far the members have come, and drops the messages that this one may not send.
+    /// Updates the members' watermarks, and drops the messages that the rollback detector blocks.
     fn track_progress(&self, outputs: &mut ReplicaOutputs) {
         let (Some(progress_store), AnyReplica::Raft(replica)) =
             (&self.progress_store, &self.replica)
@@ -356,7 +357,9 @@ impl CoreThread {
                     self.waiters.reply(token, result, &self.mailbox, &mut self.slow_writes);
                 }
                 ReplicaOutput::Send { to, message, after } => self.outbox.send(to, &message, after),
-                ReplicaOutput::Warn(warning) => tracing::warn!(%warning, "the member works on"),
+                ReplicaOutput::Warn(warning) => {
+                    tracing::warn!(%warning, "the member continues after a problem")
+                }
                 ReplicaOutput::WatchBatch { watch, events, revision } => {
                     self.waiters.on_batch(watch, WatchBatch { events, revision });
                 }
@@ -368,6 +371,6 @@ impl CoreThread {
     }
 
     fn send_to_disk(&self, job: WriterJob) {
-        self.disk.as_ref().expect("no job comes after a halt").send(job);
+        self.disk.as_ref().expect("a halted replica issues no disk jobs").send(job);
     }
 }

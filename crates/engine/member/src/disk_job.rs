@@ -4,11 +4,10 @@ use synod_base::Ticket;
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName};
 
-/// Something for a writer thread to do.
 #[derive(Debug)]
 pub(crate) enum WriterJob {
     Execute(DiskJob),
-    /// A part of a file to be read.
+    /// Read a byte range of a file.
     Read {
         ticket: Ticket,
         file: FileName,
@@ -18,7 +17,7 @@ pub(crate) enum WriterJob {
 }
 
 impl WriterJob {
-    /// Whose turn it is.
+    /// Returns the lane whose writer thread runs this job.
     pub(crate) fn lane(&self) -> DiskLane {
         match self {
             Self::Execute(job) => job.lane,
@@ -26,7 +25,8 @@ impl WriterJob {
         }
     }
 
-    /// Whether it only reads records, or only writes them, as one does after each batch of the log that has any.
+    /// Returns whether the job only reads or writes record files. Such a write follows every log
+    /// batch that contains records.
     pub(crate) fn is_records_only(&self) -> bool {
         let is_record =
             |op: &DiskOp| matches!(op, DiskOp::Write { file: FileName::Records { .. }, .. });

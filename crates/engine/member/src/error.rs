@@ -2,10 +2,9 @@
 
 use synod_store::Error;
 
-/// The port's word for why a member did not serve a request.
 pub(crate) fn store_error(error: synod_replica::Error) -> Error {
     match error {
-        // Nothing was done, and trying again is the remedy for both.
+        // In both cases the request had no effect and can be retried.
         synod_replica::Error::Busy | synod_replica::Error::NotLeader { .. } => Error::Busy,
         synod_replica::Error::Denied { reason } => Error::Denied { reason },
         synod_replica::Error::Rejected(rejection) => Error::Rejected(rejection),

@@ -1,4 +1,4 @@
-//! The member's flight recorder, and the file that it leaves when the member stops by itself.
+//! Saves the flight recording when the member halts.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -7,10 +7,10 @@ use std::path::PathBuf;
 
 use synod_replica::FlightRecorder;
 
-/// What the file is called, in the data directory. The member itself never reads it.
+/// The recording's name in the data directory. The member never reads it.
 pub(crate) const FILE_NAME: &str = "flight.recording";
 
-/// A recorder and where its recording goes.
+/// A flight recorder and its output path.
 #[derive(Debug)]
 pub(crate) struct FlightLog {
     pub(crate) recorder: FlightRecorder,
@@ -18,15 +18,16 @@ pub(crate) struct FlightLog {
 }
 
 impl FlightLog {
-    /// Leaves the recording behind. The disk may be why the member stops, so this may fail.
+    /// Saves the recording. A failure is only logged, because the disk may be the reason for the
+    /// halt.
     pub(crate) fn save(&self) {
         match self.write() {
-            Ok(()) => tracing::info!(file = %self.file.display(), "left a flight recording"),
-            Err(error) => tracing::warn!(%error, "no flight recording could be left"),
+            Ok(()) => tracing::info!(file = %self.file.display(), "saved a flight recording"),
+            Err(error) => tracing::warn!(%error, "failed to save the flight recording"),
         }
     }
 
-    /// What clients wrote is in it, so it is as private as the rest of the directory.
+    /// Writes the file with owner-only access, because it contains client data.
     fn write(&self) -> io::Result<()> {
         let mut options = File::options();
         options.write(true).create(true).truncate(true).mode(0o600);

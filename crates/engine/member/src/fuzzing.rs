@@ -1,4 +1,4 @@
-//! What members ask each other, and what one that wants to join asks, for `cargo xtask fuzz`.
+//! The `cargo xtask fuzz` target for leader and join RPCs.
 
 use synod_base::{ClusterId, MemberId, decode_all, encode_to_vec};
 use synod_store::{ClusterChangeError, MemberInfo, NewMember};
@@ -6,7 +6,7 @@ use synod_store::{ClusterChangeError, MemberInfo, NewMember};
 use crate::join::{self, JoinResponse, WireJoinRequest};
 use crate::leader_rpc::{self, LeaderRequest, LeaderResponse};
 
-/// One of each kind.
+/// Returns one encoded sample of each message type.
 #[must_use]
 pub fn samples() -> Vec<Vec<u8>> {
     let (member, urls) = (MemberId::new(7), vec!["http://127.0.0.1:2380".to_owned()]);
@@ -36,24 +36,21 @@ pub fn samples() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Reads the bytes as each of them.
+/// Decodes the bytes as each message type.
 ///
 /// # Panics
-/// When what was read would be written otherwise.
+/// Panics if a decoded message encodes to different bytes.
 pub fn read(bytes: &[u8]) {
     if let Ok(request) = LeaderRequest::from_bytes(bytes) {
-        assert!(request.to_bytes() == bytes, "{request:?} has other bytes");
+        assert!(request.to_bytes() == bytes, "{request:?} does not round-trip");
     }
     if let Ok(response) = leader_rpc::decode_result(bytes) {
-        assert!(leader_rpc::encode_result(&response) == bytes, "{response:?} has other bytes");
+        assert!(leader_rpc::encode_result(&response) == bytes, "{response:?} does not round-trip");
     }
     if let Ok(join_request) = decode_all::<WireJoinRequest>(bytes) {
-        assert!(encode_to_vec(&join_request) == bytes, "a request to join has other bytes");
+        assert!(encode_to_vec(&join_request) == bytes, "join request does not round-trip");
     }
     if let Ok(response) = join::decode_response(bytes) {
-        assert!(
-            join::encode_response(&response) == bytes,
-            "a place in the cluster has other bytes"
-        );
+        assert!(join::encode_response(&response) == bytes, "join response does not round-trip");
     }
 }

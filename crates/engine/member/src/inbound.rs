@@ -1,4 +1,4 @@
-//! What other members send to this one.
+//! Routes a Raft member's inbound peer traffic.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,17 +9,18 @@ use synod_task::TaskKind;
 use crate::core_thread::mailbox::{CoreMessage, Mailbox};
 use crate::rpc::RpcHandler;
 
-/// Answers a question. It ends with the member, and the asker hears that there is no answer.
+/// Handles one RPC. If the member stops first, the request is declined.
 const RPC_TASK: TaskKind = TaskKind::transient("answer");
 
-/// Finds out whether this member is one still. Whoever doubts it says so again.
+/// Checks whether this member is excluded. A lost check is harmless, because peers repeat their
+/// reports.
 const EXCLUSION_CHECK_TASK: TaskKind = TaskKind::transient("doubt");
 
-/// Takes what the transport brings. It runs on the transport's only thread and never waits.
+/// The transport's handler. It runs on the transport's only thread, so it must not block.
 pub(crate) struct RaftPeerHandler {
     mailbox: Mailbox,
     group: GroupId,
-    /// Set as soon as the transport is there, through which it asks others in turn.
+    /// Set once the transport is bound, because the RPC handler itself needs the transport.
     rpc: Arc<OnceLock<RpcHandler>>,
 }
 
@@ -30,7 +31,7 @@ impl RaftPeerHandler {
 }
 
 impl PeerHandler for RaftPeerHandler {
-    /// What came together is seen to in one turn.
+    /// Queues the messages together, so that one step processes them all.
     fn on_messages(&self, from: MemberId, received: MessageBatch<'_>) {
         let mut bytes = 0;
         let mut messages = Vec::with_capacity(received.len());
@@ -38,17 +39,21 @@ impl PeerHandler for RaftPeerHandler {
             bytes += payload.len();
             match decode_all(payload) {
                 Ok(message) => messages.push(message),
-                Err(error) => tracing::warn!(peer = %from, %error, "a message can't be read"),
+                Err(error) => {
+                    tracing::warn!(peer = %from, %error, "failed to decode a peer message")
+                }
             }
         }
         match self.mailbox.reserve_peer_bytes(bytes) {
             Some(permit) => self.mailbox.send_inline(CoreMessage::Receive(from, messages, permit)),
-            None => tracing::debug!(peer = %from, bytes, "too much waits; messages are dropped"),
+            None => {
+                tracing::debug!(peer = %from, bytes, "inbound queue is full; dropping messages")
+            }
         }
     }
 
     fn on_request(&self, request: PeerRequest) {
-        // Before it is set nothing can be answered: dropped, the question says so.
+        // During startup, dropping the request declines it.
         let Some(rpc) = self.rpc.get().cloned() else { return };
         let tasks = rpc.leader.tasks.clone();
         tasks.spawn(RPC_TASK, async move { rpc.handle(request).await });

@@ -1,4 +1,4 @@
-//! Looking at a data directory without starting its member.
+//! Inspects a data directory without starting its member.
 
 use std::io;
 use std::path::Path;
@@ -12,21 +12,20 @@ use crate::directory::OfflineDirectory;
 use crate::divergence::marker;
 use crate::member::OpenMemberError;
 
-/// What a start would find.
+/// The result of a dry run of recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectoryInspection {
-    /// Whose data the directory holds.
     pub identity: StoreIdentity,
-    /// What was read back, and what is damaged.
     pub report: RecoveryReport,
-    /// Why the member does not start from it any more, if the others have refused it or it has diverged.
+    /// The reason why the member can no longer start, if its peers rejected it or it has diverged.
     pub rejection: Option<String>,
 }
 
-/// Whose data the directory `path` holds; `None` when it is empty or missing. It may be in use.
+/// Returns the identity stored in `path`, or `None` if the directory is empty or missing. The
+/// directory may be in use.
 ///
 /// # Errors
-/// When the directory can't be read, or does not say whose it is.
+/// Fails if the directory cannot be read or has no valid identity.
 pub fn identity(path: &Path) -> Result<Option<StoreIdentity>, OpenMemberError> {
     let directory = match OfflineDirectory::new(path) {
         Ok(directory) => directory,
@@ -37,16 +36,16 @@ pub fn identity(path: &Path) -> Result<Option<StoreIdentity>, OpenMemberError> {
     StoreIdentity::read(&directory).map_err(data_error)
 }
 
-/// Reads the data directory `path` as a start would, and leaves it as it is.
+/// Runs recovery on the data directory `path` without modifying it.
 ///
 /// # Errors
-/// When the directory is in use, damaged, of another release, or can't be read.
+/// Fails if the directory is in use, corrupt, unreadable, or from an incompatible release.
 pub fn inspect(path: &Path) -> Result<DirectoryInspection, OpenMemberError> {
     let directory_error = |source| OpenMemberError::Directory { path: path.to_owned(), source };
     let _lock = LockFile::acquire(&path.join("lock"))?;
     let directory = OfflineDirectory::new(path).map_err(directory_error)?;
     let fresh = ClusterBootstrap::single_member().map_err(OpenMemberError::System)?.fresh;
-    // What it wants done is not done.
+    // Discard the outputs, so that nothing is written.
     let (replica, _) = Replica::open(Time::ZERO, Default::default(), fresh, 0, &directory)
         .map_err(|source| OpenMemberError::Data { path: path.to_owned(), source })?;
     let identity = replica.identity();

@@ -1,9 +1,10 @@
-//! Becoming a member of a running cluster.
+//! Joins a running cluster.
 //!
-//! One that wants to join asks any member at its peer address. It is added, or takes the place that
-//! was made for it: one with its peer URLs and without a name, since nobody has started there yet.
-//! Where members have certificates it shows a join token, which also told it whom to trust, and gets
-//! a certificate for its key.
+//! The joining member sends a request to any member's peer address. The cluster assigns it a
+//! previously added member with the same peer URLs that has never started (and so has no name), or
+//! adds a new member. If the cluster uses member certificates, the request carries a join token,
+//! which also pins the authority to trust, and the response carries a certificate for the new
+//! member's key.
 
 use std::time::Duration;
 
@@ -22,78 +23,76 @@ const VERSION: u8 = 1;
 /// Adding a member takes a few round trips, or an election.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What a member that wants to join says of itself.
+/// The parameters of [`join`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct JoinRequest {
-    /// Where the others will reach it.
+    /// The URLs at which peers will reach the new member.
     pub peer_urls: Vec<String>,
-    /// What lets it in, where members have certificates.
+    /// Required if the cluster issues member certificates.
     pub token: Option<JoinToken>,
-    /// What it shows, where members have certificates of an operator's.
+    /// Required if the members use certificates provided by the operator.
     pub host_credentials: Option<HostCredentials>,
-    /// Whether to add it if no place was made for it.
+    /// Whether to add the member if it was not added beforehand.
     pub may_add: bool,
-    /// The newest feature level that it will understand.
+    /// The highest feature level that the new member supports.
     pub feature_level: u32,
-    /// Whether a cluster without certificates may be asked beyond this machine.
+    /// Whether to allow a connection without TLS to a non-loopback address.
     pub allow_insecure: bool,
 }
 
-/// Why a member could not join.
+/// An error from [`join`].
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
 pub enum JoinClusterError {
-    /// No member could be asked.
+    /// The request to the existing member failed.
     #[error(transparent)]
     Request(#[from] synod_net::JoinRequestError),
-    /// The answer is of no use.
-    #[error("the answer can't be read: {0}")]
+    #[error("failed to decode the join response: {0}")]
     InvalidResponse(String),
-    /// The key or certificate is of no use.
+    /// The key or certificate is invalid.
     #[error(transparent)]
     Certificate(#[from] synod_crypto::Error),
-    /// The cluster can't let anybody in now. Ask again.
-    #[error("the cluster can't let anybody in now: {0}")]
+    /// A temporary rejection. Retry later.
+    #[error("the cluster cannot admit a member now: {0}")]
     Busy(String),
-    /// The cluster said no.
+    /// A permanent rejection.
     #[error("the cluster refused: {0}")]
     Rejected(String),
 }
 
-/// What is sent.
+/// The wire form of a [`JoinRequest`].
 pub(crate) struct WireJoinRequest {
     pub(crate) peer_urls: Vec<String>,
     pub(crate) token: Option<String>,
-    /// A certificate request.
+    /// A certificate signing request.
     pub(crate) csr: Option<Vec<u8>>,
     pub(crate) may_add: bool,
-    /// What it understands.
+    /// The highest feature level that the sender supports.
     pub(crate) feature_level: u32,
 }
 
-/// What is answered.
+/// The response to an accepted join request.
 pub(crate) struct JoinResponse {
     pub(crate) cluster: ClusterId,
     pub(crate) member: MemberId,
     pub(crate) addresses: PeerAddresses,
-    /// Its certificate and the authority's.
+    /// The new member's certificate and the authority's.
     pub(crate) certificates: Vec<Vec<u8>>,
 }
 
-/// Why nobody is let in.
+/// The response to a rejected join request.
 pub(crate) struct JoinRejection {
     pub(crate) reason: String,
-    /// Whether asking again may help.
     pub(crate) is_retryable: bool,
 }
 
-/// Asks the member at `address` (`host:port`) to be let in. Returns what the member begins with, and
-/// its credentials where members have such. Needs a tokio runtime.
+/// Joins the cluster through the member at `address` (`host:port`). Returns the initial
+/// configuration, and credentials if the cluster issues them. Needs a tokio runtime.
 ///
 /// # Errors
-/// When no answer comes, or the cluster refuses. It may have been added even so; asking again finds
-/// the place.
+/// Fails if no response arrives or the cluster rejects the request. The member may have been added
+/// anyway; a retry then gets the same id.
 pub async fn join(
     address: &str,
     request: JoinRequest,
@@ -166,7 +165,8 @@ impl From<Error> for JoinRejection {
 }
 
 impl From<ClusterChangeError> for JoinRejection {
-    /// While there is no quorum the store is busy, or does not know. A learner makes room when it has caught up.
+    /// Marks transient errors as retryable. Without a quorum the store returns `Busy` or `Unknown`,
+    /// and the learner slot is freed once the current learner catches up.
     fn from(error: ClusterChangeError) -> Self {
         let is_retryable = matches!(
             error,
@@ -248,8 +248,8 @@ fn check_version(input: &mut Reader<'_>) -> Result<(), DecodeError> {
     if u8::decode(input)? == VERSION { Ok(()) } else { Err(start.error("version 1")) }
 }
 
-/// The cluster of the member at `address` (`host:port`), if it says so within `patience`. Release 0.1.0 does not. Needs
-/// a tokio runtime.
+/// Returns the cluster id of the member at `address` (`host:port`), if it responds within
+/// `timeout`. Release 0.1.0 does not. Needs a tokio runtime.
 pub async fn query_cluster_id(
     address: &str,
     security: JoinSecurity,

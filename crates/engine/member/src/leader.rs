@@ -1,4 +1,4 @@
-//! The leader, wherever it is: what only it can do is asked of it from here.
+//! Runs leader-only requests locally, or forwards them to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,29 +18,30 @@ use crate::topic;
 use crate::view::ReplicaView;
 use crate::watch_registry::WatchRegistry;
 
-/// How long a leader is looked for: some elections, each of which takes a few seconds at worst.
+/// The time allowed for finding a leader. It covers several elections of at most a few seconds
+/// each.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The pause before asking again. Leadership moves within a round trip when it is handed over.
+/// Starts low, because a leadership transfer takes only one round trip.
 const BACKOFF: Backoff = Backoff::from_millis(10, 250);
 
-/// Asks the leader, which may be this member. Clones are the same.
+/// A cloneable handle that sends requests to the leader, which may be this member.
 #[derive(Clone)]
 pub(crate) struct LeaderClient {
     pub(crate) mailbox: Mailbox,
-    /// The way to the others; `None` for a member that nobody else can reach.
+    /// `None` for a member without a peer transport.
     peers: Option<TransportHandle>,
-    /// Where watches run.
+    /// Runs the watch tasks.
     pub(crate) tasks: Tasks,
     pub(crate) watchers: WatchRegistry,
     pub(crate) divergence: Arc<DivergenceState>,
-    /// Held while this member, as the leader, changes who belongs to the cluster.
+    /// Serializes membership changes while this member leads.
     pub(crate) membership_lock: Arc<Mutex<()>>,
 }
 
 impl std::fmt::Debug for LeaderClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Leader").finish_non_exhaustive()
+        f.debug_struct("LeaderClient").finish_non_exhaustive()
     }
 }
 
@@ -56,18 +57,17 @@ impl LeaderClient {
         }
     }
 
-    /// The way to the others.
     pub(crate) fn peers(&self) -> Option<&TransportHandle> {
         self.peers.as_ref()
     }
 
-    /// How this member stands.
+    /// Returns the local member's status and membership.
     pub(crate) async fn view(&self) -> Result<ReplicaView, Error> {
         self.mailbox.request(CoreMessage::View).await.map_err(store_error)
     }
 
-    /// Has the leader do something. While there is none, or leadership moves, it is looked for
-    /// anew, for a bounded time.
+    /// Sends a request to the leader. Retries for up to [`LEADER_TIMEOUT`] while there is no leader
+    /// or leadership moves.
     pub(crate) async fn call(
         &self,
         request: LeaderRequest,
@@ -88,13 +88,15 @@ impl LeaderClient {
         }
     }
 
-    /// The same for a lease, with the store's errors.
+    /// Sends a lease request to the leader, and converts errors to store errors.
     pub(crate) async fn call_lease(&self, request: LeaderRequest) -> Result<LeaseStatus, Error> {
         match self.call(request).await {
             Ok(LeaderResponse::Lease(status)) => Ok(status),
-            Ok(other) => Err(Error::Unknown { reason: format!("a lease answered by {other:?}") }),
+            Ok(other) => Err(Error::Unknown {
+                reason: format!("unexpected response to a lease request: {other:?}"),
+            }),
             Err(ClusterChangeError::Store(error)) => Err(error),
-            // Nothing was done, and trying again is the remedy.
+            // The request had no effect and can be retried.
             Err(_) => Err(Error::Busy),
         }
     }
@@ -109,32 +111,32 @@ impl LeaderClient {
         let timeout = deadline.saturating_duration_since(Instant::now());
         match peers.request(leader, topic::LEADER, &request.to_bytes(), timeout).await {
             Ok(bytes) => decode_result(&bytes).unwrap_or_else(|error| {
-                let reason = format!("member {leader} answered what can't be read: {error}");
+                let reason = format!("failed to decode the response of member {leader}: {error}");
                 Err(ClusterChangeError::Store(Error::Unknown { reason }))
             }),
-            // Someone else may lead by now.
+            // Leadership may have moved, so let the caller retry.
             Err(PeerRequestError::NotSent) => Err(ClusterChangeError::NotLeader),
             Err(_) if request.is_idempotent() => Err(ClusterChangeError::NotLeader),
             Err(error) => {
-                let reason = format!("member {leader} was asked: {error}");
+                let reason = format!("the request to member {leader} failed: {error}");
                 Err(ClusterChangeError::Store(Error::Unknown { reason }))
             }
         }
     }
 
-    /// Answers another member's question.
+    /// Handles an encoded request that a peer forwarded, and returns the encoded response.
     pub(crate) async fn handle_forwarded(&self, request: &[u8]) -> Vec<u8> {
         let response = match LeaderRequest::from_bytes(request) {
             Ok(request) => self.execute_locally(request).await,
             Err(error) => {
-                let reason = format!("the question can't be read: {error}");
+                let reason = format!("failed to decode the request: {error}");
                 Err(ClusterChangeError::Store(Error::Unknown { reason }))
             }
         };
         encode_result(&response)
     }
 
-    /// Does it here, if this member leads.
+    /// Executes the request if this member is the leader.
     async fn execute_locally(
         &self,
         request: LeaderRequest,
@@ -203,5 +205,5 @@ pub(crate) fn change_error(error: synod_replica::Error) -> ClusterChangeError {
     }
 }
 
-/// What the protocol waits for the new leader: an election timeout.
+/// The time that Raft allows for a leadership transfer: one election timeout.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,17 +1,16 @@
-//! What a member has the leader do, and the bytes of it.
+//! The requests that members forward to the leader, and their wire format.
 //!
-//! Leases run where the leader is, and only a leader changes who belongs to the cluster. Whoever is
-//! asked for such a thing asks the leader in turn.
+//! Only the leader tracks lease expiry and changes the membership.
 
 use std::time::Duration;
 
 use synod_base::{Decode, DecodeError, Encode, LeaseId, MemberId, Reader, decode_all};
 use synod_store::{ClusterChangeError, Error, LeaseStatus, MemberInfo, NewMember};
 
-/// The version of these formats.
+/// The version of the wire format.
 const VERSION: u8 = 1;
 
-/// Something that only the leader can do.
+/// A request that only the leader can execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderRequest {
     AddMember(NewMember),
@@ -23,7 +22,6 @@ pub(crate) enum LeaderRequest {
     UpdateMember(MemberId, Vec<String>),
 }
 
-/// What the leader answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderResponse {
     Done,
@@ -33,7 +31,6 @@ pub(crate) enum LeaderResponse {
 }
 
 impl LeaderRequest {
-    /// Whether asking twice does no more than asking once.
     pub(crate) fn is_idempotent(&self) -> bool {
         matches!(self, Self::LeaseKeepAlive(_) | Self::LeaseStatus(_))
     }
@@ -95,7 +92,7 @@ impl Decode for LeaderRequest {
             5 => Self::RemoveMember(Decode::decode(input)?),
             6 => Self::Transfer(Decode::decode(input)?),
             7 => Self::UpdateMember(Decode::decode(input)?, Decode::decode(input)?),
-            _ => return Err(start.error("a kind of question (1 to 7)")),
+            _ => return Err(start.error("a request type (1 to 7)")),
         })
     }
 }
@@ -115,7 +112,6 @@ pub(crate) fn encode_result(response: &Result<LeaderResponse, ClusterChangeError
     out
 }
 
-/// The answer that has these bytes.
 pub(crate) fn decode_result(
     bytes: &[u8],
 ) -> Result<Result<LeaderResponse, ClusterChangeError>, DecodeError> {
@@ -174,11 +170,11 @@ fn decode_response(input: &mut Reader<'_>) -> Result<LeaderResponse, DecodeError
             is_learner: Decode::decode(input)?,
         }),
         4 => LeaderResponse::Transferred(Decode::decode(input)?),
-        _ => return Err(start.error("a kind of reply (1 to 4)")),
+        _ => return Err(start.error("a response type (1 to 4)")),
     })
 }
 
-/// Leases may live for centuries, which are more nanoseconds than fit only past the year 2500.
+/// Converts to nanoseconds. Leases may last centuries, but this saturates only after 584 years.
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -216,7 +212,8 @@ fn encode_error(error: &ClusterChangeError, out: &mut Vec<u8>) {
             out.push(12);
             (*count as u64).encode(out);
         }
-        // One that has stopped did nothing, and another one leads, or soon will.
+        // A stopped member did not execute the request, so the caller can retry with the next
+        // leader.
         ClusterChangeError::NotLeader | ClusterChangeError::Store(Error::Stopped { .. }) => {
             out.push(6)
         }
@@ -253,7 +250,7 @@ fn decode_error(input: &mut Reader<'_>) -> Result<ClusterChangeError, DecodeErro
             ClusterChangeError::TooManyLearners(usize::try_from(count).unwrap_or(usize::MAX))
         }
         13 => ClusterChangeError::Store(Error::Unknown { reason: Decode::decode(input)? }),
-        _ => return Err(start.error("a kind of error (1 to 13)")),
+        _ => return Err(start.error("an error type (1 to 13)")),
     })
 }
 
@@ -279,7 +276,7 @@ mod tests {
             assert_eq!(LeaderRequest::from_bytes(bytes), Ok(request));
             assert!(LeaderRequest::from_bytes(&bytes[..bytes.len() - 1]).is_err());
         }
-        assert!(LeaderRequest::from_bytes(&[2, 6, 0]).is_err(), "another version");
+        assert!(LeaderRequest::from_bytes(&[2, 6, 0]).is_err(), "unsupported version");
     }
 
     #[test]
@@ -303,7 +300,8 @@ mod tests {
             LeaderResponse::Member(member),
             LeaderResponse::Transferred(id),
         ] {
-            let decoded = decode_result(&encode_result(&Ok(reply.clone()))).expect("whole");
+            let decoded =
+                decode_result(&encode_result(&Ok(reply.clone()))).expect("decode response");
             assert_eq!(decoded.expect("a reply"), reply);
         }
         let not_found = synod_keyspace::Error::LeaseNotFound(LeaseId::new(9));
@@ -321,11 +319,12 @@ mod tests {
             ClusterChangeError::TransferTimedOut(Duration::from_secs(1)),
             ClusterChangeError::TooManyLearners(1),
         ] {
-            let decoded = decode_result(&encode_result(&Err(error.clone()))).expect("whole");
+            let decoded =
+                decode_result(&encode_result(&Err(error.clone()))).expect("decode response");
             assert_eq!(decoded.expect_err("an error").to_string(), error.to_string());
         }
         let unknown = ClusterChangeError::Store(Error::Unknown { reason: "cut off".into() });
-        let decoded = decode_result(&encode_result(&Err(unknown))).expect("whole");
+        let decoded = decode_result(&encode_result(&Err(unknown))).expect("decode response");
         assert!(
             matches!(&decoded, Err(ClusterChangeError::Store(Error::Unknown { reason })) if reason == "cut off"),
             "{decoded:?}"

@@ -1,24 +1,23 @@
-//! A member of the store: threads and files around the replica.
+//! A store member: the threads and files that drive a replica.
 //!
-//! Nothing is decided here. The core thread owns the [`Replica`](synod_replica::Replica): it takes
-//! what handles ask and what the disk reports, steps, and carries out what comes of it. Two writer
-//! threads execute disk operations in order, one the log's and one the snapshots'. Everything waits
-//! in one mailbox, so the order in which the replica sees things is the order in which they
-//! happened.
+//! The [`Replica`](synod_replica::Replica) makes all decisions. The core thread feeds it requests
+//! and disk completions, and executes its outputs. Two writer threads run disk operations in order,
+//! one for the log and one for snapshots. All inputs pass through one mailbox, so the replica sees
+//! them in the order in which they happened.
 //!
 //! ```text
 //! MemberStore ──requests──▶ core thread ──disk jobs──▶ writer threads
 //!      ▲                     │      ▲                      │
-//!      └──answers, batches───┘      └──────completions─────┘
+//!      └─responses, batches──┘      └──────completions─────┘
 //! ```
 //!
-//! Other members are reached through `synod_net`, whose thread also decodes what they send. A message
-//! that says that something is durable waits for the log's writer thread, and no other does. What only
-//! the leader can do, any member has it do.
+//! Peers are reached through `synod_net`, whose thread also decodes their messages. Only messages
+//! that promise durability wait for the log writer. Any member forwards leader-only requests to the
+//! leader.
 //!
-//! An I/O error stops the member for good: what the disk holds is known only once a restart has
-//! read it. Handles then answer [`Stopped`](synod_store::Error::Stopped) with the reason, which
-//! names the file.
+//! An I/O error stops the member permanently, because the disk's contents are unknown until a
+//! restart reads them. Handles then return [`Stopped`](synod_store::Error::Stopped) with a reason
+//! that names the file.
 
 mod addresses;
 mod backup;

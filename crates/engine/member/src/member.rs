@@ -1,4 +1,4 @@
-//! Opening and shutting down a member.
+//! Opens and shuts down a Raft member.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -42,34 +42,35 @@ use crate::threads::MemberThreads;
 use crate::url::{host_and_port, is_same_address};
 use crate::view::voters;
 
-/// Where and how a member runs.
+/// The configuration of a [`Member`].
 #[derive(Clone)]
 #[must_use]
 pub struct MemberOptions {
-    /// The directory with its data. It is made unless it exists, for this user only.
+    /// Created with owner-only access if it does not exist.
     pub data_dir: PathBuf,
     pub replica: synod_replica::ReplicaOptions,
-    /// Bytes of what the member is told that are kept for later inspection; none unless set. A
-    /// member that stops by itself leaves them in `flight.recording` in its data directory.
+    /// The size of the flight recorder, which keeps recent inputs; `None` disables it. A member
+    /// that halts saves them as `flight.recording` in its data directory.
     pub flight_recorder_bytes: Option<usize>,
-    /// What the member begins with if its directory is empty; a cluster of its own unless set.
+    /// Used only if the directory is empty. Defaults to a single-member cluster.
     pub bootstrap: Option<ClusterBootstrap>,
-    /// How others reach the member, unless it is to be alone.
+    /// `None` runs the member without a peer transport.
     pub network: Option<PeerNetworkOptions>,
-    /// The operator vouches that the directory, if it is a copy, holds all that the member ever had.
+    /// The operator confirms that the directory, if it is a copy, holds the member's latest state.
     pub is_moved: bool,
-    /// Where the authority is written if another member hands it over; it is not taken unless set.
+    /// The file for a certificate authority shared by a peer. If it is `None`, the authority is
+    /// rejected.
     pub authority_file: Option<PathBuf>,
-    /// Where watches run as tasks.
+    /// The parent of the member's tasks, such as watches.
     pub tasks: Tasks,
 }
 
-/// How other members reach this one.
+/// The configuration of a member's peer transport.
 #[derive(Clone, Debug)]
 pub struct PeerNetworkOptions {
-    /// Where it listens; port 0 takes a free one.
+    /// Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// How members make sure of each other.
+    /// The authentication between members.
     pub security: PeerSecurity,
     /// Signs the certificates of members that join here.
     pub authority: Option<Arc<ClusterCa>>,
@@ -77,12 +78,12 @@ pub struct PeerNetworkOptions {
 
 impl fmt::Debug for MemberOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options").field("data_dir", &self.data_dir).finish_non_exhaustive()
+        f.debug_struct("MemberOptions").field("data_dir", &self.data_dir).finish_non_exhaustive()
     }
 }
 
 impl MemberOptions {
-    /// The usual bounds, and a task tree of the member's own.
+    /// Returns the default options, with a new task tree.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -97,54 +98,54 @@ impl MemberOptions {
     }
 }
 
-/// Why a member can't be opened. Nothing was changed in its data.
+/// An error from opening a member. Its data is unchanged.
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
 pub enum OpenMemberError {
-    /// The directory can't be made or read.
+    /// The directory cannot be created or read.
     #[error("the data directory {path} can't be opened", path = .path.display())]
     Directory {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// The data is damaged, or of a newer release.
+    /// The data is corrupt, or from a newer release.
     #[error("the data directory {path} can't be opened", path = .path.display())]
     Data {
         path: PathBuf,
-        /// Which file, where, and what to do.
+        /// Names the file, the offset and the remedy.
         #[source]
         source: synod_replica::MachineOpenError,
     },
     /// The member stopped earlier because its log differs from the majority's.
     #[error("{0}")]
     Diverged(String),
-    /// The disk has no room for the log that a new member begins with.
+    /// The disk has no space for a new member's first log segment.
     #[error("the disk of {path} is full: the store needs {} MiB there", .needed >> 20, path = .path.display())]
     DiskFull {
         path: PathBuf,
-        /// What it takes, in bytes.
+        /// The required space in bytes.
         needed: u64,
     },
     /// Another process has the directory open, or the lock can't be taken.
     #[error(transparent)]
     Lock(#[from] lock::Error),
-    /// Others could not reach the member.
+    /// The peer transport failed to start.
     #[error(transparent)]
     Network(#[from] TransportBindError),
-    /// The data of a PBFT member is damaged, or does not go with the roster and the key.
+    /// A PBFT member's data is corrupt, or does not match the roster and the key.
     #[error("the data directory {path} can't be opened", path = .path.display())]
     PbftData {
         path: PathBuf,
         #[source]
         source: synod_byzantine::PbftOpenError,
     },
-    /// The system has no randomness or no thread to give.
-    #[error("a member can't be started")]
+    /// Generating random numbers or spawning a thread failed.
+    #[error("failed to start the member")]
     System(#[source] io::Error),
 }
 
-/// A running member. Dropping it shuts it down and waits for what is on its way to disk.
+/// A running member. Dropping it shuts it down and waits for pending disk writes.
 pub struct Member {
     mailbox: Mailbox,
     leader: LeaderClient,
@@ -152,14 +153,14 @@ pub struct Member {
     rpc: RpcHandler,
     metrics: MetricsHandle,
     data_dir: PathBuf,
-    /// Where the others were at the start.
+    /// The members' addresses at startup.
     known_peers: KnownPeers,
     tasks: Tasks,
     feature_level: u32,
     threads: MemberThreads,
     report: RecoveryReport,
     identity: StoreIdentity,
-    /// Held until the threads have ended.
+    /// Held until the threads have exited.
     _lock: LockFile,
 }
 
@@ -170,10 +171,11 @@ impl fmt::Debug for Member {
 }
 
 impl Member {
-    /// Opens the data directory and starts the member. Blocks while the state is read back.
+    /// Opens the data directory and starts the member. Blocks during recovery.
     ///
     /// # Errors
-    /// When the directory is in use, damaged, of a newer release, or can't be read or written.
+    /// Fails if the directory is in use, corrupt, from a newer release, or cannot be read or
+    /// written.
     pub fn open(options: MemberOptions) -> Result<Self, OpenMemberError> {
         let MemberOptions {
             data_dir,
@@ -195,7 +197,7 @@ impl Member {
             .map_err(OpenMemberError::System)?;
         let ClusterBootstrap { fresh, addresses } = bootstrap;
         let seed = random_seed().map_err(OpenMemberError::System)?;
-        // What the directory says is newer than what the member was once told.
+        // The stored addresses are newer than the bootstrap configuration.
         let file = AddressFile::new(&data_dir);
         let stored_peers = file.read_peers().map_err(directory_error)?;
         let has_address_file = stored_peers.is_some();
@@ -230,7 +232,7 @@ impl Member {
             .as_ref()
             .map(|_| open_progress_store(&data_dir, &mut replica, &configured_members, is_moved));
         let progress_store = progress_store.transpose().map_err(directory_error)?;
-        // Nothing was written yet: a member that nobody could reach leaves its directory as it was.
+        // Bind before the first write, so that a failure leaves the directory unchanged.
         let transport = network
             .map(|network| {
                 let own = known.iter().filter(|(id, _)| has_address_file && *id == identity.member);
@@ -285,27 +287,27 @@ impl Member {
         })
     }
 
-    /// The port to this member.
+    /// Returns a store handle for clients.
     #[must_use]
     pub fn store(&self) -> MemberStore {
         MemberStore::for_clients(self.leader.clone())
     }
 
-    /// The port to the cluster that the member belongs to.
+    /// Returns a handle to the member's cluster.
     #[must_use]
     pub fn cluster(&self) -> MemberCluster {
         let (data_dir, known) = (self.data_dir.clone(), self.known_peers.clone());
         MemberCluster::new(data_dir, known, self.rpc.clone(), self.metrics.clone())
     }
 
-    /// Where other members connect.
+    /// Returns the address of the peer listener.
     #[must_use]
     pub fn peer_address(&self) -> Option<SocketAddr> {
         self.transport.as_ref().map(PeerTransport::address)
     }
 
-    /// Tells the other members who this one is, as soon as there is a leader, and follows where
-    /// they are. Also starts comparing checksums with them. Needs a tokio runtime.
+    /// Starts the tasks that publish this member's record once there is a leader, track the peers'
+    /// addresses, and compare checksums. Needs a tokio runtime.
     pub fn announce(&self, announcement: MemberAnnouncement) {
         let file = AddressFile::new(&self.data_dir);
         let stored_peers = file.read_peers().ok().flatten();
@@ -334,13 +336,13 @@ impl Member {
         self.leader.divergence.verified().await;
     }
 
-    /// Where the others looked for this member when it last heard from them.
+    /// Returns this member's peer URLs as the cluster last knew them.
     #[must_use]
     pub fn last_known_urls(&self) -> &[String] {
         self.known_peers.get(&self.identity.member).map_or(&[], |own| &own.peer_urls)
     }
 
-    /// The name of another member that was last known at one of these URLs.
+    /// Returns the name of another member that was last known at one of these URLs.
     #[must_use]
     pub fn peer_name_at(&self, urls: &[String]) -> Option<&str> {
         let matches_url = |known: &String| urls.iter().any(|url| is_same_address(url, known));
@@ -348,7 +350,8 @@ impl Member {
         others.find(|(_, peer)| peer.peer_urls.iter().any(matches_url)).map(|(_, peer)| &*peer.name)
     }
 
-    /// Has each checkup name the certificates that `ends` tells of. It may block. Only the first call counts.
+    /// Sets the callback that reports certificate expiry in health checks. The callback may block.
+    /// Only the first call has an effect.
     pub fn set_certificate_source(
         &self,
         source: impl Fn() -> Vec<CertificateExpiry> + Send + Sync + 'static,
@@ -356,10 +359,11 @@ impl Member {
         self.rpc.host.certificates.get_or_init(|| Box::new(source));
     }
 
-    /// Shows peers other certificates from the next connection on, and trusts other authorities.
+    /// Replaces the certificate and the trusted authorities for new peer connections.
     ///
     /// # Errors
-    /// When the certificate is not usable, or another member's. The old one stays then.
+    /// Fails if the certificate is invalid or belongs to another member. The old one then stays in
+    /// use.
     pub fn renew(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
         if let Some(transport) = &self.transport {
             let issuer = issuer_digest(&security);
@@ -369,39 +373,37 @@ impl Member {
         Ok(())
     }
 
-    /// Signs the certificates of members that join here with `authority` from now on.
+    /// Sets the authority that signs the certificates of joining members.
     pub fn set_authority(&self, authority: ClusterCa) {
         self.rpc.authority.send_replace(Some(Arc::new(authority)));
     }
 
-    /// What was found when the directory was opened.
     #[must_use]
     pub fn recovery_report(&self) -> &RecoveryReport {
         &self.report
     }
 
-    /// Whose data the directory holds.
     #[must_use]
     pub fn identity(&self) -> StoreIdentity {
         self.identity
     }
 
-    /// What the member was told lately, to be read with [`synod_replica::Recording`]; `None` unless
-    /// [`flight_recorder_bytes`](Options::flight_recorder_bytes) is set.
+    /// Returns the member's recent inputs, encoded as a [`synod_replica::Recording`], or `None`
+    /// unless [`flight_recorder_bytes`](MemberOptions::flight_recorder_bytes) is set.
     ///
     /// # Errors
-    /// When the member has stopped, or is busy.
+    /// Fails if the member has stopped or is busy.
     pub async fn flight_recording(&self) -> Result<Option<Vec<u8>>, synod_store::Error> {
         self.mailbox.request(CoreMessage::FlightRecording).await.map_err(store_error)
     }
 
-    /// Completes with the reason once the member stops by itself, as it does when its disk fails,
-    /// or is shut down. Cancel safe.
+    /// Completes with the reason once the member is shut down or halts, for example after a disk
+    /// failure. Cancel safe.
     pub fn stopped(&self) -> impl Future<Output = String> + Send + use<> {
         self.threads.stopped()
     }
 
-    /// Hands leadership over if it can, stops taking requests, finishes those taken, ends the
+    /// Transfers leadership if possible, rejects new requests, finishes those in flight, ends the
     /// watches, and closes the directory.
     pub async fn shutdown(self) {
         self.step_down().await;
@@ -409,15 +411,15 @@ impl Member {
         self.threads.stopped().await;
     }
 
-    /// Hands leadership over if this member has it: otherwise the others would first have to miss
-    /// their leader.
+    /// Transfers leadership if this member has it, so that its peers need not wait for an election
+    /// timeout.
     pub async fn step_down(&self) {
         let Ok(view) = self.leader.view().await else { return };
         if view.status.role == RaftRole::Leader
             && !view.membership.is_only_voter(view.status.id)
             && let Err(error) = self.leader.transfer(None).await
         {
-            tracing::warn!(%error, "leadership could not be handed over");
+            tracing::warn!(%error, "failed to transfer leadership");
         }
     }
 }
@@ -429,7 +431,7 @@ impl Drop for Member {
     }
 }
 
-/// Makes the directory if need be, and takes it for this process.
+/// Creates the directory if needed, and locks it for this process.
 pub(crate) fn lock_directory(
     path: &Path,
     segment_bytes: u32,
@@ -438,7 +440,7 @@ pub(crate) fn lock_directory(
     create_data_dir(path).map_err(directory_error)?;
     let lock = LockFile::acquire(&path.join("lock"))?;
     let directory = OfflineDirectory::new(path).map_err(directory_error)?;
-    // It would be waited for, while nobody can use the store.
+    // Fail early: the writer would otherwise wait for disk space while the store is unusable.
     let needed = segment_bytes.into();
     if !directory.has_log() && !synod_sys::file::has_free_space(path, needed) {
         return Err(OpenMemberError::DiskFull { path: path.to_owned(), needed });
@@ -460,20 +462,20 @@ fn open_progress_store(
     PeerProgressStore::open(data_dir, voters, is_moved, new_detector).map(Arc::new)
 }
 
-/// Tells the operator what a start had to do without.
+/// Logs the corrupt or missing files that recovery skipped.
 pub(crate) fn log_recovery_warnings(report: &RecoveryReport) {
     for file in &report.corrupt_snapshots {
-        tracing::warn!(%file, "a damaged snapshot was done without");
+        tracing::warn!(%file, "skipped a damaged snapshot");
     }
     if let Some(file) = report.missing {
-        tracing::warn!(%file, "a lost snapshot was done without");
+        tracing::warn!(%file, "skipped a missing snapshot");
     }
     if let Some(damage) = &report.log_damage {
-        tracing::warn!(%damage, "the member goes on without a part of its log");
+        tracing::warn!(%damage, "the member continues without a part of its log");
     }
 }
 
-/// Who signs certificates here, and whether members need such.
+/// Returns this member's certificate authority, and whether peers need member certificates.
 fn certificate_settings(network: Option<&PeerNetworkOptions>) -> (Option<Arc<ClusterCa>>, bool) {
     let authority = network.and_then(|network| network.authority.clone());
     let requires_certificates = network

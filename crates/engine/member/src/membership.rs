@@ -1,7 +1,7 @@
-//! Changes of the cluster, made by the leader one after the other.
+//! Membership changes, which the leader makes one at a time.
 //!
-//! The checks are etcd's strict ones: a change that would leave fewer members up than a quorum takes
-//! is refused, also where the protocol could go through with it.
+//! As in etcd's strict mode, a change is rejected if it would leave fewer than a quorum of voters
+//! up, even if Raft could complete it.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use crate::store::MemberStore;
 use crate::url::{check_url, is_same_address};
 use crate::view::ReplicaView;
 
-/// How many members without a vote there may be. Each takes as much of the leader as a voter.
+/// The maximum number of learners. Each costs the leader as much as a voter.
 pub(crate) const LEARNERS_MAX: usize = 1;
 
 impl LeaderClient {
@@ -37,7 +37,7 @@ impl LeaderClient {
         let roster = MemberRoster::read(&store, Consistency::Linearizable).await?;
         check_peer_urls(&view, &roster, None, &new.peer_urls)?;
         let id = MemberId::new(random_id().map_err(|error| Error::Unknown {
-            reason: format!("the system has no randomness for an id: {error}"),
+            reason: format!("failed to generate a member id: {error}"),
         })?);
         let peer_urls = new.peer_urls;
         let wants_vote = !new.is_learner;
@@ -48,8 +48,8 @@ impl LeaderClient {
             added_to,
             ..MemberRecord::default()
         };
-        // The record comes first: a member whose address nobody knows could not be reached. One
-        // without a member does no harm.
+        // Write the record first: a member without an address is unreachable, but a record without
+        // a member is harmless.
         roster::write(&store, id, &record, Vec::new()).await?;
         self.propose_change(id, MembershipChange::AddLearner(id)).await?;
         Ok(MemberInfo { id, peer_urls, is_learner: true, ..MemberInfo::default() })
@@ -67,7 +67,7 @@ impl LeaderClient {
             check_quorum(&view, &voters.collect::<Vec<_>>())?;
         }
         if view.status.id == id {
-            // Whoever leads next makes the change, and can still write afterwards.
+            // Leave the removal to the next leader, which can still write afterwards.
             self.transfer(None).await?;
             return Err(ClusterChangeError::NotLeader);
         }
@@ -110,7 +110,7 @@ impl LeaderClient {
             let mut record = roster.records.remove(&id).unwrap_or_default();
             record.peer_urls.clone_from(&peer_urls);
             record.updated = Some(roster.revision.get());
-            // The member itself may write its record meanwhile.
+            // Retry if the member wrote its own record concurrently.
             if roster::write(&store, id, &record, vec![record_unchanged(id, roster.revision)])
                 .await?
             {
@@ -147,20 +147,20 @@ impl LeaderClient {
     }
 }
 
-/// Holds as long as a member's record is as it was at `revision`.
+/// Returns a condition that holds if the member's record has not changed since `revision`.
 pub(crate) fn record_unchanged(id: MemberId, revision: Revision) -> Compare {
     let range = KeyRange::key(roster::key(id).as_str());
     let check = KeyCheck::ModRevision(CompareOp::Less, revision.next());
     Compare { keyspace: SYNOD, range, check }
 }
 
-/// Fewer voters up than a quorum takes would leave the cluster unable to go on.
+/// Checks that a majority of `voters` is up.
 fn check_quorum(view: &ReplicaView, voters: &[MemberId]) -> Result<(), ClusterChangeError> {
     let up = voters.iter().filter(|voter| view.active.contains(voter)).count();
     if up > voters.len() / 2 { Ok(()) } else { Err(ClusterChangeError::QuorumAtRisk) }
 }
 
-/// URLs must be such, and nobody else's.
+/// Checks that the URLs are valid, and that no member other than `owner` uses them.
 fn check_peer_urls(
     view: &ReplicaView,
     roster: &MemberRoster,
@@ -168,7 +168,7 @@ fn check_peer_urls(
     urls: &[String],
 ) -> Result<(), ClusterChangeError> {
     if urls.is_empty() {
-        let reason = "a member has at least one".to_owned();
+        let reason = "a member needs at least one peer URL".to_owned();
         return Err(ClusterChangeError::InvalidUrl { url: String::new(), reason });
     }
     urls.iter().try_for_each(|url| check_url(url))?;

@@ -1,4 +1,4 @@
-//! What the member measures of itself while it works.
+//! A member's metrics: log sync latency, peer traffic and slow writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use synod_store::{DurationHistogram, MemberMetrics, PeerTraffic};
 
 use crate::slow_writes::SlowWriteLog;
 
-/// What is measured, readable at any time. Clones are the same.
+/// A cloneable handle that reads the metrics at any time.
 #[derive(Clone)]
 pub(crate) struct MetricsHandle {
     pub(crate) log_syncs: Arc<AtomicHistogram>,
@@ -35,7 +35,7 @@ impl MetricsHandle {
     }
 }
 
-/// Counts durations as they happen.
+/// A lock-free histogram of durations.
 #[derive(Default)]
 pub(crate) struct AtomicHistogram {
     counts: [AtomicU64; DurationHistogram::BOUNDS.len() + 1],

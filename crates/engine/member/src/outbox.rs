@@ -1,4 +1,4 @@
-//! Messages to other members on their way out.
+//! Outgoing Raft messages.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use synod_base::{GroupId, MemberId, Ticket};
 use synod_net::{PeerFrame, TransportHandle};
 use synod_replica::RaftMessage;
 
-/// Sends what may leave, and holds what must not leave before the disk has kept something.
+/// Sends messages to peers, and holds back those that depend on a pending log write.
 pub(crate) struct RaftOutbox {
-    /// `None` for a member that nobody else can reach.
+    /// `None` for a member without a peer transport.
     peers: Option<TransportHandle>,
     group: GroupId,
     /// Batches of the log up to this one are durable.
@@ -27,17 +27,17 @@ impl RaftOutbox {
         let frame = PeerFrame::from_value(message);
         match after.filter(|ticket| *ticket > self.durable) {
             Some(ticket) => self.held.entry(ticket).or_default().push((to, frame)),
-            // The protocol expects losses, and the transport tells of them.
+            // The protocol tolerates lost messages, and the transport reports drops.
             None => drop(peers.send(to, self.group, frame)),
         }
     }
 
-    /// Whether a batch of the log has become durable since the start.
+    /// Returns whether any log batch has become durable since startup.
     pub(crate) fn is_synced(&self) -> bool {
         self.durable > Ticket::ZERO
     }
 
-    /// The batch `ticket` of the log, and all before, are durable.
+    /// Sends the messages that waited for log batches up to `ticket`.
     pub(crate) fn on_durable(&mut self, ticket: Ticket) {
         self.durable = self.durable.max(ticket);
         let Some(peers) = &self.peers else { return };

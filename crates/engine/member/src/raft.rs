@@ -1,4 +1,4 @@
-//! What the core thread needs to know of Raft: the member's role, and who votes.
+//! Queries of a Raft replica's role and membership, for the core thread.
 
 use synod_base::Time;
 use synod_raft::RaftRole;
@@ -15,8 +15,8 @@ pub(crate) fn write_role(replica: &Replica) -> WriteRole {
     }
 }
 
-/// A sole voter is its own quorum: being up to date costs it nothing, and right after a start its state is
-/// older than its log.
+/// Upgrades a sole voter's reads to linearizable. That costs nothing, and right after startup its
+/// state lags behind its log.
 pub(crate) fn consistency(replica: &Replica, requested: ReadConsistency) -> ReadConsistency {
     if is_only_voter(replica) { ReadConsistency::Linearizable } else { requested }
 }

@@ -1,7 +1,7 @@
-//! Telling a stopped member where its peers are now.
+//! Changes the peer addresses of a stopped member.
 //!
-//! A change of addresses normally goes through the log. If most members have moved at once, there is no quorum to
-//! write it, so each member has to be told by itself.
+//! An address change normally goes through the log. If a majority has moved at once, there is no
+//! quorum to commit it, so each member must be updated offline.
 
 use std::io;
 use std::path::Path;
@@ -14,12 +14,12 @@ use crate::addresses::{AddressFile, KnownPeer, KnownPeers};
 use crate::bootstrap::InitialCluster;
 use crate::url::is_same_address;
 
-/// Why addresses were not changed. All of them are as they were.
+/// An error from [`readdress`]. No address was changed.
 #[derive(Debug, ThisError)]
 pub enum ReaddressError {
     #[error("several members are called {0}; use an id")]
     Ambiguous(String),
-    #[error("the members' addresses can't be read or written")]
+    #[error("failed to read or write the members' addresses")]
     File(#[from] io::Error),
     #[error(transparent)]
     Lock(#[from] lock::Error),
@@ -32,20 +32,20 @@ pub enum ReaddressError {
     UnknownMember { selector: String, known: String },
 }
 
-/// A member, and where a data directory looks for it.
+/// A member's address as stored in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAddress {
     pub id: MemberId,
-    /// Empty where the directory has not noted it.
+    /// Empty if the directory has not recorded it.
     pub name: String,
     pub peer_urls: Vec<String>,
 }
 
-/// Gives members new peer URLs in the data directory `path`, and answers where all members are looked for now.
-/// `moves` names each by its name, its id or a URL that it had.
+/// Sets new peer URLs in the data directory `path`, and returns the addresses of all members.
+/// `moves` selects each member by name, id or previous URL.
 ///
 /// # Errors
-/// When the member runs, `moves` does not fit the members, or the disk refuses.
+/// Fails if the member is running, if `moves` does not match the members, or on an I/O error.
 pub fn readdress(
     path: &Path,
     moves: &InitialCluster,
@@ -87,7 +87,7 @@ fn find_member(peers: &KnownPeers, selector: &str) -> Result<MemberId, Readdress
     }
 }
 
-/// A URL at which two members would be looked for.
+/// Returns a URL that two members share, if any.
 fn duplicate_url(peers: &KnownPeers) -> Option<&String> {
     let urls =
         || peers.iter().flat_map(|(id, peer)| peer.peer_urls.iter().map(move |url| (id, url)));

@@ -1,4 +1,4 @@
-//! Beginning a new cluster with the snapshot of another.
+//! Bootstraps a new cluster from another cluster's snapshot.
 
 use std::fs::File;
 use std::io;
@@ -16,38 +16,36 @@ use crate::bootstrap::ClusterBootstrap;
 use crate::directory::create_data_dir;
 use crate::writer::DiskWriter;
 
-/// Why a data directory was not made. What is in it then is of no use.
+/// An error from [`restore`]. A partly restored directory is unusable.
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// The backup can't be read any more.
+    /// Reading the backup failed.
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// Something can't be written.
+    /// Writing a file failed.
     #[error("{0}")]
     Disk(String),
-    /// The directory can't be made or read.
-    #[error("the data directory can't be made")]
+    /// The directory cannot be created or read.
+    #[error("failed to create the data directory")]
     Directory(#[from] io::Error),
     /// Another process has the directory open.
     #[error(transparent)]
     Lock(#[from] synod_sys::lock::Error),
-    /// There is data already.
-    #[error("there is data already; it was left as it is")]
+    #[error("the directory already contains data; nothing was changed")]
     NotEmpty,
 }
 
-/// How far a new cluster moves the revisions of the old one on. No cluster makes so many within months, and there is
-/// room for millions of restores.
+/// The amount by which a restore advances revisions. No cluster produces this many within months,
+/// and millions of restores still fit.
 pub const REVISIONS_SKIPPED: u64 = 1 << 40;
 
-/// Bytes of a snapshot that are hashed at a time.
 const HASH_CHUNK_BYTES: usize = 1 << 20;
 
-/// Reads a snapshot file: one that a member has cut, or `etcdctl snapshot save` has saved from it.
+/// Reads a snapshot file written by a member, or saved from one by `etcdctl snapshot save`.
 ///
 /// # Errors
-/// When it is damaged or can't be read.
+/// Fails if the file is corrupt or unreadable.
 pub fn read_backup(path: &Path) -> Result<Backup, BackupError> {
     let on_error = |error: io::Error| BackupError::Unreadable(error.to_string());
     let file = File::open(path).map_err(on_error)?;
@@ -59,7 +57,7 @@ pub fn read_backup(path: &Path) -> Result<Backup, BackupError> {
     })
 }
 
-/// The length of a file without the SHA-256 of all the rest, which etcd's clients put at its end.
+/// Returns the file's length without the SHA-256 trailer that etcd clients append.
 fn content_len(file: &File) -> io::Result<u64> {
     let len = file.metadata()?.len();
     let Some(content) = len.checked_sub(synod_crypto::Sha256Digest::default().len() as u64) else {
@@ -79,11 +77,11 @@ fn content_len(file: &File) -> io::Result<u64> {
     Ok(if trailer == hash.finish() { content } else { len })
 }
 
-/// Makes the data directory `path` for a member that begins with `backup` instead of nothing. Every
-/// member of the new cluster must be given the same.
+/// Creates the data directory `path` from `backup`. Every member of the new cluster must use the
+/// same backup.
 ///
 /// # Errors
-/// When there is data already, or the disk refuses.
+/// Fails if the directory is not empty, or on an I/O error.
 pub fn restore(
     path: &Path,
     backup: Backup,
@@ -94,8 +92,8 @@ pub fn restore(
     if std::fs::read_dir(path)?.count() > 1 {
         return Err(RestoreError::NotEmpty);
     }
-    // A start finds data without its format until all is here, and refuses. Of nothing it would make an empty
-    // member.
+    // Create the snapshot file first. After an interrupted restore, startup then finds data without
+    // a format file and fails, instead of creating an empty member.
     let snapshot = FileName::Snapshot(backup.position().index).to_string();
     File::create_new(path.join(snapshot))?;
     synod_sys::file::sync_directory(path)?;

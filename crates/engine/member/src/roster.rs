@@ -1,10 +1,10 @@
-//! Who the members are: a record of each in keyspace `synod`, under `members/<id>`.
+//! Member records, stored in keyspace `synod` under `members/<id>`.
 //!
-//! Who belongs to the cluster is said by the log alone; the records add names and URLs. The change
-//! that adds a member writes its record, and each member completes its own when it starts.
+//! The log alone defines the membership; the records add names and URLs. Adding a member writes its
+//! record, and the member completes the record when it starts.
 //!
-//! Who was removed is noted, for good, under `members/removed/<id>`. A member may be missing in the membership
-//! also because it is so new that its addition has not arrived; one that is noted too was removed.
+//! A removed member leaves a permanent tombstone under `members/removed/<id>`. The tombstone
+//! distinguishes it from a new member whose addition has not been replicated yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,51 +17,52 @@ use synod_store::{
 const PREFIX: &str = "members/";
 const REMOVED_PREFIX: &str = "members/removed/";
 
-/// What others know of a member.
+/// A member's published metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberRecord {
-    /// Empty until it has started.
+    /// Empty until the member has started.
     #[serde(default)]
     pub(crate) name: String,
     pub(crate) peer_urls: Vec<String>,
     #[serde(default)]
     pub(crate) client_urls: Vec<String>,
-    /// Where it speaks the native protocol. Release 0.1.0 reads past this field.
+    /// The URLs of the native protocol. Release 0.1.0 ignores this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) native_urls: Vec<String>,
-    /// What the release that it runs understands.
+    /// The highest feature level that the member's release supports.
     #[serde(default)]
     pub(crate) feature_level: u32,
-    /// It is a learner only until it has caught up.
+    /// Whether the learner is promoted once it has caught up.
     #[serde(default)]
     pub(crate) wants_vote: bool,
-    /// The cluster that added it. A restored one inherits the record, but not the member.
+    /// The id of the cluster that added the member. A restored cluster inherits the record, but not
+    /// the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) added_to: Option<u64>,
-    /// The revision at which an operator last set its peer URLs.
+    /// The revision at which an operator last set the peer URLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) updated: Option<u64>,
 }
 
-/// The records, and the revision that they were read at.
+/// All member records at one revision.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberRoster {
     pub(crate) records: BTreeMap<MemberId, MemberRecord>,
-    /// Those that were removed, unless they are members: then that was only tried.
+    /// Members with a tombstone. If one is still in the membership, its removal did not complete.
     pub(crate) removed: BTreeSet<MemberId>,
     pub(crate) revision: Revision,
 }
 
-/// The keys of all records.
+/// Returns the key range of all records.
 #[must_use]
 pub fn range() -> KeyRange {
     KeyRange::prefix(PREFIX)
 }
 
-/// Where each member with a record speaks the native protocol. A record may outlast its member.
+/// Returns the native protocol URLs of each record. A record may outlive its member.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store read fails.
 pub async fn native_urls(store: &dyn Store) -> Result<BTreeMap<MemberId, Vec<String>>, Error> {
     let records = MemberRoster::read(store, Consistency::Linearizable).await?.records;
     Ok(records.into_iter().map(|(id, record)| (id, record.native_urls)).collect())
@@ -80,7 +81,7 @@ impl MemberRoster {
     }
 }
 
-/// A record, unless somebody else wrote something there.
+/// Parses a member record. Returns `None` for other keys and invalid values.
 pub(crate) fn parse(kv: &KeyValue) -> Option<(MemberId, MemberRecord)> {
     let member = parse_id(&kv.key, PREFIX)?;
     match serde_json::from_slice(&kv.value) {
@@ -92,13 +93,13 @@ pub(crate) fn parse(kv: &KeyValue) -> Option<(MemberId, MemberRecord)> {
     }
 }
 
-/// The member that a key names behind `prefix`.
+/// Parses the member id that follows `prefix` in `key`.
 fn parse_id(key: &[u8], prefix: &str) -> Option<MemberId> {
     let text = std::str::from_utf8(key).ok()?;
     u64::from_str_radix(text.strip_prefix(prefix)?, 16).ok().map(MemberId::new)
 }
 
-/// Writes a record if `compares` hold, and says whether they did.
+/// Writes a record if `compares` hold, and returns whether they did.
 pub(crate) async fn write(
     store: &dyn Store,
     member: MemberId,
@@ -111,14 +112,15 @@ pub(crate) async fn write(
     Ok(store.txn(txn).await?.succeeded)
 }
 
-/// Notes that a member is removed, before it is: afterwards nobody may be left to do it.
+/// Writes a member's tombstone. Call it before the removal, because afterwards no member may be
+/// left to write it.
 pub(crate) async fn write_tombstone(store: &dyn Store, member: MemberId) -> Result<(), Error> {
     let put = Put::new(SYNOD, format!("{REMOVED_PREFIX}{member}").as_str(), Vec::new());
     store.txn(Txn::new(vec![Op::Put(put)])).await?;
     Ok(())
 }
 
-/// Forgets the record of a member that was removed.
+/// Deletes the record of a removed member.
 pub(crate) async fn remove(store: &dyn Store, member: MemberId) -> Result<(), Error> {
     let delete = DeleteRange::new(SYNOD, KeyRange::key(key(member).as_str()));
     store.txn(Txn::new(vec![Op::Delete(delete)])).await?;

@@ -1,4 +1,4 @@
-//! A member among others: it tells them who it is, and keeps track of where they are.
+//! Publishes this member's record, and tracks the peers' addresses in theirs.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -19,25 +19,24 @@ use crate::roster::{self, MemberRoster};
 use crate::store::MemberStore;
 use crate::url::host_and_port;
 
-/// The pause before a learner asks for its vote again.
 const PROMOTION_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// How long a change of the members may go unnoticed whose leader died before it had written all of it.
+/// Bounds how long a membership change goes unnoticed if its leader crashed before updating the
+/// records.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a member tells the others of itself.
+/// The name and URLs that a member publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberAnnouncement {
-    /// Its name, for people.
+    /// A human-readable name.
     pub name: String,
-    /// Where other members reach it.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
     pub client_urls: Vec<String>,
-    /// Where clients of the native protocol reach it.
+    /// The URLs of the native protocol.
     pub native_urls: Vec<String>,
 }
 
+/// The task that keeps this member in sync with the member records.
 pub(crate) struct RosterSync {
     pub(crate) id: MemberId,
     pub(crate) announcement: MemberAnnouncement,
@@ -46,7 +45,7 @@ pub(crate) struct RosterSync {
     pub(crate) leader: LeaderClient,
     pub(crate) peers: Option<TransportHandle>,
     pub(crate) file: AddressFile,
-    /// Where the others were last.
+    /// The last known address of each member.
     pub(crate) known: KnownPeers,
 }
 
@@ -55,9 +54,9 @@ impl RosterSync {
     pub(crate) async fn run(mut self) {
         let mut backoff = StoreBackoff::default();
         loop {
-            // Most often there is no leader yet.
+            // The usual error is that there is no leader yet.
             let Err(error) = self.sync().await;
-            tracing::debug!(%error, "the members' records can't be read or written now");
+            tracing::debug!(%error, "failed to sync the member records; retrying");
             backoff.wait().await;
         }
     }
@@ -83,7 +82,7 @@ impl RosterSync {
         }
     }
 
-    /// Writes this member's own record, unless it says already what it should.
+    /// Writes this member's record, unless it is up to date.
     async fn announce(&self) -> Result<MemberRoster, Error> {
         loop {
             let roster = MemberRoster::read(&self.store, Consistency::Linearizable).await?;
@@ -97,15 +96,18 @@ impl RosterSync {
             if current == Some(&record) {
                 return Ok(roster);
             }
-            // Someone may change the record at the same time; then it is read again.
+            // After a concurrent change the write has no effect, and the loop retries.
             let compares = vec![record_unchanged(self.id, roster.revision)];
             roster::write(&self.store, self.id, &record, compares).await?;
         }
     }
 
-    /// A member that has no record yet is where it was. One whose record has no name is about to belong to
-    /// the cluster: its record is written first, and nothing more is said here once it belongs. All others
-    /// are forgotten: they were removed, or belong to the cluster that this one was restored from.
+    /// Updates the transport and the address file from the records.
+    ///
+    /// A member without a record keeps its last address. An unnamed record belongs to a member that
+    /// is being added, and is kept: the record is written first, and the membership change triggers
+    /// no further update. All other non-members are dropped, because they were removed or belong to
+    /// the cluster that this one was restored from.
     async fn update_addresses(&mut self, roster: &MemberRoster) -> Result<(), Error> {
         let before = self.known.clone();
         let view = self.leader.view().await?;
@@ -121,7 +123,8 @@ impl RosterSync {
         for (id, record) in &roster.records {
             self.known.entry(*id).or_default().apply_record(record);
         }
-        // Its own is for its next start, to see whether it runs there already.
+        // The next start uses this member's own address to check whether it is already running
+        // there.
         let (name, peer_urls) =
             (self.announcement.name.clone(), self.announcement.peer_urls.clone());
         self.known.insert(self.id, KnownPeer { name, peer_urls, ..KnownPeer::default() });
@@ -137,13 +140,13 @@ impl RosterSync {
         self.peers.iter().for_each(|peers| set_peer_addresses(peers, &addresses));
         // The next change, or the next start, tries again.
         if let Err(error) = self.file.write_peers(&self.known) {
-            tracing::warn!(%error, "the members' addresses could not be written down");
+            tracing::warn!(%error, "failed to save the members' addresses");
         }
         Ok(())
     }
 
-    /// Once all voters understand more than is in use, the leader puts it to use. Learners don't count:
-    /// one that is too old stops when it gets there, and says so.
+    /// Raises the feature level to the highest that all voters support, if this member leads.
+    /// Learners do not count: an outdated learner stops with an error when it reaches that entry.
     async fn raise_features(&self, roster: &MemberRoster) -> Result<(), Error> {
         let view = self.leader.view().await?;
         if !view.status.is_confirmed_leader {
@@ -159,8 +162,8 @@ impl RosterSync {
         Ok(())
     }
 
-    /// A learner that is to become a voter asks for its vote until it has caught up. Answers
-    /// whether it still is one.
+    /// Requests promotion if this member is a learner that should become a voter. Returns whether a
+    /// retry is needed.
     async fn request_promotion(&self, roster: &MemberRoster) -> Result<bool, Error> {
         let wants_vote = roster.records.get(&self.id).is_some_and(|record| record.wants_vote);
         let is_learner = self.leader.view().await?.membership.learners().contains(&self.id);
@@ -170,14 +173,14 @@ impl RosterSync {
         match self.leader.call(LeaderRequest::PromoteMember(self.id)).await {
             Ok(_) | Err(ClusterChangeError::NotLearner(_)) => Ok(false),
             Err(error) => {
-                tracing::debug!(%error, "no vote yet");
+                tracing::debug!(%error, "not promoted to voter yet");
                 Ok(true)
             }
         }
     }
 }
 
-/// Tells the transport where the others are.
+/// Passes the peers' addresses to the transport.
 pub(crate) fn set_peer_addresses(peers: &TransportHandle, addresses: &PeerAddresses) {
     let hosts = |urls: &[String]| urls.iter().filter_map(|url| host_and_port(url)).collect();
     peers.set_peers(addresses.iter().map(|(id, urls)| (*id, hosts(urls))));

@@ -1,4 +1,4 @@
-//! Questions of other members, and of those who want to become one.
+//! Handles RPCs from peers and from joining members.
 
 pub(crate) mod admission;
 pub(crate) mod authority;
@@ -19,19 +19,19 @@ use crate::rpc::exclusion::StartupInfo;
 use crate::rpc::health::HostInspector;
 use crate::topic::{self, STATUS_ONLY};
 
-/// Answers questions. Clones are the same.
+/// Dispatches peer RPCs by topic. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct RpcHandler {
     pub(crate) cluster: ClusterId,
     pub(crate) leader: LeaderClient,
-    /// Whether members need certificates that name them.
+    /// Whether peers must present a certificate that contains their member id.
     pub(crate) requires_certificates: bool,
-    /// Signs certificates, on the members that have it.
+    /// The cluster's certificate authority, if this member holds its key.
     pub(crate) authority: watch::Sender<Option<Arc<ClusterCa>>>,
     pub(crate) authority_store: AuthorityStore,
     pub(crate) startup: StartupInfo,
     pub(crate) host: Arc<HostInspector>,
-    /// Held while one is let in that shows a token.
+    /// Held while a join token is being redeemed.
     pub(crate) join_lock: Arc<Mutex<()>>,
 }
 
@@ -55,7 +55,7 @@ impl RpcHandler {
         })
     }
 
-    /// A question that is dropped tells the asker that it has no answer here.
+    /// Handles one RPC. Dropping the request without a response declines it.
     pub(crate) async fn handle(&self, request: PeerRequest) {
         match (request.topic, request.from) {
             (topic::HEALTH, Some(_)) if request.body == STATUS_ONLY => {
@@ -85,7 +85,7 @@ impl RpcHandler {
                 let response = authority::handle_share(self, from, request.body.clone()).await;
                 request.respond(&response);
             }
-            (topic, from) => tracing::warn!(topic, ?from, "a question that nobody answers here"),
+            (topic, from) => tracing::warn!(topic, ?from, "declined an unsupported peer request"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reading all that a data directory holds, for when its cluster has no quorum.
+//! Recovers the full state from a data directory whose cluster has lost its quorum.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,31 +14,32 @@ use crate::addresses::AddressFile;
 use crate::directory::{OfflineDirectory, read_file};
 use crate::url::host_and_port;
 
-/// Why a data directory gives no backup. Nothing was changed in it.
+/// An error from [`salvage`]. The directory is unchanged.
 #[derive(Debug, ThisError)]
 pub enum SalvageDirectoryError {
     #[error(transparent)]
     Data(#[from] SalvageError),
-    #[error("the directory can't be read")]
+    #[error("failed to read the directory")]
     Directory(#[from] io::Error),
 }
 
-/// The state after the last entry of the log in `path`, whether that entry is committed or not. It takes no lock and
-/// writes nothing. While the member runs, a file may go before it is read: then this fails.
+/// Returns the state after the last log entry in `path`, committed or not. Takes no lock and writes
+/// nothing, so it can fail if a running member deletes a file.
 ///
 /// # Errors
-/// When the directory is empty, of another release or unreadable, or records of streams are damaged.
+/// Fails if the directory is empty, unreadable or from an incompatible release, or if stream
+/// records are corrupt.
 pub fn salvage(path: &Path) -> Result<SalvagedBackup, SalvageDirectoryError> {
     let image =
         PageCacheImage { path: path.to_owned(), files: OfflineDirectory::new(path)?.files() };
     Ok(synod_replica::salvage(&synod_replica::ReplicaOptions::default(), image)?)
 }
 
-/// The voters that answer where the directory `path` knows them, each with the URL at which it does. Needs a tokio
-/// runtime.
+/// Returns the voters that respond at the addresses stored in `path`, each with its URL. Needs a
+/// tokio runtime.
 ///
 /// # Errors
-/// When the addresses can't be read.
+/// Fails if the address file cannot be read.
 pub async fn reachable_voters(
     path: &Path,
     membership: &Membership,
@@ -61,7 +62,8 @@ pub async fn reachable_voters(
     Ok(up)
 }
 
-/// The directory as the kernel shows it. What is read is written elsewhere, so the disk need not have it.
+/// The directory as seen through the page cache. The data is copied elsewhere, so it need not be
+/// durable here.
 struct PageCacheImage {
     path: PathBuf,
     files: Vec<FileName>,

@@ -1,8 +1,8 @@
-//! Writes that took long, and what they waited for.
+//! Records slow writes, and splits their latency into queueing, disk and replication.
 //!
-//! A write pays for this with one look at the clock, and a batch of the log with two numbers. Which part of its way
-//! took the time is worked out only for a slow one, from what the log's batches took that were slow themselves. Of the
-//! writes that are answered together, which mostly waited for the same, the one that waited longest is told.
+//! Tracking costs one clock read per write and two numbers per log batch. The breakdown is computed
+//! only for a slow write, from the timings of slow batches. Writes that complete together mostly
+//! share a cause, so only the slowest of them is recorded.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,19 +11,18 @@ use std::time::Duration;
 use synod_base::Time;
 use synod_store::SlowWrite;
 
-/// A write that takes so long is slow.
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(100);
 
-/// A batch of the log that is durable sooner is no reason for a slow write.
+/// A faster log batch is never counted as the cause of a slow write.
 const SLOW_BATCH_THRESHOLD: Duration = Duration::from_millis(10);
 
-/// Whoever reads them comes every few seconds.
+/// Enough for a reader that polls every few seconds.
 const LOG_CAPACITY: usize = 64;
 
-/// So many slow batches take longer than clients wait.
+/// This many slow batches outlast a client's timeout.
 const BATCHES_MAX: usize = 1024;
 
-/// Slow writes that were told, the oldest first.
+/// The most recent slow writes, oldest first. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SlowWriteLog(Arc<Mutex<VecDeque<SlowWrite>>>);
 
@@ -41,7 +40,7 @@ impl SlowWriteLog {
     }
 }
 
-/// When a write was asked for and taken, and the log's batch that it belongs to.
+/// The start times of a write, and the number of its log batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteTiming {
     submitted: Time,
@@ -49,7 +48,7 @@ pub(crate) struct WriteTiming {
     batch: u64,
 }
 
-/// A batch of the log, from when it was sent to the disk until it was durable.
+/// The times at which a log batch was sent to the disk and became durable.
 #[derive(Clone, Copy, Debug)]
 struct BatchTiming {
     number: u64,
@@ -57,10 +56,9 @@ struct BatchTiming {
     durable: Time,
 }
 
-/// What a member is among the others.
+/// The member's role, which determines what its writes wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteRole {
-    /// The only one that counts.
     SoleVoter,
     Follower,
     Leader,
@@ -68,24 +66,23 @@ pub(crate) enum WriteRole {
 
 #[derive(Debug, Default)]
 pub(crate) struct SlowWriteTracker {
-    /// How many batches were sent.
     batches_sent: u64,
-    /// When those were sent that are not durable yet.
+    /// The send times of batches that are not durable yet.
     in_flight: VecDeque<Time>,
-    /// The newest slow ones.
+    /// The most recent slow batches.
     slow_batches: VecDeque<BatchTiming>,
-    /// Of the writes that were answered lately, the one that was asked for first.
+    /// The earliest submitted of the writes completed in this step.
     oldest_completed: Option<WriteTiming>,
     log: SlowWriteLog,
 }
 
 impl SlowWriteTracker {
-    /// Those that were told, now and later.
+    /// Returns a live handle to the recorded writes.
     pub(crate) fn log(&self) -> SlowWriteLog {
         self.log.clone()
     }
 
-    /// The core has taken a write, which goes to the disk with the next batch.
+    /// Starts timing a write, which goes to the disk with the next batch.
     pub(crate) fn start_write(&self, submitted: Time, dequeued: Time) -> WriteTiming {
         WriteTiming { submitted, dequeued, batch: self.batches_sent + 1 }
     }
@@ -112,7 +109,7 @@ impl SlowWriteTracker {
         }
     }
 
-    /// Tells of the answered write that waited longest, if that was long.
+    /// Records the slowest completed write, if it reached the threshold.
     pub(crate) fn record_slowest(&mut self, now: Time, wall: Time, role: impl Fn() -> WriteRole) {
         let Some(write) = self
             .oldest_completed
@@ -122,13 +119,13 @@ impl SlowWriteTracker {
             return;
         };
         let role = role();
-        // One that another member leads waits for that member, whatever the disk here does.
+        // A follower waits for the leader, regardless of its own disk.
         let slow_batch = |number| {
             let mut batches =
                 self.slow_batches.iter().rev().filter(|_| role != WriteRole::Follower);
             batches.find(|batch| batch.number == number)
         };
-        // There is one batch on its way at a time.
+        // Only one batch is in flight at a time.
         let disk_free_at = slow_batch(write.batch - 1)
             .map_or(write.dequeued, |batch| batch.durable.max(write.dequeued));
         let (sent, durable) = slow_batch(write.batch)
@@ -136,7 +133,8 @@ impl SlowWriteTracker {
         let (total, disk) = (now.since(write.submitted), durable.min(now).since(sent));
         let queued = match role {
             WriteRole::SoleVoter => total.saturating_sub(disk),
-            // A leader that does not hear enough others holds back what it is asked for.
+            // A leader without contact to a quorum holds writes back. That counts as replication
+            // time.
             WriteRole::Follower | WriteRole::Leader => disk_free_at.since(write.submitted),
         };
         let members = total.saturating_sub(queued + disk);
@@ -157,7 +155,7 @@ mod tests {
         Time::ZERO + Duration::from_millis(ms)
     }
 
-    /// Milliseconds that the told writes waited for their turn, the disk and other members.
+    /// Returns each recorded write's queueing, disk and replication time in milliseconds.
     fn breakdowns(tracker: &SlowWriteTracker) -> Vec<[u128; 3]> {
         let parts = |write: SlowWrite| {
             [write.queued, write.disk, write.replication].map(|part| part.as_millis())
@@ -170,7 +168,7 @@ mod tests {
         let mut tracker = SlowWriteTracker::default();
         let quick = tracker.start_write(at(0), at(0));
         tracker.on_batch_sent(at(0));
-        // It comes while the batch before is on its way.
+        // This write arrives while the previous batch is in flight.
         let slow = tracker.start_write(at(5), at(10));
         tracker.on_durable(at(50));
         tracker.on_completed(quick);

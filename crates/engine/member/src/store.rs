@@ -1,4 +1,4 @@
-//! The port, spoken to a member in this process.
+//! Implements [`Store`] for an in-process member.
 
 use std::time::{Duration, Instant};
 
@@ -21,15 +21,16 @@ use crate::leader::LeaderClient;
 use crate::leader_rpc::LeaderRequest;
 use crate::watch_forwarder;
 
-/// Batches that wait for a watcher. Beyond these its place in the history waits.
+/// The number of batches buffered per watcher. While the buffer is full, the watch's cursor does
+/// not advance.
 const WATCH_BATCHES: usize = 4;
 
-/// Moves batches to a watcher. It holds nothing that its end could lose.
+/// Forwards batches to a watcher. Cancelling it loses no data.
 const WATCH_TASK: TaskKind = TaskKind::transient("watch");
 
-/// A handle to a member. Clones are the same store.
+/// A cloneable handle to a member's store.
 ///
-/// Cancel safety: as the port says. Watches need a tokio runtime to be started in.
+/// Cancel safety is as documented on [`Store`]. Starting a watch needs a tokio runtime.
 #[derive(Clone, Debug)]
 pub struct MemberStore {
     leader: LeaderClient,
@@ -51,10 +52,11 @@ impl MemberStore {
         Self { has_streams: false, ..Self::new(leader) }
     }
 
-    /// Cuts a snapshot and answers the last log entry in it, once it is durable.
+    /// Takes a snapshot, and returns its last log index once it is durable.
     ///
     /// # Errors
-    /// [`Error::Busy`] when the state changed so fast that it could not be held; [`Error::Stopped`].
+    /// Fails with [`Error::Busy`] if the state changed too fast to be captured, or with
+    /// [`Error::Stopped`].
     pub async fn snapshot(&self) -> Result<LogIndex, Error> {
         self.request(CoreMessage::Snapshot).await
     }
@@ -69,7 +71,7 @@ impl MemberStore {
         self.leader.mailbox.request(message).await.map_err(store_error)
     }
 
-    /// Puts to use what all voters understand.
+    /// Raises the cluster's feature level. Every voter must support `level`.
     pub(crate) async fn raise_features(&self, level: u32) -> Result<(), Error> {
         self.apply(Command::RaiseFeatures { level }).await.map(drop)
     }
@@ -85,19 +87,20 @@ impl MemberStore {
         .await
     }
 
-    /// The first page with records. Whoever waits holds no place in the mailbox.
+    /// Waits for a non-empty page, without holding a request permit.
     async fn wait_for_page(&self, request: &RecordsRequest) -> Result<RecordsResponse, Error> {
-        // Followed before it is read: no record comes unseen in between.
+        // Subscribe before reading, so that no record is missed in between.
         let subscribe =
             |responder, permit| CoreMessage::WatchLastPosition(request.keyspace, responder, permit);
         let mut last_position = self.request(subscribe).await?;
         loop {
-            // It was up to date when it found nothing, and its state never goes back.
+            // A local read suffices: the member was up to date at the first, empty read, and its
+            // state only advances.
             let page = self.read_page(request.clone(), Wanted::Serializable).await?;
             if !page.records.is_empty() {
                 return Ok(page);
             }
-            // When the member has ended the next read says why.
+            // If the member has stopped, the next read returns the reason.
             let _ = last_position.changed().await;
         }
     }
@@ -142,7 +145,7 @@ impl Store for MemberStore {
             let command = Command::CreateKeyspace { name: name.to_owned(), quota_bytes };
             match self.apply(command).await?.outcome {
                 CommandOutcome::Keyspace { id, .. } => Ok(id),
-                _ => Err(unexpected_outcome("a keyspace's creation")),
+                _ => Err(unexpected_outcome("creating a keyspace")),
             }
         })
     }
@@ -210,7 +213,7 @@ impl Store for MemberStore {
                 CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl: lease.ttl, remaining: lease.ttl })
                 }
-                _ => Err(unexpected_outcome("a lease's grant")),
+                _ => Err(unexpected_outcome("granting a lease")),
             }
         })
     }
@@ -248,7 +251,8 @@ impl Store for MemberStore {
         let consistency = replica_consistency(consistency);
         Box::pin(async move {
             let page = self.read_page(request.clone(), consistency).await?;
-            // Positions may have been left out, and whoever waits for the next record is beyond them.
+            // Positions may have been skipped. Return at once, so that the caller's cursor moves
+            // past them.
             let has_skipped =
                 matches!(request.selector, RecordSelector::After(after) if page.next > after);
             if !page.records.is_empty() || has_skipped || request.wait.is_zero() {
@@ -270,12 +274,12 @@ impl Store for MemberStore {
 
 /// Each command has one kind of outcome. Another kind is a bug, which fails only that request.
 fn unexpected_outcome(command: &str) -> Error {
-    Error::Unknown { reason: format!("{command} had an outcome of another kind") }
+    Error::Unknown { reason: format!("{command} returned an unexpected outcome type") }
 }
 
 fn replica_consistency(consistency: Consistency) -> Wanted {
     match consistency {
-        // The newest state is as fresh as any bound asks.
+        // A linearizable read satisfies any staleness bound.
         Consistency::Bounded(_) | Consistency::Linearizable => Wanted::Linearizable,
         Consistency::Serializable => Wanted::Serializable,
     }

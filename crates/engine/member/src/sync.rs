@@ -1,4 +1,5 @@
-//! What threads meet at. The tests of interleavings put a model of the same in its place.
+//! The combiner's synchronization primitives. The `interleavings` test replaces them with loom
+//! models.
 
 pub(crate) use std::sync::atomic::{AtomicBool, Ordering, fence};
 pub(crate) use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};

@@ -1,4 +1,4 @@
-//! A member's three threads: the core's, the log's and the snapshots'.
+//! A member's three threads: the core, the log writer and the snapshot writer.
 
 use std::io;
 use std::path::Path;
@@ -14,14 +14,14 @@ use crate::disk_job::WriterJob;
 use crate::metrics::MetricsHandle;
 use crate::writer::{self, DiskWriter};
 
-/// Dropping it shuts the member down, and waits for what is on its way to disk.
+/// Owns the threads. Dropping it shuts the member down and waits for pending disk writes.
 pub(crate) struct MemberThreads {
     mailbox: Mailbox,
     handles: Vec<JoinHandle<()>>,
 }
 
 impl MemberThreads {
-    /// Starts the core that `core` makes, which first carries out `outputs`.
+    /// Builds the core with `core` and spawns the threads. The core first executes `outputs`.
     pub(crate) fn start(
         data_dir: &Path,
         mailbox: &Mailbox,
@@ -43,8 +43,9 @@ impl MemberThreads {
             spawn_thread("synod-log", writer(log_jobs, Arc::clone(&metrics.log_syncs)))?,
             spawn_thread("synod-snapshot", writer(snapshot_jobs, Arc::default()))?,
             spawn_thread("synod-core", move || {
-                // Outlives the core: when the end is told, the state is freed and the writers have
-                // no more jobs, so that whoever shuts down does not wait for that on a runtime.
+                // The guard outlives the core. By the time it signals the stop, the state is freed
+                // and the writers have no more jobs, so joining the threads does not block an async
+                // runtime.
                 let _stop_guard = stop_guard;
                 core.start(&mut outputs);
                 core_mailbox.run_core_thread(core);
@@ -53,23 +54,23 @@ impl MemberThreads {
         Ok((Self { mailbox: mailbox.clone(), handles }, metrics))
     }
 
-    /// Completes with the reason once the core has ended. Cancel safe.
+    /// Completes with the reason once the core has stopped. Cancel safe.
     pub(crate) fn stopped(&self) -> impl Future<Output = String> + Send + use<> {
         let mailbox = self.mailbox.clone();
         async move { mailbox.wait_for_stop().await }
     }
 
-    /// Has the core finish the requests that it has taken, and end.
+    /// Signals the core to finish its accepted requests and stop.
     pub(crate) fn request_shutdown(&self) {
         self.mailbox.reject_new_requests();
         self.mailbox.send_to_core_thread(CoreMessage::Shutdown);
     }
 
-    /// Ends the core and waits for all threads.
+    /// Stops the core and joins all threads.
     pub(crate) fn join(&mut self) {
         self.request_shutdown();
         for handle in self.handles.drain(..) {
-            // A panic was printed, and handles tell it: nothing is left to do about it here.
+            // A panic has already been printed, and store handles report it.
             let _ = handle.join();
         }
     }
@@ -81,7 +82,7 @@ impl Drop for MemberThreads {
     }
 }
 
-/// Wakes those who wait for the core thread's end, also when it panics.
+/// Signals that the core thread has exited, even after a panic.
 struct CoreExitGuard(Mailbox);
 
 impl Drop for CoreExitGuard {

@@ -1,31 +1,31 @@
-//! Where members are reached, as people and other clusters write it.
+//! Parses and compares member URLs.
 
 use synod_store::ClusterChangeError;
 
-/// Checks that `url` says where a member or its clients connect: scheme, host and port, as
-/// `http://10.0.0.1:2380`.
+/// Checks that `url` consists of a scheme, a host and a port, such as `http://10.0.0.1:2380`.
 ///
 /// # Errors
-/// [`ClusterChangeError::InvalidUrl`] with what is missing.
+/// Fails with [`ClusterChangeError::InvalidUrl`], which names the invalid part.
 pub fn check_url(url: &str) -> Result<(), ClusterChangeError> {
     split_url(url).map(drop)
 }
 
-/// Host and port of a URL, and whether it asks for TLS. An IPv6 host has no brackets.
+/// Returns a URL's host and port, and whether it uses TLS. An IPv6 host is returned without
+/// brackets.
 ///
 /// # Errors
-/// [`ClusterChangeError::InvalidUrl`] with what is missing.
+/// Fails with [`ClusterChangeError::InvalidUrl`], which names the invalid part.
 pub fn split_url(url: &str) -> Result<(&str, u16, bool), ClusterChangeError> {
     let invalid =
         |reason: &str| ClusterChangeError::InvalidUrl { url: url.into(), reason: reason.into() };
     let (is_tls, rest) = match (url.strip_prefix("http://"), url.strip_prefix("https://")) {
         (Some(rest), _) => (false, rest),
         (_, Some(rest)) => (true, rest),
-        _ => return Err(invalid("it begins with http:// or https://")),
+        _ => return Err(invalid("it must start with http:// or https://")),
     };
     let authority = rest.strip_suffix('/').unwrap_or(rest);
     if authority.contains(['/', '?', '#', '@', ',']) {
-        return Err(invalid("nothing follows the port"));
+        return Err(invalid("nothing may follow the port"));
     }
     let Some((host, port)) = authority.rsplit_once(':') else {
         return Err(invalid("a port is missing"));
@@ -34,22 +34,22 @@ pub fn split_url(url: &str) -> Result<(&str, u16, bool), ClusterChangeError> {
     let host = match bare {
         Some(bare) => bare,
         None if host.is_empty() => return Err(invalid("a host is missing")),
-        None if host.contains(':') => return Err(invalid("an IPv6 address stands in brackets")),
+        None if host.contains(':') => return Err(invalid("an IPv6 address must be in brackets")),
         None => host,
     };
-    let port = port.parse().map_err(|_| invalid("the port is a number up to 65535"))?;
+    let port = port.parse().map_err(|_| invalid("the port must be a number up to 65535"))?;
     Ok((host, port, is_tls))
 }
 
-/// What to connect to for a URL: `host:port`, with brackets around an IPv6 address.
+/// Returns a URL's `host:port`, with brackets around an IPv6 address.
 #[must_use]
 pub fn host_and_port(url: &str) -> Option<String> {
     let (host, port, _) = split_url(url).ok()?;
     Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
-/// Whether two peer URLs lead to the same host and port. Their schemes decide nothing: members speak TLS if they have
-/// certificates.
+/// Returns whether two peer URLs have the same host and port. The scheme is ignored, because
+/// members use TLS whenever they have certificates.
 #[must_use]
 pub fn is_same_address(one: &str, other: &str) -> bool {
     host_and_port(one).is_some_and(|address| Some(address) == host_and_port(other))

@@ -1,4 +1,4 @@
-//! How a member and its cluster stand, at one moment.
+//! A point-in-time view of a member's Raft status and membership.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use synod_base::{ClusterId, Digest, LogIndex, MemberId, Time};
 use synod_replica::{Membership, RaftStatus};
 
-/// A leader hears from each follower with every heartbeat, so who was silent for this long is down
-/// or cut off.
+/// Followers reply to every heartbeat, so a peer that is silent for this long is down or
+/// partitioned.
 const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// When each other member was heard last.
+/// The time of the last message from each peer.
 #[derive(Debug, Default)]
 pub(crate) struct PeerActivity(BTreeMap<MemberId, Time>);
 
@@ -19,7 +19,7 @@ impl PeerActivity {
         self.0.insert(from, now);
     }
 
-    /// Those who are not silent.
+    /// Returns the peers that sent a message within [`ACTIVITY_TIMEOUT`].
     pub(crate) fn active_peers(&self, now: Time) -> impl Iterator<Item = MemberId> {
         let recent = self.0.iter().filter(move |(_, time)| now.since(**time) <= ACTIVITY_TIMEOUT);
         recent.map(|(member, _)| *member)
@@ -32,26 +32,27 @@ pub(crate) struct ReplicaView {
     pub(crate) cluster: ClusterId,
     pub(crate) status: RaftStatus,
     pub(crate) membership: Membership,
-    /// The newest one that no other leader can take back.
+    /// The latest membership that no future leader can revert.
     pub(crate) committed_membership: Membership,
     /// The last entry applied.
     pub(crate) applied: LogIndex,
-    /// The digest of the state there.
+    /// The digest of the state at `applied`.
     pub(crate) digest: Digest,
-    /// What entries may ask for.
+    /// The cluster's current feature level.
     pub(crate) feature_level: u32,
-    /// Who was heard lately, itself included.
+    /// This member and its recently active peers.
     pub(crate) active: Vec<MemberId>,
 }
 
 impl ReplicaView {
-    /// The leader, as far as this member knows, unless it is itself.
+    /// Returns the known leader, unless it is this member.
     pub(crate) fn remote_leader(&self) -> Option<MemberId> {
         self.status.leader.filter(|leader| *leader != self.status.id)
     }
 }
 
-/// The voters of the newest membership, of both halves while it is joint.
+/// Returns the voters, from both halves of a joint membership. Falls back to the `configured` peers
+/// if the membership is empty.
 pub(crate) fn voters(
     own: MemberId,
     membership: &Membership,

@@ -1,4 +1,5 @@
-//! From the core thread to a watcher: one batch for each place the watcher has free.
+//! Forwards watch batches from the core to a client, with one credit per free slot in the client's
+//! channel.
 
 use synod_store::{Error, WatchBatch};
 use tokio::sync::mpsc;
@@ -6,7 +7,7 @@ use tokio::sync::mpsc;
 use crate::core_thread::mailbox::{CoreMessage, WatchHandle};
 use crate::watch_registry::WatchRegistration;
 
-/// Moves batches until either end is gone. Dropping the future closes the watch.
+/// Forwards batches until either side closes. Dropping the future closes the watch.
 pub(crate) async fn run(
     mut watch: WatchHandle,
     watcher: mpsc::Sender<Result<WatchBatch, Error>>,
@@ -15,7 +16,7 @@ pub(crate) async fn run(
     while let Ok(permit) = watcher.reserve().await {
         watch.mailbox.send_inline(CoreMessage::WatchCredit(watch.id));
         let batch = tokio::select! {
-            // In this order, because a watcher that is gone wants nothing.
+            // Check for a closed receiver first, since it needs no more batches.
             biased;
             () = watcher.closed() => return,
             batch = watch.batches.recv() => batch,

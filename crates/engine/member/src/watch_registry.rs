@@ -1,4 +1,4 @@
-//! The watches that are open, for operators to look at.
+//! Lists a member's open watches for operators.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use synod_store::{Error, KeyRange, WatchBatch, WatchRequest, WatchedRange};
 use tokio::sync::mpsc::{Sender, WeakSender};
 
-/// Clones are the same.
+/// The open watches. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct WatchRegistry(Arc<Mutex<OpenWatches>>);
 
@@ -16,7 +16,7 @@ struct OpenWatches {
     next_id: u64,
 }
 
-/// A watch is listed until this is dropped.
+/// Removes a watch from the registry when it is dropped.
 pub(crate) struct WatchRegistration {
     watchers: WatchRegistry,
     id: u64,
@@ -35,7 +35,7 @@ impl WatchRegistry {
         WatchRegistration { watchers: self.clone(), id }
     }
 
-    /// By keyspace and first key.
+    /// Returns the watch counts per key range, sorted by keyspace and first key.
     pub(crate) fn read(&self) -> Vec<WatchedRange> {
         let mut all = BTreeMap::new();
         for (WatchRequest { keyspace, range, .. }, watcher) in self.lock().by_id.values() {

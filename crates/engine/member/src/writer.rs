@@ -1,5 +1,5 @@
-//! A writer thread: executes the disk operations of one lane in order, and reports. The snapshots'
-//! thread also reads parts of snapshots, which nobody waits for either.
+//! A writer thread, which executes one lane's disk operations in order and reports their results.
+//! The snapshot writer also serves file reads, which are not latency-critical either.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -18,7 +18,7 @@ use crate::core_thread::mailbox::{CoreMessage, Mailbox};
 use crate::disk_job::WriterJob;
 use crate::metrics::AtomicHistogram;
 
-/// Executes jobs until no more can come, or one of the log fails.
+/// Executes jobs until the channel closes or a log job fails.
 pub(crate) fn run(mut files: DiskWriter, jobs: &Receiver<WriterJob>, mailbox: &Mailbox) {
     while let Ok(job) = jobs.recv() {
         let run_inline = job.lane() == DiskLane::Log || job.is_records_only();
@@ -38,16 +38,17 @@ pub(crate) fn run(mut files: DiskWriter, jobs: &Receiver<WriterJob>, mailbox: &M
                     Err(failure) => ReplicaInput::SnapshotFailed { ticket, failure },
                 }
             }
-            // A file that can't be read is no reason to stop: the replica makes another one.
+            // A failed read is not fatal: the replica writes a new file.
             WriterJob::Read { ticket, file, offset, len } => {
                 let bytes = files.read(file, offset, len);
-                let bytes = bytes.inspect_err(|error| tracing::warn!(%file, %error, "no reading"));
+                let bytes = bytes
+                    .inspect_err(|error| tracing::warn!(%file, %error, "failed to read a file"));
                 ReplicaInput::DiskRead { ticket, bytes: bytes.ok() }
             }
         };
         let has_failed = matches!(report, ReplicaInput::DiskFailed { .. });
         match run_inline {
-            // This thread is awake, and waking another costs more than what follows.
+            // Processing the result here is cheaper than waking the core thread.
             true => mailbox.send_inline(CoreMessage::Disk(report)),
             false => mailbox.send_to_core_thread(CoreMessage::Disk(report)),
         }
@@ -57,13 +58,15 @@ pub(crate) fn run(mut files: DiskWriter, jobs: &Receiver<WriterJob>, mailbox: &M
     }
 }
 
-/// How long the log waits for room for its next segment, and how often it tries.
+/// The longest that the log waits for disk space for its next segment.
 const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(60);
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Makes a file of the log. While there is no room for it, nothing is lost yet, and snapshots may make
-/// some. They need for that what little there is, and a file system hands it out before it says that it
-/// is not enough: so it is asked first.
+/// Creates a log file, retrying while the disk is full. No data is lost yet, and a snapshot may
+/// free space.
+///
+/// That snapshot needs the remaining space, which a failing allocation would consume. Each retry
+/// therefore checks the free space first.
 fn create_with_retry(
     files: &mut DiskWriter,
     file: FileName,
@@ -87,27 +90,27 @@ fn create_with_retry(
     result
 }
 
-/// Bytes of a segment that are written as zeros before the log gets there. Preallocated ones are only
-/// promised: the first sync of each block has the file system note, in a journal of its own, that it
-/// is in use now, and that takes as long again as the sync itself.
+/// The number of zero bytes written ahead of the log's end. A preallocated block is only reserved:
+/// its first sync also commits to the file system's journal, which doubles the latency.
 const ZERO_AHEAD_BYTES: usize = 256 << 10;
 
-/// The files of a data directory that this thread has open.
+/// Executes disk operations in a data directory, and caches the open files.
 pub(crate) struct DiskWriter {
     directory: PathBuf,
     open: HashMap<FileName, File>,
-    /// Files that lack what could not be written, and from where on. Jobs that were on their way must not finish them.
+    /// Files with a failed operation, and for a record file the offset of the failed write. Jobs
+    /// that are already queued must not complete these files.
     failed: HashMap<FileName, Option<u64>>,
     syncs: Arc<AtomicHistogram>,
-    /// Up to here the newest segment is written, zeros included; zero when that is not known.
+    /// The written length of the newest segment, including zeros, or 0 if it is unknown.
     written: u64,
-    /// The newest segment is one that an earlier life has written to.
+    /// Whether the newest segment was left by a previous process.
     is_recovered_segment: bool,
     zeros: Vec<u8>,
 }
 
 impl DiskWriter {
-    /// `syncs` is told how long each sync of a file takes.
+    /// Creates a writer that records the duration of each file sync in `syncs`.
     pub(crate) fn new(directory: PathBuf, syncs: Arc<AtomicHistogram>) -> Self {
         Self {
             directory,
@@ -120,7 +123,7 @@ impl DiskWriter {
         }
     }
 
-    /// Executes one operation; the error names what was done to which file.
+    /// Executes one operation. An error names the operation and the file.
     pub(crate) fn execute(&mut self, op: DiskOp) -> Result<(), DiskJobFailure> {
         let offset = if let DiskOp::Write { offset, .. } = &op { Some(*offset) } else { None };
         let (operation, target, result) = match op {
@@ -136,12 +139,12 @@ impl DiskWriter {
             }
         };
         result.map_err(|error| {
-            // Later jobs fail, too; the first that did is the one to begin with again.
+            // Later jobs fail too. Keep the first failed offset, where the rewrite must start.
             let is_record = matches!(target, Some(FileName::Records { .. }));
             if let Some(file) = target {
                 self.failed.entry(file).or_insert(offset.filter(|_| is_record));
             }
-            // What a sync had no room for may be gone from memory, too.
+            // After a failed sync, the data may also be gone from the page cache.
             let is_lost = is_record && offset.is_none() && error.raw_os_error().is_some();
             let path = target.map_or(self.directory.clone(), |file| self.path(file));
             let reason = format!("{}: {operation} failed: {error}", path.display());
@@ -156,7 +159,7 @@ impl DiskWriter {
         Ok(())
     }
 
-    /// Reads a part of a file, whatever it is opened for here.
+    /// Reads a byte range through a separate handle, because the cached ones are write-only.
     fn read(&self, name: FileName, offset: u64, len: usize) -> io::Result<Bytes> {
         let file = File::open(self.path(name))?;
         Bytes::filled(len, |bytes| file.read_exact_at(bytes, offset))
@@ -164,12 +167,13 @@ impl DiskWriter {
 
     fn write(&mut self, name: FileName, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if self.failed.get(&name).is_some_and(|from| from.is_some_and(|from| offset <= from)) {
-            // Records that had no room are written again.
+            // This write retries the records that failed on a full disk.
             self.failed.remove(&name);
         }
         let is_segment = matches!(name, FileName::Segment { .. });
         if is_segment && std::mem::take(&mut self.is_recovered_segment) {
-            // A sync may have failed there, and the kernel not know any more what is still to be done.
+            // A sync may have failed in the previous process, so the kernel may have lost track of
+            // the unwritten blocks.
             let file = self.file(name)?;
             let metadata = file.metadata()?;
             let next_block = offset.next_multiple_of(metadata.blksize().max(1));
@@ -180,7 +184,7 @@ impl DiskWriter {
         if !is_segment || end <= self.written {
             return Ok(());
         }
-        // A segment is written from front to back: behind the end there is nothing to be lost.
+        // A segment is written sequentially, so zeros after `end` overwrite no data.
         let file = &self.open[&name];
         let remaining = file.metadata()?.len().saturating_sub(end);
         let zeros = &self.zeros
@@ -200,7 +204,8 @@ impl DiskWriter {
         Ok(())
     }
 
-    /// A file that is gone already is fine: a crash may have come between removal and record.
+    /// Removes a file. A missing file is not an error: a crash may have happened before its removal
+    /// was recorded.
     fn remove(&mut self, name: FileName) -> io::Result<()> {
         self.open.remove(&name);
         self.failed.remove(&name);
@@ -210,7 +215,7 @@ impl DiskWriter {
         }
     }
 
-    /// A file under its final name takes the place of its predecessor, which is written no more.
+    /// Renames a file. A new segment closes the previous one, which is never written again.
     fn rename(&mut self, from: FileName, to: FileName) -> io::Result<()> {
         self.check_not_failed(from)?;
         fs::rename(self.path(from), self.path(to))?;
@@ -230,7 +235,7 @@ impl DiskWriter {
             Some(None) => Err(io::Error::other("an earlier write failed")),
             Some(Some(_)) => {
                 let kind = io::ErrorKind::StorageFull;
-                Err(io::Error::new(kind, "there was no room for an earlier write"))
+                Err(io::Error::new(kind, "an earlier write failed because the disk was full"))
             }
         }
     }
@@ -271,7 +276,7 @@ mod tests {
         fs::write(&path, &expected).unwrap();
         let mut files = DiskWriter::new(directory.path().to_owned(), Arc::default());
         files.is_recovered_segment = false;
-        // Where a write begins and ends, and where the zeros behind it end.
+        // Each case is a write's start and end, and the end of the zeros after it.
         for (start, end, zeros) in [
             (50, 60, 60 + ZERO_AHEAD_BYTES),
             (60, 80, 60 + ZERO_AHEAD_BYTES),

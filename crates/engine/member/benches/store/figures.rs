@@ -1,4 +1,4 @@
-//! What this process takes, and how long things took.
+//! Measures this process's memory and CPU time, and prints latency percentiles.
 
 use std::fs;
 use std::time::Duration;
@@ -23,8 +23,8 @@ pub(crate) fn peak_mb() -> u64 {
     status_mb("VmHWM:")
 }
 
-/// CPU time of this process so far, which tells more than the clock on a machine that is busy with
-/// other things; zero where the system does not tell.
+/// Returns this process's CPU time, or zero if it is unavailable. On a busy machine it is more
+/// reliable than wall time.
 pub(crate) fn cpu_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // User and system time are the fields 14 and 15, in hundredths of a second; the second field
@@ -33,7 +33,7 @@ pub(crate) fn cpu_seconds() -> f64 {
     fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / 100.0
 }
 
-/// A figure of this process in MB; zero where the system does not tell.
+/// Returns a field of `/proc/self/status` in MB, or zero if it is unavailable.
 fn status_mb(field: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();

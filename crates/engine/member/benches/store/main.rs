@@ -1,10 +1,10 @@
-//! The store of a member in this process, on a real disk.
+//! Benchmarks an in-process member on a real disk.
 //!
-//! Not a harness of short samples: each figure is one long run over real files, and the second part
-//! builds the state that the third needs. `cargo bench -p synod-member`; `SYNOD_BENCH_DIR` names
-//! the directory to use, by default the system's temporary one, which must not be in memory.
+//! Each result comes from one long run over real files, and the restart benchmark reuses the state
+//! of the snapshot benchmark. Run it with `cargo bench -p synod-member`. `SYNOD_BENCH_DIR` sets the
+//! directory, which defaults to the system's temporary directory and must not be in memory.
 //!
-//! `cargo bench -p synod-member --bench store -- streams` measures [`streams`] instead.
+//! `cargo bench -p synod-member --bench store -- streams` runs [`streams`] instead.
 
 mod figures;
 mod streams;
@@ -17,13 +17,13 @@ use figures::{cpu_seconds, peak_mb, report, resident_mb};
 use synod_member::{Member, MemberOptions, MemberStore};
 use synod_store::{Consistency, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
 
-/// That of the program.
+/// The same allocator as in the `synod` binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const IN_FLIGHT: usize = 64;
 const PUTS: usize = 200_000;
-/// Puts per round while the snapshot's end is looked out for, and in what it is compared with.
+/// The same before and during the snapshot. The snapshot's completion is checked after each round.
 const PUTS_PER_ROUND: usize = 10_000;
 const KEYS: usize = 1_000_000;
 const VALUE_LEN: usize = 256;
@@ -70,7 +70,7 @@ async fn durable_puts(directory: &Path) {
 
 async fn large_state(directory: &Path) {
     let mut options = MemberOptions::new(directory);
-    // The snapshot is cut when asked for, so that what it costs can be told apart.
+    // Disable automatic snapshots, to measure one in isolation.
     options.replica.snapshot_after_bytes = u64::MAX;
     let member = Member::open(options.clone()).expect("an empty directory");
     let store = member.store();
@@ -103,14 +103,14 @@ async fn large_state(directory: &Path) {
         during.append(&mut put_keys(&store, from..from + PUTS_PER_ROUND, KEYS).await.1);
         round += 1;
     }
-    let took = snapshot.await.expect("it ran");
+    let took = snapshot.await.expect("task panicked");
     println!("snapshot/1M-keys: {:.1} s, {} puts meanwhile", took.as_secs_f64(), during.len());
     report("put/64-in-flight/during-snapshot", &mut during);
     println!("rss/after-snapshot: {} MB", resident_mb());
     drop(store);
     member.shutdown().await;
 
-    for file in fs::read_dir(directory).expect("it is there").flatten() {
+    for file in fs::read_dir(directory).expect("read data directory").flatten() {
         let len = file.metadata().map_or(0, |metadata| metadata.len());
         if len > 1 << 20 {
             println!("  {} {} MB", file.file_name().display(), len >> 20);
@@ -119,16 +119,16 @@ async fn large_state(directory: &Path) {
     run_child("restart", directory);
 }
 
-/// In a process of its own, so that its memory is what a restarted member needs.
+/// Runs `role` in a new process, to measure the memory of a restarted member.
 fn run_child(role: &str, directory: &Path) {
-    let program = std::env::current_exe().expect("this program has a path");
+    let program = std::env::current_exe().expect("get current executable");
     let child = std::process::Command::new(program).arg(role).arg(directory).status();
-    assert!(child.expect("this program can be started again").success());
+    assert!(child.expect("spawn child process").success());
 }
 
 async fn restart(directory: &Path) {
     let started = Instant::now();
-    let member = Member::open(MemberOptions::new(directory)).expect("intact");
+    let member = Member::open(MemberOptions::new(directory)).expect("reopen member");
     let all = RangeRequest { count_only: true, ..RangeRequest::new(SYNOD, KeyRange::all()) };
     let found = member.store().range(all, Consistency::Linearizable).await.expect("readable");
     println!(
@@ -142,7 +142,7 @@ async fn restart(directory: &Path) {
     member.shutdown().await;
 }
 
-/// A million keys of 24 bytes, a hundred to a transaction.
+/// Writes a million 24-byte keys, 100 per transaction.
 async fn fill(store: &MemberStore) {
     let writers = (0..IN_FLIGHT).map(|writer| {
         let store = store.clone();
@@ -154,7 +154,7 @@ async fn fill(store: &MemberStore) {
         })
     });
     for writer in writers.collect::<Vec<_>>() {
-        writer.await.expect("it ran");
+        writer.await.expect("task panicked");
     }
 }
 
@@ -169,7 +169,7 @@ async fn put_keys(
         tokio::spawn(async move {
             let mut latencies = Vec::with_capacity(range.len() / IN_FLIGHT + 1);
             for n in range.skip(writer).step_by(IN_FLIGHT) {
-                // Scattered over the keys by a multiplier that is prime to their number.
+                // A multiplier coprime to the key count scatters the writes.
                 let txn = Txn::new(vec![Op::Put(put(n * 7919 % keys))]);
                 let started = Instant::now();
                 store.txn(txn).await.expect("put");
@@ -180,7 +180,7 @@ async fn put_keys(
     });
     let mut latencies = Vec::new();
     for writer in writers.collect::<Vec<_>>() {
-        latencies.append(&mut writer.await.expect("it ran"));
+        latencies.append(&mut writer.await.expect("task panicked"));
     }
     (started.elapsed(), latencies)
 }

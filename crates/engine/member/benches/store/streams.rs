@@ -1,7 +1,7 @@
-//! Many streams with many records: the memory that each takes, how long a restart takes with them, and what an append
-//! costs beside one to an empty store.
+//! Benchmarks a store with many streams: memory per stream and record, restart time, and the cost
+//! of an append compared with an empty store.
 //!
-//! `streams [STREAMS] [GB]` says how many, by default 4 million with 20 GB of records of 1 KB.
+//! Usage: `streams [STREAMS] [GB]`. The default is 4 million streams with 20 GB of 1 KB records.
 
 use std::ops::Range;
 use std::path::Path;
@@ -16,11 +16,11 @@ use synod_store::{
 use crate::figures::{cpu_seconds, peak_mb, report, resident_mb};
 use crate::{IN_FLIGHT, run_child};
 
-/// The newest million records take memory for their names, so so many come before anything is compared.
+/// The ids of the newest million records are kept in memory, so the baseline is measured after this
+/// many.
 const WARMUP_RECORDS: usize = 1 << 20;
-/// Records of a transaction while the store is filled.
+/// Records per transaction while filling the store.
 const BATCH: usize = 100;
-/// Appends that are measured one by one.
 const TIMED_APPENDS: usize = 100_000;
 const BODY_LEN: usize = 900;
 
@@ -28,7 +28,7 @@ pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
     let streams = numbers.first().copied().unwrap_or(4_000_000);
     let records = numbers.get(1).copied().unwrap_or(20) * 1_000_000;
     let member = Member::open(MemberOptions::new(directory)).expect("an empty directory");
-    // So that it comes to have streams.
+    // Announcing raises the feature level, which enables streams.
     member.announce(MemberAnnouncement { name: "bench".into(), ..MemberAnnouncement::default() });
     let store = member.store();
     while let Err(error) = append(&store, 0..1, 1).await {
@@ -52,7 +52,7 @@ pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
     let rate = count as f64 / started.elapsed().as_secs_f64();
     println!(
         "rss/{records}-records: {} MB (peak {} MB), {bytes_each:.1} bytes per record, {rate:.0} \
-         came per second",
+         records per second",
         resident_mb(),
         peak_mb()
     );
@@ -65,7 +65,7 @@ pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
 /// Opens the directory again, and reads one stream.
 pub(crate) async fn reopen(directory: &Path) {
     let started = Instant::now();
-    let member = Member::open(MemberOptions::new(directory)).expect("intact");
+    let member = Member::open(MemberOptions::new(directory)).expect("reopen member");
     let pick = RecordSelector::Stream { stream: stream_name(7).into(), after: Revision::ZERO };
     let request = RecordsRequest {
         keyspace: SYNOD,
@@ -85,7 +85,7 @@ pub(crate) async fn reopen(directory: &Path) {
     member.shutdown().await;
 }
 
-/// Appends the records with these numbers to as many streams.
+/// Appends the numbered records round-robin to `streams` streams.
 async fn fill(store: &MemberStore, records: Range<usize>, streams: usize) {
     let writers = (0..IN_FLIGHT).map(|writer| {
         let (store, records) = (store.clone(), records.clone());
@@ -93,7 +93,7 @@ async fn fill(store: &MemberStore, records: Range<usize>, streams: usize) {
             for first in records.clone().step_by(BATCH).skip(writer).step_by(IN_FLIGHT) {
                 let batch = first..(first + BATCH).min(records.end);
                 while let Err(error) = append(&store, batch.clone(), streams).await {
-                    // More than the disk takes at once.
+                    // Back off until the disk catches up.
                     assert!(matches!(error, Error::Busy), "{error}");
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
@@ -101,7 +101,7 @@ async fn fill(store: &MemberStore, records: Range<usize>, streams: usize) {
         })
     });
     for writer in writers.collect::<Vec<_>>() {
-        writer.await.expect("it ran");
+        writer.await.expect("task panicked");
     }
 }
 
@@ -121,7 +121,7 @@ async fn append_one_by_one(store: &MemberStore, label: &str, first: usize, strea
     });
     let mut latencies = Vec::new();
     for writer in writers.collect::<Vec<_>>() {
-        latencies.append(&mut writer.await.expect("it ran"));
+        latencies.append(&mut writer.await.expect("task panicked"));
     }
     let cpu = (cpu_seconds() - cpu) / TIMED_APPENDS as f64 * 1e6;
     println!("append/{label}: {cpu:.1} us of CPU each");

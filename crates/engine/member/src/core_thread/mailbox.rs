@@ -1,11 +1,11 @@
-//! The core's mailbox: who may put what in, and how much. Who sees to it, the [combiner](Combiner)
-//! says.
+//! The core's input queue and its limits. The [`Combiner`] decides which thread drains it.
 //!
-//! The channel itself has no bound. Requests are counted, and refused as busy past
-//! [`REQUESTS_MAX`]; a watch puts in one credit at a time and one close; the disk reports once per
-//! job, of which the replica has a handful under way; what other members send is dropped while too
-//! many bytes of it wait, as a network may do. So the channel is bounded by what it carries, and the
-//! disk's reports never wait behind a full one.
+//! The channel is unbounded, so that disk completions never block. Each source is bounded instead:
+//!
+//! - Requests beyond [`REQUESTS_MAX`] are rejected as busy.
+//! - A watch queues one credit at a time, and one close.
+//! - The disk reports once per job, and only a few jobs are in flight.
+//! - Peer messages beyond [`PEER_BYTES_MAX`] are dropped, as a network may do.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -28,67 +28,66 @@ use crate::core_thread::CoreThread;
 use crate::core_thread::pbft_request::PbftCoreMessage;
 use crate::view::ReplicaView;
 
-/// Requests that may wait for their answer at a time. A request takes a few hundred bytes here; at
-/// 64 in flight per client this serves hundreds of clients before anyone is told to come back.
+/// The maximum number of pending requests. Each takes a few hundred bytes. At 64 in flight per
+/// client, this serves hundreds of clients.
 const REQUESTS_MAX: usize = 16_384;
 
-/// Bytes from other members that may wait. Well above what a leader has on its way to one follower.
+/// The maximum size of queued peer messages. It is well above a leader's in-flight bytes to one
+/// follower.
 const PEER_BYTES_MAX: usize = 64 << 20;
 
-/// Keys that are read in passing.
+/// The largest range read that runs on the caller's thread.
 const INLINE_READ_KEYS_MAX: usize = 100;
 
 const PANICKED: &str = "the member's core thread panicked";
 
 pub(crate) type Responder<T> = oneshot::Sender<Result<T, Error>>;
 
-/// Something for the core thread.
+/// An input for the core.
 #[derive(Debug)]
 pub(crate) enum CoreMessage {
-    /// Change who belongs to the cluster.
     ChangeMembership(MembershipChange, Responder<()>, RequestPermit),
     /// Look up the checksum of the log up to an index.
     Checksum(LogIndex, Responder<ChecksumLookup>, RequestPermit),
-    /// Replicate and apply a command of whoever asked, at that time.
+    /// Replicate and apply a command that was submitted at the given time.
     Command(RequestOrigin, Command, Instant, Responder<ApplyEffects>, RequestPermit),
-    /// The disk's report.
+    /// The result of a disk job.
     Disk(ReplicaInput),
-    /// The others refuse this member for good. Says why, and what to do.
+    /// Stop, because the cluster has permanently excluded this member. Holds the message for the
+    /// operator.
     Excluded(String),
-    /// Follow how far a keyspace's records have come.
+    /// Subscribe to the position of a keyspace's last record.
     WatchLastPosition(KeyspaceId, Responder<watch::Receiver<Position>>, RequestPermit),
-    /// What the flight recorder holds, if there is one.
+    /// Read the flight recording, if the recorder is enabled.
     FlightRecording(Responder<Option<Vec<u8>>>, RequestPermit),
     LeaseKeepAlive(LeaseId, Responder<LeaseStatus>, RequestPermit),
     LeaseKeys(LeaseId, Responder<Vec<AttachedKey>>, RequestPermit),
     LeaseList(Responder<Vec<LeaseId>>, RequestPermit),
     LeaseStatus(LeaseId, Responder<LeaseStatus>, RequestPermit),
-    /// What only a PBFT member is told.
     Pbft(PbftCoreMessage),
     Read(RangeRequest, ReadConsistency, Responder<RangeResponse>, RequestPermit),
     ReadRecords(RecordsRequest, ReadConsistency, Responder<RecordsResponse>, RequestPermit),
-    /// Messages of another member, in order.
+    /// Messages from a peer, in order.
     Receive(MemberId, Vec<synod_replica::RaftMessage>, PeerBytesPermit),
     /// Start or stop recording checksums.
     RecordChecksums(bool),
-    /// Finish what is under way and end.
+    /// Finish in-flight requests and stop.
     Shutdown,
     Snapshot(Responder<LogIndex>, RequestPermit),
-    /// How full a keyspace is.
+    /// Read a keyspace's usage.
     Stats(KeyspaceId, Responder<KeyspaceStats>, RequestPermit),
-    /// Hand leadership over.
     TransferLeadership(Option<MemberId>, Responder<MemberId>, RequestPermit),
-    /// How the member and its cluster stand.
+    /// Read the member's status and membership.
     View(Responder<ReplicaView>, RequestPermit),
-    /// A watch's end is gone.
+    /// A watch's receiver was dropped.
     WatchClose(WatchId),
-    /// A watch has room for one more batch.
+    /// A watch can accept one more batch.
     WatchCredit(WatchId),
     WatchOpen(WatchRequest, Responder<WatchHandle>, RequestPermit),
 }
 
 impl CoreMessage {
-    /// Whether it may take so long that whoever has other things to do leaves it to the core thread.
+    /// Returns whether the message may take too long to process on the caller's thread.
     fn is_expensive(&self) -> bool {
         match self {
             Self::Read(request, ..) => {
@@ -101,12 +100,12 @@ impl CoreMessage {
     }
 }
 
-/// A watch that runs. Dropping it closes it.
+/// An open watch. Dropping it closes the watch.
 #[derive(Debug)]
 pub(crate) struct WatchHandle {
     pub(crate) id: WatchId,
     pub(crate) start: Revision,
-    /// One batch per credit, then perhaps an error.
+    /// Yields one batch per credit, and possibly a final error.
     pub(crate) batches: tokio::sync::mpsc::Receiver<Result<WatchBatch, synod_store::Error>>,
     pub(crate) mailbox: Mailbox,
 }
@@ -117,7 +116,7 @@ impl Drop for WatchHandle {
     }
 }
 
-/// The sending end. Clones are the same mailbox.
+/// A cloneable handle that sends messages to the core.
 #[derive(Clone, Debug)]
 pub(crate) struct Mailbox {
     sender: Sender<CoreMessage>,
@@ -128,17 +127,17 @@ pub(crate) struct Mailbox {
 #[derive(Debug)]
 struct MailboxState {
     pending_requests: AtomicUsize,
-    /// Bytes of other members' messages.
+    /// The size of the queued peer messages.
     peer_bytes: AtomicUsize,
     is_closed: AtomicBool,
-    /// Set once, before the core thread ends.
+    /// Set once, before the core thread exits.
     stop_reason: OnceLock<String>,
     stopped: watch::Sender<bool>,
     /// The failed operation, while the log waits for disk space.
     disk_full: Mutex<Option<String>>,
 }
 
-/// A place among the requests that wait. Dropping it frees the place.
+/// Counts a request toward [`REQUESTS_MAX`] until it is dropped.
 #[derive(Debug)]
 pub(crate) struct RequestPermit(Arc<MailboxState>);
 
@@ -148,7 +147,7 @@ impl Drop for RequestPermit {
     }
 }
 
-/// The bytes that a message of another member took on its way. Dropping it makes room for others.
+/// Counts a peer's messages toward [`PEER_BYTES_MAX`] until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PeerBytesPermit(Arc<MailboxState>, usize);
 
@@ -172,26 +171,27 @@ impl Mailbox {
         (Self { sender, shared: Arc::new(shared), combiner: Arc::default() }, receiver)
     }
 
-    /// Queues a message and wakes the core thread for it. The message takes no [`RequestPermit`], so its sender
-    /// must bound how many there are. A member that has ended ignores it.
+    /// Queues a message and wakes the core thread. No [`RequestPermit`] is acquired, so the caller
+    /// must bound the number of messages. A stopped member ignores the message.
     pub(crate) fn send_to_core_thread(&self, message: CoreMessage) {
         let _ = self.sender.send(message);
         self.combiner.defer_to_core_thread();
     }
 
-    /// Queues such a message and processes it on this thread, unless another thread is at work on the core.
+    /// Queues a message without a permit, and processes it on this thread unless another thread is
+    /// running the core.
     pub(crate) fn send_inline(&self, message: CoreMessage) {
         let _ = self.sender.send(message);
         self.combiner.run_inline();
     }
 
-    /// The core thread's body. It returns when the core has shut down or stopped.
+    /// Runs the core on this thread until it shuts down or halts.
     pub(crate) fn run_core_thread(&self, core: CoreThread) {
-        // Whoever still waits is told why, by their senders being dropped.
+        // Dropping the core drops its responders. Pending callers then read the stop reason.
         self.combiner.run_core_thread(core, || self.set_stop_reason("it was shut down"));
     }
 
-    /// Queues a request and waits for its answer.
+    /// Queues a request and waits for its response.
     pub(crate) async fn request<T>(
         &self,
         message: impl FnOnce(Responder<T>, RequestPermit) -> CoreMessage,
@@ -232,11 +232,11 @@ impl Mailbox {
         Error::Unknown { reason }
     }
 
-    /// Room for so many bytes of another member, unless too many wait.
+    /// Reserves queue space for a peer's messages. Returns `None` if the queue is full.
     pub(crate) fn reserve_peer_bytes(&self, bytes: usize) -> Option<PeerBytesPermit> {
         let permit = PeerBytesPermit(Arc::clone(&self.shared), bytes);
         let before = self.shared.peer_bytes.fetch_add(bytes, Ordering::Relaxed);
-        // A single message is taken whatever its size: otherwise it would never arrive.
+        // An empty queue accepts any size, or an oversized message would never be delivered.
         (before == 0 || before + bytes <= PEER_BYTES_MAX).then_some(permit)
     }
 
@@ -244,22 +244,22 @@ impl Mailbox {
         self.shared.is_closed.store(true, Ordering::Relaxed);
     }
 
-    /// Says why the core thread is about to end. Only the first reason counts.
+    /// Records why the core thread is about to exit. The first reason wins.
     pub(crate) fn set_stop_reason(&self, reason: &str) {
         let _ = self.shared.stop_reason.set(reason.to_owned());
     }
 
-    /// Wakes those who wait for the core thread to end.
+    /// Wakes the callers of [`wait_for_stop`](Self::wait_for_stop).
     pub(crate) fn notify_stopped(&self) {
         self.shared.stopped.send_replace(true);
     }
 
-    /// Whether the core thread has ended, and nobody waits for the disk any more.
+    /// Returns whether the core thread has exited, so that disk results are no longer needed.
     pub(crate) fn has_stopped(&self) -> bool {
         *self.shared.stopped.borrow()
     }
 
-    /// Completes with the reason once the core thread has ended. Cancel safe.
+    /// Completes with the reason once the core thread has exited. Cancel safe.
     pub(crate) async fn wait_for_stop(&self) -> String {
         let mut stopped = self.shared.stopped.subscribe();
         // The sender lives in `self`, so waiting can't fail.
@@ -269,13 +269,13 @@ impl Mailbox {
 
     fn acquire_permit(&self) -> Result<RequestPermit, Error> {
         let permit = RequestPermit(Arc::clone(&self.shared));
-        // The place counts itself out when dropped, also when refused here.
+        // Dropping the permit undoes this increment, also if the request is rejected.
         let before = self.shared.pending_requests.fetch_add(1, Ordering::Relaxed);
         if before < REQUESTS_MAX { Ok(permit) } else { Err(Error::Busy) }
     }
 
-    /// What a request is told that the core thread never answered. After an orderly end it was
-    /// never looked at; after a panic nobody knows.
+    /// Returns the error for a request that the core dropped. After an orderly stop the request was
+    /// never processed. After a panic its outcome is unknown.
     fn dropped_request_error(&self) -> Error {
         match self.shared.stop_reason.get() {
             Some(reason) => Error::Stopped { reason: reason.clone() },
@@ -302,7 +302,7 @@ mod tests {
             let rejected = pin!(request()).poll(&mut context);
             assert!(matches!(rejected, Poll::Ready(Err(Error::Busy))), "{rejected:?}");
         }
-        // Who has stopped waiting keeps the place until the core thread has seen to the request.
+        // A cancelled request keeps its permit until the core has processed it.
         drop(waiting.pop());
         assert!(pin!(request()).poll(&mut context).is_ready());
         drop(messages.recv());

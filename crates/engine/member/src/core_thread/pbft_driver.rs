@@ -1,7 +1,7 @@
-//! The PBFT replica under the core thread.
+//! Adapts the PBFT replica to the core thread.
 //!
-//! The core thread speaks to fronts and disks in the inputs and outputs of Raft's replica, most of which
-//! mean the same here. The rest is seen to in this file: peers' messages, signed requests and events.
+//! The core thread uses the Raft replica's inputs and outputs, most of which map directly to
+//! PBFT's. This module handles the rest: peer messages, signed requests and events.
 
 use std::collections::HashMap;
 use std::mem;
@@ -30,7 +30,7 @@ pub(crate) struct PbftDriver {
     pending:
         HashMap<RequestToken, (Responder<Result<SignedReply, PbftRequestError>>, RequestPermit)>,
     last_token: u64,
-    /// Answers to what the replica was never asked.
+    /// Error replies to requests that PBFT does not support.
     rejections: ReplicaOutputs,
 }
 
@@ -86,7 +86,7 @@ impl PbftDriver {
         }
     }
 
-    /// Carries out what only PBFT wants, and answers the rest.
+    /// Executes the PBFT-specific outputs, and returns the rest.
     pub(crate) fn flush(&mut self, now: Time) -> ReplicaOutputs {
         let mut outputs = mem::take(&mut self.rejections);
         for replica_output in self.replica.flush(now) {
@@ -94,14 +94,14 @@ impl PbftDriver {
                 Wanted::Event(event) => self.on_event(event),
                 Wanted::Machine(output) => match output.without_message() {
                     Ok(output) => outputs.push(output),
-                    // The protocol expects losses, and the transport tells of them.
+                    // The protocol tolerates lost messages, and the transport reports drops.
                     Err((to, message)) => {
                         self.peers.send(to, self.group, PeerFrame::from_value(&message));
                     }
                 },
                 Wanted::Signed { token, result } => {
                     let (responder, _permit) =
-                        self.pending.remove(&token).expect("it is answered once");
+                        self.pending.remove(&token).expect("each token gets one reply");
                     let reason = || "this member has not seen the request executed".into();
                     let _ =
                         responder.send(result.ok_or_else(|| Error::Unknown { reason: reason() }));
@@ -111,7 +111,8 @@ impl PbftDriver {
         outputs
     }
 
-    /// In Raft's words, for the etcd API. The primary stands for the leader, and the view for the term.
+    /// Returns the status in Raft's terms, for the etcd API: the primary as the leader, and the
+    /// view as the term.
     fn status(&self) -> MemberStatus {
         let (overview, keyspaces) = (self.replica.pbft().overview(), self.replica.keyspaces());
         let status = overview.status;
@@ -144,9 +145,10 @@ impl PbftDriver {
         match event {
             PbftEvent::ClockSkew { primary } => tracing::warn!(
                 primary = self.member_name(primary),
-                "a proposal is refused: it came late, or this member's clock or the primary's is wrong"
+                "rejected a proposal: it arrived late, or this member's clock or the primary's \
+                 is wrong"
             ),
-            // The replica halts, and says why.
+            // The replica halts and reports the reason itself.
             PbftEvent::Diverged { .. } => {}
             PbftEvent::EpochStarted { epoch } => {
                 tracing::info!(%epoch, "a new roster is in force");
@@ -157,19 +159,19 @@ impl PbftDriver {
                 "a member has signed contradicting votes; `synod evidence list` shows the proof"
             ),
             PbftEvent::ViewStarted { view, primary } => {
-                tracing::info!(%view, primary = self.member_name(primary), "a new view has begun");
+                tracing::info!(%view, primary = self.member_name(primary), "a new view has started");
             }
             PbftEvent::ViewChanging { view } => {
                 tracing::info!(%view, "the primary is being replaced")
             }
             PbftEvent::SnapshotMismatch { from } => tracing::error!(
                 member = self.member_name(from),
-                "a member has sent another snapshot than it had signed for"
+                "a member sent a snapshot that differs from the one it signed"
             ),
         }
     }
 
-    /// Tells the transport who the members are.
+    /// Passes the current roster's keys and addresses to the transport.
     fn apply_roster(&self) {
         let members = self.roster().members().iter();
         self.peers.set_pins(members.clone().map(|member| (member.id, member.key.0)));
@@ -191,8 +193,10 @@ impl PbftDriver {
     }
 }
 
+/// Converts a Raft replica input to its PBFT equivalent.
+///
 /// # Errors
-/// With the token of whoever waits, for what a PBFT member does not do.
+/// Fails with the request's token, if it has one, when PBFT does not support the input.
 fn translate(input: ReplicaInput) -> Result<Told, Option<RequestToken>> {
     let linearizable_query =
         |token, query| Told::Query { token, query, consistency: ReadConsistency::Linearizable };

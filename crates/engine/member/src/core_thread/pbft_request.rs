@@ -1,4 +1,4 @@
-//! What only a PBFT member's core is told or asked.
+//! Core messages that only a PBFT member handles.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,12 +16,12 @@ pub(crate) enum PbftCoreMessage {
     /// A client's signed request.
     Order(SignedRequest, Responder<Result<SignedReply, PbftRequestError>>, RequestPermit),
     Overview(Responder<(PbftOverview, EpochChain)>, RequestPermit),
-    /// Messages of another member, in order.
+    /// Messages from a peer, in order.
     Receive(MemberId, Vec<PbftMessage>, PeerQuotaPermit),
     Status(Responder<MemberStatus>, RequestPermit),
 }
 
-/// Bytes of one member that wait for the core. Dropping it makes room for more.
+/// Counts bytes toward one peer's queue limit until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PeerQuotaPermit {
     queued: Arc<AtomicUsize>,
@@ -29,10 +29,10 @@ pub(crate) struct PeerQuotaPermit {
 }
 
 impl PeerQuotaPermit {
-    /// Each member has its own bound, so that a liar cannot crowd the others out.
+    /// The limit is per peer, so that a Byzantine member cannot starve the others.
     const BYTES_MAX: usize = 32 << 20;
 
-    /// Room for so many more bytes, unless too many wait.
+    /// Reserves `bytes` of a peer's quota. Returns `None` if the quota is used up.
     pub(crate) fn reserve(queued: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
         let permit = Self { queued: Arc::clone(queued), bytes };
         (queued.fetch_add(bytes, Ordering::Relaxed) < Self::BYTES_MAX).then_some(permit)

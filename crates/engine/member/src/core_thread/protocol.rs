@@ -1,4 +1,4 @@
-//! The replica of either protocol, as the core thread speaks to it.
+//! A common interface to the Raft and PBFT replicas.
 
 use synod_base::{LogIndex, Time};
 use synod_keyspace::Keyspaces;
@@ -45,7 +45,7 @@ impl AnyReplica {
         }
     }
 
-    /// Whether the keyspaces are empty because a snapshot is being loaded.
+    /// Returns whether the keyspaces are empty because a snapshot is being loaded.
     pub(crate) fn is_loading(&self) -> bool {
         matches!(self, Self::Raft(replica) if replica.is_loading())
     }
@@ -73,7 +73,8 @@ impl AnyReplica {
         }
     }
 
-    /// Under PBFT every member's write waits for the others.
+    /// Returns the member's role in a write. Every PBFT member counts as a follower, because its
+    /// writes wait for peers.
     pub(crate) fn write_role(&self) -> WriteRole {
         match self {
             Self::Pbft(_) => WriteRole::Follower,
@@ -89,7 +90,7 @@ impl AnyReplica {
     }
 
     /// # Errors
-    /// Under PBFT, which has no leader to ask for anything.
+    /// Fails under PBFT, which has no leader to forward requests to.
     pub(crate) fn view(&self, last_seen: &PeerActivity, now: Time) -> Result<ReplicaView, Error> {
         match self {
             Self::Pbft(_) => Err(Error::NotLeader { leader: None }),

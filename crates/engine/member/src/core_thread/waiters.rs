@@ -1,7 +1,7 @@
-//! Who waits for the replica: for an answer, for a watch's batches, or for new records.
+//! Tracks callers that wait for a response, for a watch's batches, or for new records.
 //!
-//! A caller waits for a value of its request's own type. [`FromResponse`] says which of the replica's
-//! answers holds a value of each type.
+//! Each caller expects a specific response type, which [`FromResponse`] extracts from the replica's
+//! response.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -16,21 +16,22 @@ use crate::core_thread::mailbox::{Mailbox, RequestPermit, Responder, WatchHandle
 use crate::error::store_error;
 use crate::slow_writes::{SlowWriteTracker, WriteTiming};
 
-/// Room in a watch's channel: one batch for the one credit given, and one error.
+/// One batch for the single outstanding credit, plus one error.
 const WATCH_CHANNEL_CAPACITY: usize = 2;
 
-/// Everyone who waits. One who has gone away meanwhile needs no answer.
+/// All pending requests and open watches. Responses to callers that have gone are discarded.
 #[derive(Default)]
 pub(crate) struct Waiters {
     pending: HashMap<RequestToken, (PendingResponse, RequestPermit)>,
     watches: HashMap<WatchId, mpsc::Sender<Result<WatchBatch, synod_store::Error>>>,
-    /// How far the records have come of keyspaces that somebody waits at, or did when the last one came.
+    /// The last record position of each keyspace with subscribers. An unused entry is removed at
+    /// the next append.
     last_positions: HashMap<KeyspaceId, watch::Sender<Position>>,
-    /// The newest number of a token or a watch.
+    /// The counter for tokens and watch ids.
     last_id: u64,
 }
 
-/// Who waits for an answer, and for which kind.
+/// The responder of a pending request, by response type.
 pub(crate) enum PendingResponse {
     Applied(Responder<ApplyEffects>, WriteTiming),
     Change(Responder<()>),
@@ -45,7 +46,7 @@ pub(crate) enum PendingResponse {
 }
 
 impl Waiters {
-    /// Answers the token under which the replica is to be asked.
+    /// Registers a request, and returns the token to pass to the replica.
     pub(crate) fn add(&mut self, waiter: PendingResponse, permit: RequestPermit) -> RequestToken {
         let token = RequestToken::new(self.next_id());
         self.pending.insert(token, (waiter, permit));
@@ -56,7 +57,7 @@ impl Waiters {
         WatchId::new(self.next_id())
     }
 
-    /// A watch that has opened is closed through `mailbox`.
+    /// Completes the request with this token. A newly opened watch keeps `mailbox` to close itself.
     pub(crate) fn reply(
         &mut self,
         token: RequestToken,
@@ -64,7 +65,7 @@ impl Waiters {
         mailbox: &Mailbox,
         slow_writes: &mut SlowWriteTracker,
     ) {
-        let (waiter, _permit) = self.pending.remove(&token).expect("each token is answered once");
+        let (waiter, _permit) = self.pending.remove(&token).expect("each token gets one reply");
         match waiter {
             PendingResponse::Applied(responder, timing) => {
                 slow_writes.on_completed(timing);
@@ -87,7 +88,7 @@ impl Waiters {
 
     pub(crate) fn on_batch(&self, watch: WatchId, batch: WatchBatch) {
         if let Some(watch) = self.watches.get(&watch) {
-            // It has room for what it gave credit for; a closed one needs nothing.
+            // The credit guarantees capacity, so this fails only if the watch is closed.
             let _ = watch.try_send(Ok(batch));
         }
     }
@@ -102,7 +103,7 @@ impl Waiters {
         self.watches.remove(&watch);
     }
 
-    /// Follows the records of a keyspace, whose last one is `last` now.
+    /// Subscribes to a keyspace's last record position, which is currently `last`.
     pub(crate) fn watch_last_position(
         &mut self,
         keyspace: KeyspaceId,
@@ -115,7 +116,7 @@ impl Waiters {
         if let Entry::Occupied(entry) = self.last_positions.entry(keyspace)
             && entry.get().send(last).is_err()
         {
-            // Nobody waits there any more.
+            // No subscribers are left.
             entry.remove();
         }
     }
@@ -136,21 +137,22 @@ fn respond<T: FromResponse>(responder: Responder<T>, result: Result<Replied, Err
     let _ = responder.send(extract(result));
 }
 
-/// An answer of another kind is a bug of the replica's. It fails that request, and the member works on.
+/// Extracts the expected response type. A mismatch is a bug in the replica, and fails only this
+/// request.
 fn extract<T: FromResponse>(result: Result<Replied, Error>) -> Result<T, Error> {
     T::from_response(result?).ok_or_else(|| {
         let expected = std::any::type_name::<T>();
-        tracing::error!(expected, "a request was given an answer of another kind");
-        Error::Unknown { reason: "the member gave an answer of another kind".into() }
+        tracing::error!(expected, "the replica returned an unexpected response type");
+        Error::Unknown { reason: "the member returned an unexpected response type".into() }
     })
 }
 
-/// What a caller waits for.
+/// A value that can be extracted from a replica response.
 trait FromResponse: Sized {
     fn from_response(response: Replied) -> Option<Self>;
 }
 
-/// Each row is a type, the answer that holds it, and the value.
+/// Implements [`FromResponse`] from rows of `type: pattern => value`.
 macro_rules! answers {
     ($($kind:ty: $answer:pat => $value:expr,)*) => {$(
         impl FromResponse for $kind {

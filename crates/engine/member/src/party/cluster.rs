@@ -1,4 +1,4 @@
-//! The cluster's port, spoken to a PBFT member in this process.
+//! Implements [`Cluster`] for an in-process PBFT member.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,18 +19,18 @@ use crate::error::store_error;
 use crate::leader::LeaderClient;
 use crate::metrics::MetricsHandle;
 
-/// The cluster as one party sees it. Clones are the same.
+/// A cloneable handle to one PBFT member's view of its cluster.
 #[derive(Clone)]
 pub struct PbftCluster {
     pub(super) leader: LeaderClient,
     pub(super) metrics: MetricsHandle,
-    /// Where this member serves the etcd API. The roster does not say that of anybody.
+    /// This member's etcd API URLs. The roster does not list them for any member.
     pub(super) client_urls: Vec<String>,
 }
 
 impl fmt::Debug for PbftCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PartyCluster").finish_non_exhaustive()
+        f.debug_struct("PbftCluster").finish_non_exhaustive()
     }
 }
 
@@ -132,7 +132,7 @@ impl Cluster for PbftCluster {
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
-        unsupported("backups: under PBFT nobody could check what one member hands out")
+        unsupported("backups: under PBFT a single member's backup cannot be verified")
     }
 }
 

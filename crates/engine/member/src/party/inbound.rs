@@ -1,4 +1,4 @@
-//! What other members send to this one. Any of it may be a lie, or noise.
+//! Routes a PBFT member's inbound peer traffic, all of which is untrusted.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -10,10 +10,10 @@ use synod_net::{MessageBatch, PeerHandler, PeerRequest};
 use crate::core_thread::mailbox::{CoreMessage, Mailbox};
 use crate::core_thread::pbft_request::{PbftCoreMessage, PeerQuotaPermit};
 
-/// Takes what the transport brings. It runs on the transport's only thread and never waits.
+/// The transport's handler. It runs on the transport's only thread, so it must not block.
 pub(super) struct PbftPeerHandler {
     mailbox: Mailbox,
-    /// The bytes of each member that wait for the core.
+    /// The size of each peer's messages in the core's queue.
     queued_bytes: Mutex<BTreeMap<MemberId, Arc<AtomicUsize>>>,
 }
 
@@ -32,16 +32,17 @@ impl PeerHandler for PbftPeerHandler {
     fn on_messages(&self, from: MemberId, received: MessageBatch<'_>) {
         let bytes = received.clone().map(|(_, payload)| payload.len()).sum();
         let Some(permit) = self.reserve(from, bytes) else {
-            return tracing::debug!(peer = %from, bytes, "too much waits; messages are dropped");
+            return tracing::debug!(peer = %from, bytes, "inbound queue is full; dropping messages");
         };
-        // A warning for each would let a liar fill the log.
-        let on_error = |error: &_| tracing::debug!(peer = %from, %error, "a message can't be read");
+        // Debug level, so that a Byzantine peer cannot flood the log.
+        let on_error =
+            |error: &_| tracing::debug!(peer = %from, %error, "failed to decode a peer message");
         let messages =
             received.filter_map(|(_, payload)| decode_all(payload).inspect_err(on_error).ok());
         let receive = PbftCoreMessage::Receive(from, messages.collect(), permit);
         self.mailbox.send_inline(CoreMessage::Pbft(receive));
     }
 
-    /// Members ask each other nothing outside the protocol. Dropped, the question says so.
+    /// Declines the request by dropping it. PBFT members use no RPCs outside the protocol.
     fn on_request(&self, _request: PeerRequest) {}
 }

@@ -1,4 +1,4 @@
-//! Opening and shutting down a PBFT member.
+//! Opens and shuts down a PBFT member.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -28,38 +28,38 @@ use crate::outbox::RaftOutbox;
 use crate::store::MemberStore;
 use crate::threads::MemberThreads;
 
-/// Where and as whom a PBFT member runs.
+/// The configuration of a [`PbftMember`].
 #[derive(Debug)]
 #[must_use]
 pub struct PbftMemberOptions {
-    /// The directory with its data. It is made unless it exists, for this user only.
+    /// Created with owner-only access if it does not exist.
     pub data_dir: PathBuf,
     pub key: SigningKey,
     /// The first roster, and the handovers that the operator has given.
     pub epochs: EpochChain,
-    /// Where it listens for the other members.
+    /// The address of the peer listener.
     pub listen_peer: SocketAddr,
-    /// Where it serves the etcd API, for that API's list of members.
+    /// This member's etcd API URLs, for that API's member list.
     pub client_urls: Vec<String>,
-    /// Bounds and times; the same on all members.
+    /// Limits and timeouts, which must be equal on all members.
     pub replica: synod_byzantine::PbftReplicaOptions,
-    /// Where watches run as tasks.
+    /// The parent of the member's tasks, such as watches.
     pub tasks: Tasks,
 }
 
-/// A running PBFT member. Dropping it shuts it down and waits for what is on its way to disk.
+/// A running PBFT member. Dropping it shuts it down and waits for pending disk writes.
 pub struct PbftMember {
     threads: MemberThreads,
     cluster: PbftCluster,
     transport: PeerTransport,
     tasks: Tasks,
     identity: StoreIdentity,
-    /// Held until the threads have ended.
+    /// Held until the threads have exited.
     _lock: LockFile,
 }
 
 impl PbftMemberOptions {
-    /// The usual bounds, and a task tree of the member's own.
+    /// Returns the default options, with a new task tree.
     pub fn new(
         data_dir: impl Into<PathBuf>,
         key: SigningKey,
@@ -74,15 +74,16 @@ impl PbftMemberOptions {
 
 impl fmt::Debug for PbftMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PartyMember").field("identity", &self.identity).finish_non_exhaustive()
+        f.debug_struct("PbftMember").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 
 impl PbftMember {
-    /// Opens the data directory and starts the member. Blocks while the state is read back.
+    /// Opens the data directory and starts the member. Blocks during recovery.
     ///
     /// # Errors
-    /// When the directory is in use, damaged or another member's, or the roster does not list the key.
+    /// Fails if the directory is in use, corrupt or another member's, or if the roster does not
+    /// list the key.
     pub fn open(options: PbftMemberOptions) -> Result<Self, OpenMemberError> {
         let PbftMemberOptions { data_dir, key, epochs, listen_peer, client_urls, replica, tasks } =
             options;
@@ -121,7 +122,8 @@ impl PbftMember {
         Ok(Self { threads, cluster, transport, tasks, identity, _lock: lock })
     }
 
-    /// The store as this member alone tells of it. Its writes are signed with the member's key.
+    /// Returns a store handle that trusts this member alone. Writes are signed with the member's
+    /// key.
     #[must_use]
     pub fn store(&self) -> MemberStore {
         MemberStore::without_streams(self.cluster.leader.clone())
@@ -132,7 +134,7 @@ impl PbftMember {
         self.cluster.clone()
     }
 
-    /// Where other members connect.
+    /// Returns the address of the peer listener.
     #[must_use]
     pub fn peer_address(&self) -> SocketAddr {
         self.transport.address()
@@ -143,12 +145,12 @@ impl PbftMember {
         self.identity
     }
 
-    /// Completes with the reason once the member stops by itself or is shut down. Cancel safe.
+    /// Completes with the reason once the member halts or is shut down. Cancel safe.
     pub fn stopped(&self) -> impl Future<Output = String> + Send + use<> {
         self.threads.stopped()
     }
 
-    /// Stops taking requests, finishes those of its own fronts, and closes the directory.
+    /// Rejects new requests, finishes those from this member's fronts, and closes the directory.
     pub async fn shutdown(self) {
         self.threads.request_shutdown();
         self.threads.stopped().await;

@@ -16,14 +16,14 @@ use crate::rpc::RpcHandler;
 use crate::store::MemberStore;
 use crate::url::{is_same_address, split_url};
 
-/// Where the tokens are that were given out and not used.
+/// The store key of the unredeemed join tokens.
 const TOKENS_KEY: &str = "join-tokens";
 
-/// Answers one that wants to join.
+/// Handles an encoded join request, and returns the encoded response.
 pub(crate) async fn handle_join(rpc: &RpcHandler, bytes: &[u8]) -> Vec<u8> {
     let response = match decode_all::<WireJoinRequest>(bytes) {
         Ok(request) => admit(rpc, request).await,
-        Err(error) => Err(format!("the question can't be read: {error}").into()),
+        Err(error) => Err(format!("failed to decode the join request: {error}").into()),
     };
     encode_response(&response)
 }
@@ -33,7 +33,8 @@ async fn admit(rpc: &RpcHandler, request: WireJoinRequest) -> Result<JoinRespons
     let view = rpc.leader.view().await?;
     if request.feature_level < view.feature_level {
         return Err(format!(
-            "the cluster has feature level {}, and that release understands {}: start a newer one",
+            "the cluster has feature level {}, and the joining release supports only {}; start a \
+             newer release",
             view.feature_level, request.feature_level
         )
         .into());
@@ -67,7 +68,7 @@ fn host(url: &str) -> Option<String> {
     split_url(url).ok().map(|(host, _, _)| host.to_owned())
 }
 
-/// A place in the cluster for one that joins.
+/// The id assigned to a joining member, and whether this request added it.
 enum MemberSlot {
     Added(MemberId),
     Existing(MemberId),
@@ -80,24 +81,26 @@ impl MemberSlot {
     }
 }
 
-/// A place for one that shows a token. The token is used up only once there is the place: until then it is
-/// good for another try.
+/// Checks the join token, and finds or adds the member. The token is redeemed last, so that a
+/// failed attempt can be retried.
 async fn find_or_add_with_token(
     rpc: &RpcHandler,
     store: &MemberStore,
     request: &WireJoinRequest,
 ) -> Result<MemberId, JoinRejection> {
     let authority = rpc.authority();
-    authority.ok_or("this member can't sign certificates; ask the one that made the token")?;
+    authority.ok_or(
+        "this member can't sign certificates; join through the member that created the token",
+    )?;
     let token = request.token.as_ref();
     let token = token.ok_or("a join token is needed: `synod member invite` makes one")?;
     let token: JoinToken =
         token.parse().map_err(|error: synod_crypto::JoinTokenError| error.to_string())?;
-    // Two that show the same token would otherwise both get a place. Whoever waited here might be gone
-    // before its turn.
+    // Without the lock, two requests with the same token could both add a member. Do not wait for
+    // it: the client might be gone by then.
     let Ok(_guard) = rpc.join_lock.try_lock() else {
         return Err(JoinRejection {
-            reason: "another member is being let in".into(),
+            reason: "another member is joining".into(),
             is_retryable: true,
         });
     };
@@ -110,14 +113,14 @@ async fn find_or_add_with_token(
         if let MemberSlot::Added(member) = slot
             && let Err(error) = rpc.leader.call(LeaderRequest::RemoveMember(member)).await
         {
-            tracing::warn!(%member, %error, "a place was made for nobody: remove the member");
+            tracing::warn!(%member, %error, "failed to undo an incomplete join; remove the member");
         }
         return Err(rejection);
     }
     Ok(slot.member())
 }
 
-/// The place that was made for a member with these URLs, or a new one.
+/// Returns the unstarted member with the requested peer URLs, or adds one.
 async fn find_or_add(
     rpc: &RpcHandler,
     store: &MemberStore,
@@ -137,8 +140,8 @@ async fn find_or_add(
         Some((id, record)) if record.name.is_empty() => return Ok(MemberSlot::Existing(id)),
         Some((id, record)) => {
             return Err(format!(
-                "member {} ({id}) is reached at {} already; if its data is lost, remove it first: \
-                 `synod member remove {id}`",
+                "member {} ({id}) already uses {}; if its data is lost, remove it first: `synod \
+                 member remove {id}`",
                 record.name,
                 peer_urls.join(" ")
             )
@@ -146,25 +149,27 @@ async fn find_or_add(
         }
         None if !*may_add => {
             let urls = peer_urls.join(" ");
-            return Err(format!("no member at {urls} was added: `synod member add` does it").into());
+            return Err(
+                format!("no member at {urls} was added; run `synod member add` first").into()
+            );
         }
         None => {}
     }
     let new = NewMember { peer_urls: peer_urls.to_vec(), is_learner: false };
     match rpc.leader.call(LeaderRequest::AddMember(new)).await {
         Ok(LeaderResponse::Member(member)) => Ok(MemberSlot::Added(member.id)),
-        Ok(other) => Err(format!("an addition answered by {other:?}").into()),
+        Ok(other) => Err(format!("unexpected response to adding a member: {other:?}").into()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Makes a token, notes it, and answers its text.
+/// Creates and stores a join token, and returns its text.
 pub(crate) async fn invite(
     rpc: &RpcHandler,
     valid_for: Duration,
 ) -> Result<String, ClusterChangeError> {
-    let what = "invitations here: the member that was started with --init makes them, and those \
-                that got its authority from `synod member share-authority`";
+    let what = "invitations on this member: use the member that was started with --init, or one that \
+         received the authority from `synod member share-authority`";
     let authority = rpc.authority().ok_or(Error::Unsupported { feature: what.into() })?;
     let create = |tokens: &mut JoinTokens| {
         let token = tokens.create(&authority, SystemTime::now(), valid_for);
@@ -177,7 +182,7 @@ pub(crate) async fn invite(
     })
 }
 
-/// The tokens that are given out, and the revision that they were read at.
+/// Returns the unredeemed tokens, and the revision of the read.
 async fn read_tokens(store: &MemberStore) -> Result<(JoinTokens, Revision), JoinRejection> {
     let read = RangeRequest::new(SYNOD, KeyRange::key(TOKENS_KEY));
     let read = store.range(read, Consistency::Linearizable).await?;
@@ -185,7 +190,7 @@ async fn read_tokens(store: &MemberStore) -> Result<(JoinTokens, Revision), Join
     Ok((tokens.map_err(|error| error.to_string())?.unwrap_or_default(), read.revision))
 }
 
-/// Changes the tokens that are given out.
+/// Applies `change` to the stored tokens, retrying on conflict.
 async fn update_tokens<T>(
     store: &MemberStore,
     mut change: impl FnMut(&mut JoinTokens) -> Result<T, String>,

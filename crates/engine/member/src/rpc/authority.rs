@@ -1,7 +1,8 @@
-//! The cluster's authority, on the members that hold it, and its way from one member to another.
+//! Shares the cluster's certificate authority between members.
 //!
-//! Its key is in neither the log nor a backup. It travels as a question on the members' own connection, which is TLS
-//! with a certificate at each end. A cluster without such certificates has no authority, and sends nothing.
+//! The authority's key is never in the log or in a backup. It is sent as an RPC over the peer
+//! connection, which uses mutual TLS. A cluster without member certificates has no authority to
+//! share.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::topic;
 /// The receiver writes one small file.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Which authority a member takes from another, and where it puts it. Clones are the same.
+/// Verifies and saves an authority received from a peer. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct AuthorityStore {
     /// The digest of the authority that has signed this member's certificate.
@@ -35,7 +36,7 @@ impl AuthorityStore {
         Self { trusted: watch::Sender::new(trusted), file }
     }
 
-    /// The member shows another certificate from now on.
+    /// Updates the trusted issuer after the member's certificate was replaced.
     pub(crate) fn trust(&self, issuer: Option<Sha256Digest>) {
         self.trusted.send_replace(issuer);
     }
@@ -47,7 +48,7 @@ impl AuthorityStore {
         if *self.trusted.borrow() != Some(authority.digest()) {
             return Err("it is not the authority that has signed the members' certificates".into());
         }
-        let file = self.file.as_ref().ok_or("this member has no file for it")?;
+        let file = self.file.as_ref().ok_or("this member has no authority file configured")?;
         authority.save(file).map_err(|error| {
             let cause = std::error::Error::source(&error).map(ToString::to_string);
             format!("cannot write {error}: {}", cause.unwrap_or_default())
@@ -56,7 +57,7 @@ impl AuthorityStore {
     }
 }
 
-/// The digest of the authority behind the certificate that a member shows.
+/// Returns the digest of the authority that issued the member's certificate.
 pub(crate) fn issuer_digest(security: &PeerSecurity) -> Option<Sha256Digest> {
     match security {
         PeerSecurity::MemberCertificates(own) => Some(sha256(own.authority_certificate())),
@@ -64,7 +65,8 @@ pub(crate) fn issuer_digest(security: &PeerSecurity) -> Option<Sha256Digest> {
     }
 }
 
-/// Answers a member that hands the authority over: with the reason if it was not taken.
+/// Saves an authority sent by a peer. Returns the encoded response, which holds the reason for a
+/// rejection.
 pub(crate) async fn handle_share(rpc: &RpcHandler, from: MemberId, pem: Vec<u8>) -> Vec<u8> {
     let store = rpc.authority_store.clone();
     let saved = tokio::task::spawn_blocking(move || store.save(&pem)).await;
@@ -75,22 +77,23 @@ pub(crate) async fn handle_share(rpc: &RpcHandler, from: MemberId, pem: Vec<u8>)
             None
         }
         Err(reason) => {
-            tracing::warn!(peer = %from, %reason, "the authority was not taken");
+            tracing::warn!(peer = %from, %reason, "rejected the authority sent by a peer");
             Some(reason)
         }
     };
     encode_to_vec(&rejection)
 }
 
-/// Hands the authority to the member `to`, which has it on its disk when this returns.
+/// Sends the authority to the member `to`, and waits until that member has stored it durably.
 pub(crate) async fn share(rpc: &RpcHandler, to: MemberId) -> Result<(), ClusterChangeError> {
     let unsupported = |what: &'static str| Error::Unsupported { feature: what.into() };
     let peers = rpc.leader.peers().filter(|_| rpc.requires_certificates);
     let peers = peers.ok_or(unsupported("an authority: its cluster was not made with --init"))?;
     let authority = rpc.authority().ok_or(unsupported(
-        "sharing the authority from this member, which has no authority.pem; ask one that has",
+        "sharing the authority from this member, which has no authority.pem; use a member that \
+         has it",
     ))?;
-    // A member that was removed must not get the key from one that has not heard of that yet.
+    // Catch up first, so that a stale membership cannot leak the key to a removed member.
     MemberRoster::read(&MemberStore::new(rpc.leader.clone()), Consistency::Linearizable).await?;
     let view = rpc.leader.view().await?;
     if !view.membership.members().any(|member| member == to) {
@@ -104,7 +107,7 @@ pub(crate) async fn share(rpc: &RpcHandler, to: MemberId) -> Result<(), ClusterC
     let reason = match response.map(|response| decode_all::<Option<String>>(&response)) {
         Ok(Ok(None)) => return Ok(()),
         Ok(Ok(Some(reason))) => reason,
-        Ok(Err(error)) => format!("its answer can't be read: {error}"),
+        Ok(Err(error)) => format!("failed to decode its response: {error}"),
         Err(PeerRequestError::Declined) => "it is starting, or runs an older release".to_owned(),
         Err(error) => format!("{error}; try again when it is up"),
     };

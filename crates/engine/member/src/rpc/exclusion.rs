@@ -1,7 +1,7 @@
-//! Others say that this member is none any more: is it true?
+//! Stops this member once enough peers confirm that it is excluded from the cluster.
 //!
-//! The transport keeps asking all peers anyway, at their known addresses. Here the member says how it stands by
-//! itself, and ends if it has to believe them.
+//! The transport collects the peers' reports as it dials their known addresses. This module
+//! supplies the member's own view of the membership.
 
 use synod_base::MemberId;
 use synod_peer_identity::LocalMembership;
@@ -10,19 +10,20 @@ use crate::core_thread::mailbox::CoreMessage;
 use crate::rpc::RpcHandler;
 use crate::view::voters;
 
-/// What only the start of a member tells of its place in the cluster.
+/// Facts about the membership that are known only at startup.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StartupInfo {
-    /// Its directory was empty.
+    /// The data directory was empty.
     pub(crate) is_new: bool,
-    /// The members that it was told of: one that was added has no other word for them at first.
+    /// The members from the configuration. A newly added member knows no others until it receives
+    /// the log.
     pub(crate) configured_members: Vec<MemberId>,
 }
 
 impl RpcHandler {
-    /// Weighs what was said, whenever somebody says it.
+    /// Evaluates the exclusion reports. Runs whenever a peer sends one.
     pub(crate) async fn check_exclusion(&self) {
-        // One that is too busy now is told again soon.
+        // A busy member can skip the check, because the peer soon reports again.
         let Ok(view) = self.leader.view().await else { return };
         let member = view.status.id;
         let is_log_empty = view.status.last.index == synod_base::LogIndex::ZERO;

@@ -1,7 +1,7 @@
-//! Asking every member how it stands, over the connections between members.
+//! Collects the health of all members over the peer connections.
 //!
-//! An operator's command may not reach the other members' client ports, or may not be admitted there. A member
-//! reaches its peers whenever the cluster works. The question needs no leader and no quorum.
+//! An operator may be unable to reach or authenticate to the other members' client ports, but the
+//! peer connections work whenever the cluster does. The check needs no leader or quorum.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,13 @@ use tokio::task::JoinSet;
 use crate::rpc::RpcHandler;
 use crate::topic;
 
-/// How long a peer may take. That includes the longest pause before it is dialled again.
+/// The timeout per peer. It covers the longest reconnect backoff.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Tells which certificates are in force.
+/// A callback that returns the expiry times of the certificates in use.
 pub(crate) type CertificateExpirySource = Box<dyn Fn() -> Vec<CertificateExpiry> + Send + Sync>;
 
-/// What a member looks at besides its replica.
+/// Reads disk space and certificate expiry for a health check.
 pub(crate) struct HostInspector {
     data_dir: PathBuf,
     segment_bytes: u32,
@@ -48,7 +48,7 @@ impl HostInspector {
 }
 
 impl RpcHandler {
-    /// Asks all members at once, this one included.
+    /// Checks the health of all peers concurrently, and of this member.
     pub(crate) async fn cluster_health(
         &self,
     ) -> Result<BTreeMap<MemberId, HealthCheckResult>, Error> {
@@ -92,9 +92,10 @@ impl RpcHandler {
     }
 }
 
-/// The peer's clock is compared with the middle of the time that its answer took.
+/// Requests a peer's health. The clock offset is measured against the midpoint of the round trip.
 async fn peer_health(peers: &TransportHandle, member: MemberId) -> HealthCheckResult {
-    // The first question may wait for a connection, which would be counted as an offset of the clock.
+    // Connect with a throwaway request first, so that the time to connect does not count as clock
+    // offset.
     let is_connected = peers.peers().iter().any(|p| p.member == member && p.connected.is_some());
     let request = || peers.request(member, topic::HEALTH, &[], HEALTH_TIMEOUT);
     if !is_connected && request().await.is_err_and(|error| error != PeerRequestError::Declined) {
@@ -120,7 +121,7 @@ fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The best guess at the size of the next snapshot.
+/// Returns the size of the largest snapshot, as an estimate for the next one.
 fn largest_snapshot(data_dir: &Path) -> u64 {
     let files = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
     let snapshots = files.filter(|file| {

@@ -1,4 +1,4 @@
-//! Three members, the last of them on a disk that fails.
+//! A three-member cluster whose last member is on a faulty disk.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(crate) struct InProcessCluster {
 impl InProcessCluster {
     pub(crate) async fn new(last: &Path) -> Self {
         let others = tempfile::tempdir().unwrap();
-        // All of 127.0.0.0/8 is this machine, so clusters need not share its ports.
+        // All of 127.0.0.0/8 is loopback, so a random subnet avoids port conflicts.
         let [high, low] = synod_sys::random::bytes::<2>().unwrap();
         let addresses = [1, 2, 3].map(|n| format!("127.{}.{low}.{n}:2380", high.max(1)));
         let pairs = [1, 2, 3].map(|n| format!("n{n}=http://{}", addresses[n - 1]));
@@ -45,7 +45,7 @@ impl InProcessCluster {
         });
         options.replica.raft.election_timeout = Duration::from_millis(500);
         options.replica.raft.heartbeat_interval = Duration::from_millis(50);
-        self.members.insert(index, Member::open(options).expect("the others have what it lacks"));
+        self.members.insert(index, Member::open(options).expect("open member"));
     }
 
     pub(crate) fn start_last(&mut self) {
@@ -62,17 +62,17 @@ impl InProcessCluster {
         }
     }
 
-    /// Writes until it is done.
+    /// Retries a write until it succeeds.
     pub(crate) async fn write(&self, key: &str, len: usize) {
-        eventually("a write is taken", async || {
+        eventually("a write succeeds", async || {
             put(&self.members[0].store(), key, len).await.is_ok()
         })
         .await;
     }
 
-    /// Waits until all members have applied the same.
+    /// Waits until all members have the same applied index and digest.
     pub(crate) async fn wait_for_convergence(&self) {
-        eventually("the members are level", async || {
+        eventually("the members converge", async || {
             let mut states = Vec::new();
             for member in &self.members {
                 let status = member.cluster().status().await.unwrap();
@@ -94,5 +94,7 @@ async fn eventually(description: &str, mut condition: impl AsyncFnMut() -> bool)
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, poll).await.unwrap_or_else(|_| panic!("never: {description}"));
+    tokio::time::timeout(TIMEOUT, poll)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting until {description}"));
 }

@@ -1,4 +1,4 @@
-//! A disk that can be broken: an image in a small pool of memory, with a file system on it.
+//! A disk with injectable faults: a file system image in a small tmpfs pool.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -6,15 +6,16 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// XFS takes no less.
+/// The minimum size for XFS.
 const IMAGE_BYTES: u64 = 320 << 20;
-/// What the pool has besides.
+/// The pool's capacity beyond the image.
 const SPARE_BYTES: u64 = 16 << 20;
 
-/// Left free on a crowded disk: less than a segment of the log at its beginning, one at its end.
+/// The two gaps of a nearly full disk: less than a log segment at its start, and one segment at its
+/// end.
 const HEAD_GAP_BYTES: u64 = 2 << 20;
 const TAIL_GAP_BYTES: u64 = 6 << 20;
-/// Given back later.
+/// The space that [`LoopDisk::free_head`] releases.
 const FREED_HEAD_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub(crate) enum FileSystem {
 }
 
 impl FileSystem {
-    /// The programs that it takes. Power is cut by a tool of XFS on either.
+    /// Returns the required programs. `xfs_io` simulates power cuts on both file systems.
     pub(crate) const fn tools(self) -> &'static [&'static str] {
         match self {
             Self::Ext4 => &["mkfs.ext4", "xfs_io"],
@@ -42,7 +43,7 @@ impl fmt::Display for FileSystem {
     }
 }
 
-/// A range of a file and where it lies on the disk, in bytes.
+/// A byte range of a file, and its position on the disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileExtent {
     pub(crate) logical: u64,
@@ -63,7 +64,7 @@ impl LoopDisk {
         let image = disk.image();
         fs::create_dir(disk.path()).unwrap();
         run(&format!("truncate -s {IMAGE_BYTES}"), &[&image]);
-        // All that ext4 needs for itself lies at the beginning.
+        // Keep all ext4 metadata at the start of the disk.
         let layout = "packed_meta_blocks=1,lazy_itable_init=0,lazy_journal_init=0";
         match file_system {
             FileSystem::Ext4 => {
@@ -71,13 +72,13 @@ impl LoopDisk {
             }
             FileSystem::Xfs => run("mkfs.xfs -q -K", &[&image]),
         }
-        // Room is only missing where it is taken away.
+        // Allocate the whole image, so that writes fail only where a test punches a hole.
         run(&format!("fallocate -l {IMAGE_BYTES}"), &[&image]);
         disk.mount();
         disk
     }
 
-    /// Where the file system is.
+    /// Returns the mount point.
     pub(crate) fn path(&self) -> PathBuf {
         self.root.path().join("disk")
     }
@@ -86,18 +87,18 @@ impl LoopDisk {
         self.root.path().join("image")
     }
 
-    /// An orderly restart of the machine, as far as the file system can tell: nothing is cached.
+    /// Simulates a clean reboot, which drops the page cache.
     pub(crate) fn remount(&mut self) {
         self.unmount();
         self.mount();
     }
 
-    /// The power fails: what has not reached the disk by now never will.
+    /// Simulates a power cut, which loses all data that has not reached the disk.
     pub(crate) fn cut_power(&self) {
         run("xfs_io -x -c shutdown", &[&self.path()]);
     }
 
-    /// Takes away the room that a range of the disk would need when it is written.
+    /// Makes writes to a range of the disk fail, by deallocating the range and filling the pool.
     pub(crate) fn exhaust_pool(&self, physical: u64, len: u64) {
         fallocate(&self.image(), "-p", physical, len).unwrap();
         let mut ballast = File::create(self.ballast()).unwrap();
@@ -105,7 +106,7 @@ impl LoopDisk {
         while ballast.write_all(&page).is_ok() {}
     }
 
-    /// Gives the room back.
+    /// Frees the pool, so that writes succeed again.
     pub(crate) fn free_pool(&self) {
         fs::remove_file(self.ballast()).unwrap();
     }
@@ -114,8 +115,7 @@ impl LoopDisk {
         self.root.path().join("ballast")
     }
 
-    /// Takes all room but that of one segment at the end of the disk, and a little at its beginning, for what
-    /// is small.
+    /// Fills the disk, except for one segment at its end and a gap for small files at its start.
     pub(crate) fn fill_except_ends(&self) {
         let filler = self.fill();
         let extents = self.extents(&filler);
@@ -127,7 +127,7 @@ impl LoopDisk {
         fallocate(&filler, "-p", first.logical, HEAD_GAP_BYTES).unwrap();
     }
 
-    /// Takes all room but so much.
+    /// Fills the disk, except for `len` bytes.
     pub(crate) fn fill_except(&self, len: u64) {
         let filler = File::options().write(true).open(self.fill()).unwrap();
         filler.set_len(filler.metadata().unwrap().len() - len).unwrap();
@@ -143,7 +143,7 @@ impl LoopDisk {
         filler
     }
 
-    /// Gives back so much at the beginning that segments go there.
+    /// Frees enough space at the start of the disk that new segments are allocated there.
     pub(crate) fn free_head(&self) {
         let filler = self.path().join("filler");
         let extents = self.extents(&filler);
@@ -152,12 +152,11 @@ impl LoopDisk {
         fallocate(&filler, "-p", first.logical, FREED_HEAD_BYTES).unwrap();
     }
 
-    /// The disk can't read anything from here on until it is written.
+    /// Makes the disk unreadable from `physical` on, until that range is rewritten.
     pub(crate) fn fail_reads_from(&self, physical: u64) {
         File::options().write(true).open(self.image()).unwrap().set_len(physical).unwrap();
     }
 
-    /// Where a file lies.
     pub(crate) fn extents(&self, file: &Path) -> Vec<FileExtent> {
         let output = Command::new("filefrag").args(["-v", "-b4096"]).arg(file).output().unwrap();
         let output = String::from_utf8(output.stdout).unwrap();
@@ -193,7 +192,8 @@ impl LoopDisk {
 }
 
 impl Drop for LoopDisk {
-    /// After a failure somebody may still have files open; the namespace ends with the program.
+    /// Ignores errors, because a failed test may still have files open. The mounts disappear with
+    /// the namespace.
     fn drop(&mut self) {
         if self.is_mounted {
             let _ = try_run("umount", &[&self.path()]);
@@ -202,7 +202,7 @@ impl Drop for LoopDisk {
     }
 }
 
-/// Takes room for a range of a file, or punches a hole there (`-p`).
+/// Allocates a range of a file, or with `-p` punches a hole there.
 fn fallocate(file: &Path, flags: &str, offset: u64, len: u64) -> Result<(), String> {
     try_run(&format!("fallocate {flags} -o {offset} -l {len}"), &[file])
 }
@@ -212,7 +212,7 @@ fn run(command: &str, paths: &[&Path]) {
     try_run(command, paths).unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Runs a tool, with arguments between spaces, on these paths.
+/// Runs `command`, split at whitespace, with `paths` as its last arguments.
 fn try_run(command: &str, paths: &[&Path]) -> Result<(), String> {
     let mut words = command.split_whitespace();
     let mut tool = Command::new(words.next().expect("a tool's name"));

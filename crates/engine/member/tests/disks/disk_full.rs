@@ -1,4 +1,4 @@
-//! A disk without room for the log's next segment.
+//! Tests a disk with no space for the next log segment.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,14 @@ use crate::{AckedWrites, assert_recovers, options, put, runtime};
 
 const VALUE_LEN: usize = 45_000;
 
-/// A write that takes so long waits for room, which the log does for a minute.
+/// A write that takes this long is blocked on disk space, for which the log waits a minute.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Enough for a snapshot and not for a segment.
 const FREE_BYTES: u64 = 3 << 20;
 
-/// File systems hand out what there is of a segment before they say that it is not enough. The snapshot that
-/// is to free the older ones needs that room.
+/// A failing segment allocation consumes the remaining space. The snapshot that frees older
+/// segments needs that space.
 pub(crate) fn snapshot_frees_space_for_log(file_system: FileSystem) {
     let disk = LoopDisk::new(file_system);
     let directory = disk.path().join("data");
@@ -33,17 +33,17 @@ pub(crate) fn snapshot_frees_space_for_log(file_system: FileSystem) {
                 disk.fill_except(FREE_BYTES);
             }
             let key = format!("key-{}", n % 10);
-            put(&member.store(), &key, VALUE_LEN + n).await.expect("the member works on");
+            put(&member.store(), &key, VALUE_LEN + n).await.expect("write on a nearly full disk");
             acknowledged.insert(key, VALUE_LEN + n);
         }
         member.shutdown().await;
-        // What a start writes has its place already.
+        // Startup writes only to space that is already allocated.
         disk.fill_except(0);
         assert_recovers(&directory, &acknowledged).await;
     });
 }
 
-/// Nothing can make room here but an operator, who may want to stop the member first.
+/// Only an operator can free space here, and may want to stop the member first.
 pub(crate) fn shuts_down_while_waiting_for_space(file_system: FileSystem) {
     let disk = LoopDisk::new(file_system);
     runtime().block_on(async {

@@ -1,8 +1,8 @@
-//! Members on real file systems whose disks fail: ext4 and XFS, each in an image behind a loop device.
+//! Tests members on failing disks, using ext4 and XFS images on loop devices.
 //!
-//! `cargo xtask disks` runs this, as root. All mounts lie in a namespace of its own and loop devices go
-//! with their mounts, so that nothing is left however it ends. It exits with 77 when something could not
-//! be tried, and says what.
+//! `cargo xtask disks` runs this as root. All mounts are in a private namespace, and loop devices
+//! are freed with their mounts, so nothing leaks however the test exits. If it skips a test, it
+//! prints the reason and exits with 77.
 
 mod cluster;
 mod disk;
@@ -21,48 +21,45 @@ use synod_store::{Consistency, Error, KeyRange, Op, Put, RangeRequest, SYNOD, St
 
 use crate::disk::FileSystem;
 
-/// Tells the program that it runs in its own namespace.
+/// Set once the program has re-executed itself in a private namespace.
 const IN_NAMESPACE_ENV: &str = "SYNOD_DISKS";
 const SKIPPED: u8 = 77;
 
 const TESTS: [(&str, fn(FileSystem)); 7] = [
     (
-        "what is acknowledged after a failed sync outlives a reboot",
+        "writes acknowledged after a failed sync survive a reboot",
         sync_errors::restart_distrusts_page_cache,
     ),
     ("power fails in the middle of the very first start", power::cut_during_first_start),
     ("power fails under load", power::cut_under_load),
     ("a sole voter names the sector that it can't read", read_errors::sole_voter_fails_to_open),
     (
-        "on a full disk the log goes on in the room that a snapshot makes",
+        "on a full disk the log continues in the space that a snapshot frees",
         disk_full::snapshot_frees_space_for_log,
     ),
     (
-        "a member whose log waits for room can be stopped",
+        "a member whose log waits for disk space can be stopped",
         disk_full::shuts_down_while_waiting_for_space,
     ),
-    (
-        "a voter among others gets back what its disk can't read",
-        read_errors::voter_recovers_from_peers,
-    ),
+    ("a voter recovers unreadable entries from its peers", read_errors::voter_recovers_from_peers),
 ];
 
 fn main() -> ExitCode {
     if std::env::var_os(IN_NAMESPACE_ENV).is_none() {
-        let program = std::env::current_exe().expect("this program has a path");
+        let program = std::env::current_exe().expect("get current executable");
         let probe = Command::new("unshare").args(["--mount", "losetup", "--find"]).output();
         if !probe.is_ok_and(|probe| probe.status.success()) {
-            println!("SKIPPED: members on failing disks take root and loop devices");
+            println!("SKIPPED: the failing-disk tests need root and loop devices");
             return ExitCode::from(SKIPPED);
         }
         let error =
             Command::new("unshare").arg("--mount").arg(program).env(IN_NAMESPACE_ENV, "1").exec();
-        panic!("this program can't be started anew: {error}");
+        panic!("failed to re-execute the test: {error}");
     }
     let mut is_skipped = false;
     for file_system in [FileSystem::Ext4, FileSystem::Xfs] {
         if let Some(tool) = file_system.tools().iter().find(|tool| !is_installed(tool)) {
-            println!("SKIPPED: {file_system}, which takes {tool}");
+            println!("SKIPPED: {file_system}, which needs {tool}");
             is_skipped = true;
             continue;
         }
@@ -89,23 +86,23 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
-/// The writes that a client was told of, and how long their values are.
+/// The key and value length of each acknowledged write.
 type AckedWrites = BTreeMap<String, usize>;
 
 async fn put(store: &MemberStore, key: &str, len: usize) -> Result<(), Error> {
     store.txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, "x".repeat(len)))])).await.map(drop)
 }
 
-/// Opens a member and looks for what was acknowledged.
+/// Opens the member and asserts that it has every acknowledged write.
 async fn assert_recovers(directory: &Path, acknowledged: &AckedWrites) {
-    let member = Member::open(options(directory)).expect("nothing that counts is damaged");
+    let member = Member::open(options(directory)).expect("reopen member");
     assert_contains(&member.store(), acknowledged).await;
     member.shutdown().await;
 }
 
 async fn assert_contains(store: &MemberStore, acknowledged: &AckedWrites) {
     let all = RangeRequest::new(SYNOD, KeyRange::all());
-    let found = store.range(all, Consistency::Linearizable).await.expect("it can be read");
+    let found = store.range(all, Consistency::Linearizable).await.expect("read all keys");
     let found: AckedWrites =
         found.kvs.iter().map(|kv| (kv.key.to_text_lossy(), kv.value.len())).collect();
     for (key, len) in acknowledged {

@@ -1,4 +1,4 @@
-//! The power fails.
+//! Tests recovery from power cuts.
 
 use std::thread;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use synod_member::Member;
 use crate::disk::{FileSystem, LoopDisk};
 use crate::{AckedWrites, assert_recovers, options, put, runtime};
 
-/// A directory that is half made is no obstacle, at whichever step the power fails.
+/// A partly initialized directory must open, whichever step the power cut interrupts.
 pub(crate) fn cut_during_first_start(file_system: FileSystem) {
     let mut disk = LoopDisk::new(file_system);
     let runtime = runtime();
@@ -20,7 +20,7 @@ pub(crate) fn cut_during_first_start(file_system: FileSystem) {
                 thread::sleep(Duration::from_micros(round * 400));
                 disk.cut_power();
             });
-            // It may come as far as to answer, and is then held to that.
+            // Any write that is acknowledged before the cut must survive.
             runtime.block_on(async {
                 let Ok(member) = Member::open(options(&directory)) else { return };
                 for n in 0.. {
@@ -58,7 +58,7 @@ pub(crate) fn cut_under_load(file_system: FileSystem) {
                         }
                         acked_keys.push(key);
                     }
-                    unreachable!("it is refused some day")
+                    unreachable!("writes fail after the power cut")
                 })
             });
             let writers: Vec<_> = writers.collect();

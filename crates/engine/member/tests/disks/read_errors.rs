@@ -1,4 +1,4 @@
-//! Sectors that the disk can't read.
+//! Tests recovery from unreadable sectors.
 
 use std::error::Error as _;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::disk::{FileSystem, LoopDisk};
 use crate::sync_errors::{first_segment, segments};
 use crate::{AckedWrites, options, put, runtime};
 
-/// The end of the log can't be read any more.
+/// Makes the first log segment unreadable after its first 512 KiB.
 fn break_first_segment(disk: &mut LoopDisk, directory: &Path) {
     let extent = disk.extents(&first_segment(directory))[0];
     disk.remount();
@@ -49,8 +49,8 @@ pub(crate) fn voter_recovers_from_peers(file_system: FileSystem) {
         let mut acknowledged = AckedWrites::new();
         for n in 0..120 {
             if n == 30 {
-                // The next segment is not to lie behind the first, or it would be lost with it: and term and
-                // vote, which nobody else knows.
+                // Place the next segment before the first on the disk. Otherwise it would become
+                // unreadable too, along with the term and vote, which no peer can restore.
                 disk.free_head();
             }
             cluster.write(&n.to_string(), 45_000).await;

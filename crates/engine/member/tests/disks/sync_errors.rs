@@ -1,4 +1,4 @@
-//! A sync fails because the pool below the disk has no room, as thin pools do.
+//! Tests a sync that fails because the pool under the disk is full, as with thin provisioning.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use crate::{AckedWrites, assert_recovers, options, put, runtime};
 
 const VALUE_LEN: usize = 45_000;
 
-/// The kernel keeps what it could not write, and takes it for written. A member that starts again reads
-/// that, and may acknowledge nothing behind it before it is on disk.
+/// After a failed sync, the kernel keeps the pages but marks them clean. A restarted member reads
+/// them from the cache, and must make them durable before it acknowledges later writes.
 pub(crate) fn restart_distrusts_page_cache(file_system: FileSystem) {
     let mut disk = LoopDisk::new(file_system);
     let directory = disk.path().join("data");
@@ -20,7 +20,7 @@ pub(crate) fn restart_distrusts_page_cache(file_system: FileSystem) {
         let member = Member::open(options(&directory)).unwrap();
         put(&member.store(), "first", 1).await.unwrap();
         acknowledged.insert("first".into(), 1);
-        // Ahead of the log, within the segment that it has made.
+        // Fail a range of the current segment that the log has not reached yet.
         let segment = disk.extents(&first_segment(&directory))[0];
         disk.exhaust_pool(segment.physical + (1 << 20), 1 << 20);
         let failed = write_until_error(&member, "before", 60, &mut acknowledged).await;
@@ -32,7 +32,7 @@ pub(crate) fn restart_distrusts_page_cache(file_system: FileSystem) {
         let member = Member::open(options(&directory)).unwrap();
         assert!(
             !write_until_error(&member, "after", 30, &mut acknowledged).await,
-            "there is room again"
+            "writes succeed once the pool is freed"
         );
         member.shutdown().await;
         disk.remount();
@@ -40,7 +40,7 @@ pub(crate) fn restart_distrusts_page_cache(file_system: FileSystem) {
     });
 }
 
-/// Writes one value after the other; answers whether one was refused.
+/// Writes up to `count` values in sequence. Returns whether a write failed.
 async fn write_until_error(
     member: &Member,
     prefix: &str,
@@ -57,12 +57,11 @@ async fn write_until_error(
     false
 }
 
-/// The first segment of the log.
 pub(crate) fn first_segment(directory: &Path) -> PathBuf {
     segments(directory).swap_remove(0)
 }
 
-/// All segments, oldest first.
+/// Returns all segments, oldest first.
 pub(crate) fn segments(directory: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let is_segment = |path: &PathBuf| {

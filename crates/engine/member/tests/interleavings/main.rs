@@ -1,13 +1,12 @@
-//! The combiner in every order in which its threads can meet, with memory as weak as processors have it.
+//! Model-checks the combiner's thread interleavings with `loom`, under a weak memory model.
 //!
-//! `loom` runs each test again and again. Work that is left lying shows as a deadlock: the core's thread
-//! ends only when everything was done.
+//! Missed work shows up as a deadlock, because the core thread exits only after all work is done.
 
 #[path = "../../src/combiner.rs"]
 mod combiner;
 mod sync;
 #[expect(dead_code, unreachable_pub, reason = "another crate's interface")]
-#[path = "../../../store/src/together.rs"]
+#[path = "../../../store/src/batch.rs"]
 mod together;
 
 use std::collections::VecDeque;
@@ -19,11 +18,11 @@ use loom::sync::Mutex;
 use combiner::{Combiner, Core};
 use together::together;
 
-/// Does what is in its box, and is over when it has done so much.
+/// A core that drains a queue, and finishes after a fixed number of items.
 struct QueueCore {
     queue: Arc<Mutex<VecDeque<u32>>>,
     remaining: u32,
-    /// What it takes in a turn.
+    /// The most items processed per step.
     step_limit: u32,
 }
 
@@ -73,11 +72,10 @@ fn submit_two_batched(combiner: &Arc<Combiner<QueueCore>>, queue: &Mutex<VecDequ
     });
 }
 
-/// Has each of `bring` run in a thread of its own while another looks after a core that ends with the
-/// last of `amount`.
+/// Runs each `submit` function on its own thread, while the core thread waits for `total` items.
 fn assert_recovers(total: u32, step_limit: u32, submit: &'static [SubmitFn]) {
     let mut model = loom::model::Builder::new();
-    // Bugs of this kind need one or two threads to be interrupted, not many.
+    // Bugs of this kind need only one or two preemptions.
     model.preemption_bound = Some(2);
     model.check(move || {
         let combiner = Arc::new(Combiner::default());

@@ -1,4 +1,4 @@
-//! Loom's model of what threads meet at.
+//! Loom models of the primitives in `src/sync.rs`.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ pub(crate) use loom::sync::atomic::{AtomicBool, Ordering, fence};
 
 pub(crate) use crate::together::when_together;
 
-/// A lock that may be found taken: loom does not try what happens while its own is held.
+/// A spin lock whose `try_lock` can fail. Loom does not explore that case for its own mutex.
 #[derive(Debug)]
 pub(crate) struct Mutex<T> {
     is_locked: AtomicBool,
@@ -32,7 +32,7 @@ impl<T> Mutex<T> {
         let acquired =
             self.is_locked.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
         acquired.map_err(drop)?;
-        let value = self.value.try_lock().expect("one at a time gets here");
+        let value = self.value.try_lock().expect("the flag guarantees exclusive access");
         Ok(MutexGuard { is_locked: &self.is_locked, value: Some(value) })
     }
 
@@ -50,13 +50,13 @@ impl<T> Deref for MutexGuard<'_, T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.value.as_ref().expect("it is there until the end")
+        self.value.as_ref().expect("guard is present until drop")
     }
 }
 
 impl<T> DerefMut for MutexGuard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        self.value.as_mut().expect("it is there until the end")
+        self.value.as_mut().expect("guard is present until drop")
     }
 }
 
@@ -67,7 +67,7 @@ impl<T> Drop for MutexGuard<'_, T> {
     }
 }
 
-/// A thread that can be woken. Loom's own must not be while it waits for a lock.
+/// A parkable thread. Loom's own must not be unparked while it waits for a lock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Thread(Arc<(loom::sync::Mutex<bool>, Condvar)>);
 
@@ -97,12 +97,12 @@ pub(crate) fn park() {
     *woken = false;
 }
 
-/// The time may be as long as it likes, so nobody relies on its end.
+/// Never times out, because correctness must not depend on the timeout.
 pub(crate) fn park_timeout(_: Duration) {
     park();
 }
 
-/// Loom's knows no `const`.
+/// Wraps loom's `thread_local!`, which does not support `const` initializers.
 macro_rules! without_const {
     ($(#[$about:meta])* static $name:ident: $type:ty = const { $value:expr };) => {
         loom::thread_local! { $(#[$about])* static $name: $type = $value; }

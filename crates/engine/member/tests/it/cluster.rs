@@ -1,4 +1,4 @@
-//! Several members in one process, with real disks and sockets.
+//! Tests clusters of in-process members, with real disks and sockets.
 
 mod divergence;
 
@@ -22,20 +22,20 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Members by name, and their directories.
 struct InProcessCluster {
     directory: tempfile::TempDir,
-    /// All of 127.0.0.0/8 is this machine, so clusters need not share its ports.
+    /// A random loopback subnet within 127.0.0.0/8, which avoids port conflicts.
     subnet: [u8; 2],
-    /// What the release of members started from now on understands.
+    /// The feature level of members started from now on.
     feature_level: u32,
     members: BTreeMap<String, Member>,
 }
 
 impl InProcessCluster {
-    /// A new cluster of n1, n2 and so on.
+    /// Starts a cluster with the members n1, n2 and so on.
     fn new(members: usize) -> Self {
         Self::partly_started(members, members)
     }
 
-    /// The same, of which only the first few are started.
+    /// Configures `members` members, and starts only the first `started`.
     fn partly_started(started: usize, members: usize) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let [high, low] = synod_sys::random::bytes::<2>().unwrap();
@@ -49,14 +49,13 @@ impl InProcessCluster {
         cluster
     }
 
-    /// What n1, n2 and so on are told when they found the cluster.
     fn initial_cluster(&self, members: usize) -> InitialCluster {
         let names = (1..=members).map(|number| format!("n{number}"));
         let pairs: Vec<String> = names.map(|name| format!("{name}={}", self.url(&name))).collect();
         InitialCluster::parse("test", &pairs.join(",")).unwrap()
     }
 
-    /// Starts a member; one that was there before needs no beginning.
+    /// Starts a member. A restart needs no `bootstrap`.
     fn start(&mut self, name: &str, bootstrap: Option<ClusterBootstrap>) {
         let member = Member::open(self.options(name, bootstrap)).unwrap();
         member.announce(MemberAnnouncement {
@@ -114,9 +113,9 @@ impl InProcessCluster {
         self.members[name].cluster()
     }
 
-    /// The name of the member that leads, once a member says so.
+    /// Waits for a leader and returns its name.
     async fn leader(&self) -> String {
-        eventually("someone leads", async || {
+        eventually("a leader is elected", async || {
             for (name, member) in &self.members {
                 let status = member.cluster().status().await.unwrap();
                 if status.leader == Some(status.id) {
@@ -133,9 +132,9 @@ impl InProcessCluster {
         self.members.keys().find(|name| **name != leader).unwrap().clone()
     }
 
-    /// Writes through whoever leads, until it is done; a refusal did nothing.
+    /// Writes through the current leader, retrying until the write succeeds.
     async fn write(&self, key: &str, text: &str) -> Revision {
-        eventually("a write is taken", async || {
+        eventually("a write succeeds", async || {
             let leader = self.leader().await;
             match put(&self.store(&leader), key, text).await {
                 Ok(revision) => Some(revision),
@@ -146,9 +145,9 @@ impl InProcessCluster {
         .await
     }
 
-    /// Waits until all members have applied the same, and compares their states.
+    /// Waits until all members have the same applied index, and asserts that their digests match.
     async fn converge(&self) {
-        eventually("the members are level", async || {
+        eventually("the members converge", async || {
             let mut states = Vec::new();
             for member in self.members.values() {
                 let status = member.cluster().status().await.unwrap();
@@ -162,7 +161,7 @@ impl InProcessCluster {
     }
 }
 
-/// Asks again until there is an answer.
+/// Polls until `poll` returns a value.
 async fn eventually<T>(description: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let result = async {
         loop {
@@ -172,7 +171,9 @@ async fn eventually<T>(description: &str, mut poll: impl AsyncFnMut() -> Option<
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, result).await.unwrap_or_else(|_| panic!("never: {description}"))
+    tokio::time::timeout(TIMEOUT, result)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting until {description}"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -230,7 +231,7 @@ async fn follower_forwards_lease_requests() {
 async fn transfers_leadership_on_request_and_shutdown() {
     let mut cluster = InProcessCluster::new(3);
     let successor = cluster.follower().await;
-    // Asked of the one that is to have it, which has to ask the leader.
+    // The successor is a follower, so it has to forward the request.
     let to =
         cluster.admin(&successor).transfer_leadership(Some(cluster.id(&successor))).await.unwrap();
     assert_eq!(to, cluster.id(&successor));
@@ -254,7 +255,7 @@ async fn restarted_member_catches_up() {
     for n in 0..300 {
         cluster.write(&format!("key-{n}"), &body).await;
     }
-    // So much was written that the log does not reach back that far any more.
+    // The leader's log no longer reaches back far enough, so this needs a snapshot.
     cluster.start(&stopped, None);
     cluster.converge().await;
     assert_eq!(value(&cluster.store(&stopped), "key-299").await, Some(body));
@@ -272,7 +273,7 @@ async fn recovers_from_full_cluster_restart() {
         cluster.start(name, None);
     }
     let leader = cluster.leader().await;
-    eventually("it can be read", async || {
+    eventually("the key is readable", async || {
         let range =
             synod_store::RangeRequest::new(synod_store::SYNOD, synod_store::KeyRange::key("key"));
         let store = cluster.store(&leader);
@@ -282,7 +283,7 @@ async fn recovers_from_full_cluster_restart() {
     .await;
 }
 
-/// They have their old ids, but nobody is left who knows what was promised under them.
+/// The ids are unchanged, but no member remembers the previous incarnations.
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstraps_again_after_all_disks_are_lost() {
     let mut cluster = InProcessCluster::new(3);
@@ -314,7 +315,7 @@ async fn replaces_member() {
     let removed_id = cluster.id(&removed);
     cluster.stop(&removed).await;
     let contact = cluster.follower().await;
-    eventually("the removal is taken", async || {
+    eventually("the removal succeeds", async || {
         match cluster.admin(&contact).remove_member(removed_id).await {
             Ok(()) => Some(()),
             Err(ClusterChangeError::Busy) => None,
@@ -347,7 +348,7 @@ async fn replaces_member() {
     let (bootstrap, credentials) = join(&cluster.address(&contact), request).await.unwrap();
     assert_eq!((bootstrap.identity().member, credentials.is_none()), (added.id, true));
     cluster.start("n4", Some(bootstrap));
-    eventually("it has caught up and votes", async || {
+    eventually("n4 is promoted", async || {
         let status = cluster.admin("n4").status().await.unwrap();
         (!status.is_learner).then_some(())
     })
@@ -355,7 +356,7 @@ async fn replaces_member() {
     cluster.converge().await;
 }
 
-/// No leader has a word for it any more, so it would wait for a quorum for ever.
+/// The leader no longer contacts a removed member, which would otherwise wait for a quorum forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_stops_permanently() {
     let mut cluster = InProcessCluster::new(4);
@@ -366,7 +367,7 @@ async fn removed_member_stops_permanently() {
             cluster.stop(&removed).await;
         }
         let leader = cluster.leader().await;
-        eventually("the removal is taken", async || {
+        eventually("the removal succeeds", async || {
             match cluster.admin(&leader).remove_member(id).await {
                 Ok(()) => Some(()),
                 Err(ClusterChangeError::Busy) => None,
@@ -378,18 +379,19 @@ async fn removed_member_stops_permanently() {
             cluster.start(&removed, None);
         }
         let stopped = tokio::time::timeout(TIMEOUT, cluster.members[&removed].stopped()).await;
-        let reason = stopped.expect("it stops");
+        let reason = stopped.expect("removed member stops");
         assert!(reason.contains(&format!("member {id} was removed from the cluster")), "{reason}");
         cluster.stop(&removed).await;
-        let again = Member::open(cluster.options(&removed, None)).expect_err("it is over");
+        let again = Member::open(cluster.options(&removed, None))
+            .expect_err("removed member must not restart");
         assert!(format!("{again:?}").contains("Removed"), "{again:?}");
     }
     cluster.write("key", "value").await;
 }
 
 impl InProcessCluster {
-    /// Changes the number by which a member that is down knows each other one, and makes its own what it
-    /// was before others told it that it is none any more.
+    /// Corrupts the peer incarnations of a stopped member, and restores its `own` line to undo any
+    /// tombstone.
     fn forge_incarnations(&self, name: &str, own: &str) {
         let file = self.path(name).join("data/incarnations");
         let text = std::fs::read_to_string(&file).unwrap();
@@ -399,30 +401,36 @@ impl InProcessCluster {
                 let incarnation = u64::from_str_radix(incarnation, 16).unwrap().wrapping_add(5);
                 format!("{id} {incarnation:016x}\n")
             }
-            None => panic!("{line:?} is no member and its incarnation"),
+            None => panic!("invalid incarnation line {line:?}"),
         };
         std::fs::write(&file, text.lines().map(forge).collect::<String>()).unwrap();
     }
 
-    /// The line of a member's own incarnation.
+    /// Returns the member's own line of its incarnations file.
     fn own_incarnation(&self, name: &str) -> String {
         let text = std::fs::read_to_string(self.path(name).join("data/incarnations")).unwrap();
         let id = self.id(name).to_string();
-        text.lines().find(|line| line.starts_with(&id)).expect("it has one").to_owned()
+        text.lines()
+            .find(|line| line.starts_with(&id))
+            .expect("own incarnation is recorded")
+            .to_owned()
     }
 
-    /// Waits until each member knows all others.
+    /// Waits until each member has recorded the incarnations of all others.
     async fn wait_for_handshakes(&self) {
         let knows_all = |name: &String| {
             let known = std::fs::read_to_string(self.path(name).join("data/incarnations")).unwrap();
             known.lines().count() == self.members.len()
         };
-        eventually("all have met", async || self.members.keys().all(knows_all).then_some(())).await;
+        eventually("all incarnations are recorded", async || {
+            self.members.keys().all(knows_all).then_some(())
+        })
+        .await;
     }
 }
 
-/// It says that each of the others is not the one that it has met, and that it was removed itself counts
-/// first.
+/// The removed member claims that every peer was replaced. The peers reject it before they consider
+/// the claim.
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_with_forged_incarnations_stops_only_itself() {
     let mut cluster = InProcessCluster::new(4);
@@ -430,7 +438,7 @@ async fn removed_member_with_forged_incarnations_stops_only_itself() {
     let removed = cluster.follower().await;
     let (id, own) = (cluster.id(&removed), cluster.own_incarnation(&removed));
     let leader = cluster.leader().await;
-    eventually("the removal is taken", async || {
+    eventually("the removal succeeds", async || {
         match cluster.admin(&leader).remove_member(id).await {
             Ok(()) => Some(()),
             Err(ClusterChangeError::Busy) => None,
@@ -440,7 +448,7 @@ async fn removed_member_with_forged_incarnations_stops_only_itself() {
     .await;
     for _ in 0..2 {
         let stopped = tokio::time::timeout(TIMEOUT, cluster.members[&removed].stopped()).await;
-        let reason = stopped.expect("it stops");
+        let reason = stopped.expect("removed member stops");
         assert!(reason.contains(&format!("member {id} was removed from the cluster")), "{reason}");
         cluster.stop(&removed).await;
         cluster.forge_incarnations(&removed, &own);
@@ -456,7 +464,7 @@ async fn removed_member_with_forged_incarnations_stops_only_itself() {
     cluster.write("key", "again").await;
 }
 
-/// Two with one identity would vote twice.
+/// Two processes with one identity would vote twice.
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_of_running_member_fails_to_open() {
     let cluster = InProcessCluster::new(3);
@@ -464,21 +472,21 @@ async fn copy_of_running_member_fails_to_open() {
     let file = cluster.path(&original).join("data/peers.json");
     let id = cluster.id(&original).to_string();
     cluster.write("key", "value").await;
-    eventually("it has noted its own address", async || {
+    eventually("the member has saved its own address", async || {
         std::fs::read_to_string(&file).unwrap().contains(&id).then_some(())
     })
     .await;
     std::fs::create_dir_all(&copy).unwrap();
     for entry in std::fs::read_dir(cluster.path(&original).join("data")).unwrap() {
         let from = entry.unwrap().path();
-        // The log goes on meanwhile; a copy that misses some of it is one, too.
+        // The log keeps changing, but an incomplete copy is good enough.
         let _ = std::fs::copy(&from, copy.join(from.file_name().unwrap()));
     }
-    let rejected = Member::open(cluster.options("n4", None)).expect_err("it is a copy");
+    let rejected = Member::open(cluster.options("n4", None)).expect_err("a copy must not start");
     assert!(rejected.to_string().contains("runs already"), "{rejected}");
 }
 
-/// What it says of the others is said by one member alone.
+/// A single member's claims are not a majority.
 #[tokio::test(flavor = "multi_thread")]
 async fn forged_incarnations_do_not_stop_peers() {
     let mut cluster = InProcessCluster::new(3);
@@ -488,7 +496,7 @@ async fn forged_incarnations_do_not_stop_peers() {
     cluster.stop(&forged).await;
     cluster.forge_incarnations(&forged, &own);
     cluster.start(&forged, None);
-    // It connects within two seconds, if at all, and is heard then.
+    // The reconnect backoff is at most two seconds, so its claims arrive within this window.
     let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
     while tokio::time::Instant::now() < deadline {
         cluster.write("key", "value").await;
@@ -498,7 +506,8 @@ async fn forged_incarnations_do_not_stop_peers() {
     cluster.converge().await;
 }
 
-/// What is noted of a removal that was then refused, or of an addition that has not arrived, is no removal.
+/// A tombstone whose removal was then rejected does not remove a member, nor does an addition that
+/// is not yet replicated.
 #[tokio::test(flavor = "multi_thread")]
 async fn tombstone_alone_does_not_remove_member() {
     let mut cluster = InProcessCluster::new(3);
@@ -512,8 +521,8 @@ async fn tombstone_alone_does_not_remove_member() {
     assert_eq!(value(&cluster.store(&follower), "key").await.as_deref(), Some("value"));
 }
 
-/// E17, etcd #21694 and #21667: a new address made a voter of a learner, in the list at least; and
-/// no member could be added while another was down.
+/// E17, etcd #21694 and #21667: updating a learner's address listed it as a voter, and no member
+/// could be added while another was down.
 #[tokio::test(flavor = "multi_thread")]
 async fn adds_and_updates_learner_while_voter_is_down() {
     let cluster = InProcessCluster::partly_started(2, 3);
@@ -529,7 +538,7 @@ async fn adds_and_updates_learner_while_voter_is_down() {
     .await;
     admin.update_member(added.id, vec![cluster.url("n5")]).await.unwrap();
     let members = admin.members(Consistency::Linearizable).await.unwrap();
-    let learner = members.iter().find(|info| info.id == added.id).expect("it is listed");
+    let learner = members.iter().find(|info| info.id == added.id).expect("learner is listed");
     assert_eq!((learner.is_learner, &learner.peer_urls), (true, &vec![cluster.url("n5")]));
     assert_eq!(members.iter().filter(|info| info.is_learner).count(), 1);
 }
@@ -538,7 +547,7 @@ async fn adds_and_updates_learner_while_voter_is_down() {
 async fn rejects_removal_that_breaks_quorum() {
     let cluster = InProcessCluster::partly_started(2, 3);
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    eventually("the removal of the one that is up is refused", async || {
+    eventually("removing the running follower is rejected", async || {
         match cluster.admin(&leader).remove_member(cluster.id(&follower)).await {
             Err(ClusterChangeError::QuorumAtRisk) => Some(()),
             Err(ClusterChangeError::Busy) => None,
@@ -552,7 +561,6 @@ async fn rejects_removal_that_breaks_quorum() {
     cluster.admin(&leader).remove_member(down.id).await.unwrap();
 }
 
-/// Who joins must ask again then, and not give up.
 #[tokio::test(flavor = "multi_thread")]
 async fn join_without_quorum_is_retryable() {
     let cluster = InProcessCluster::partly_started(1, 3);
@@ -600,7 +608,7 @@ async fn raises_feature_level_once_all_voters_support_it() {
         cluster.stop(name).await;
         cluster.start(name, None);
     }
-    // An old release that came back before the cluster has moved would keep it from moving.
+    // Wait first, because an earlier downgrade would keep the level from rising.
     eventually("the level has risen", async || {
         let status = cluster.members["n1"].cluster().status().await.ok()?;
         (status.feature_level == 2).then_some(())
@@ -635,11 +643,11 @@ async fn rejects_appends_until_all_members_are_upgraded() {
     for name in ["n1", "n2"] {
         cluster.stop(name).await;
         cluster.start(name, None);
-        let result = eventually("it has read its log", async || {
+        let result = eventually("the member has replayed its log", async || {
             let result = append(&cluster, name).await;
             (!matches!(result, Err(Error::Busy))).then_some(result)
         });
-        let rejected = result.await.expect_err("n3 could not read it");
+        let rejected = result.await.expect_err("n3 does not support streams yet");
         assert!(rejected.to_string().contains("once every voter runs a release"), "{rejected}");
     }
     cluster.stop("n3").await;

@@ -1,4 +1,4 @@
-//! The port's conformance suite, against a member in this process.
+//! Runs the `Store` conformance suite against an in-process member.
 
 use std::sync::{Arc, Mutex};
 
@@ -17,7 +17,7 @@ async fn passes_store_conformance() {
         std::fs::create_dir(&path).unwrap();
         let member = open(&path);
         let store: Arc<dyn Store> = Arc::new(member.store());
-        // A member lives until its directory goes, which is after every case.
+        // Keep each member running until all cases have finished.
         members.lock().unwrap().push(member);
         async move { store }
     })

@@ -1,4 +1,4 @@
-//! Directories that can't be opened, each with an error that says what to do.
+//! Tests opening and inspecting data directories, and the errors for unusable ones.
 
 use std::error::Error as _;
 use std::fs;
@@ -9,7 +9,7 @@ use synod_member::{Member, OpenMemberError};
 use crate::support::{open, options, put};
 
 fn open_error(directory: &Path) -> String {
-    let error = Member::open(options(directory)).expect_err("refused");
+    let error = Member::open(options(directory)).expect_err("open must fail");
     let source = error.source().map(|source| format!(": {source}")).unwrap_or_default();
     format!("{error}{source}")
 }

@@ -15,15 +15,18 @@ async fn recording_replays() {
 
     let mut options = options(directory.path());
     options.flight_recorder_bytes = Some(1 << 20);
-    let member = Member::open(options).expect("intact");
+    let member = Member::open(options).expect("reopen member");
     let store = member.store();
     for n in 0..50 {
         put(&store, "key", &n.to_string()).await.unwrap();
     }
     assert_eq!(value(&store, "before").await.as_deref(), Some("x"));
-    let bytes = member.flight_recording().await.unwrap().expect("it records");
-    let recording = FlightRecording::read(&bytes).expect("whole");
-    let replica = recording.replay(|_, _, _| ()).expect("it opens again").expect("the same path");
+    let bytes = member.flight_recording().await.unwrap().expect("recorder is enabled");
+    let recording = FlightRecording::read(&bytes).expect("decode recording");
+    let replica = recording
+        .replay(|_, _, _| ())
+        .expect("replay opens the replica")
+        .expect("replay matches the recording");
     assert_eq!(replica.identity(), member.identity());
     assert!(replica.applied().get() > 50);
     member.shutdown().await;

@@ -1,7 +1,7 @@
-//! A data directory of each format that a release has written opens in all later ones.
+//! Tests that data directories of every released format still open.
 //!
-//! With `SYNOD_REWRITE` set the directory of the present format is made anew. Once a release has
-//! written the format, the directory stays as it is, and a new format gets another one beside it.
+//! Setting `SYNOD_REWRITE` regenerates the directory of the current format. A released format's
+//! directory must never change; add a new directory for a new format.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ fn small_options(directory: &Path) -> MemberOptions {
     options
 }
 
-/// Something of everything that a directory can hold.
+/// Writes a directory that contains every kind of data.
 async fn write_golden(directory: &Path) {
     let member = Member::open(small_options(directory)).unwrap();
     let store = member.store();
@@ -55,7 +55,7 @@ async fn directories_of_all_formats_open() {
     }
     for format in FORMATS {
         let directory = tempfile::tempdir().unwrap();
-        for entry in fs::read_dir(testdata(format)).expect("it is committed") {
+        for entry in fs::read_dir(testdata(format)).expect("read golden directory") {
             let entry = entry.unwrap();
             fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
         }

@@ -1,4 +1,4 @@
-//! A member through the port.
+//! Tests a member through the `Store` and `Cluster` traits.
 
 mod cluster;
 mod conformance;

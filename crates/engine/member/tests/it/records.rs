@@ -1,4 +1,4 @@
-//! Records of streams, on a member with files of its own.
+//! Tests stream records on a member with real files.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,17 +11,18 @@ use synod_store::{
 
 use crate::support::options;
 
-/// The feature level that has streams.
 const STREAMS_FEATURE_LEVEL: u32 = 4;
 
 async fn open(directory: &Path) -> Member {
     let mut options = options(directory);
     options.replica.feature_level = STREAMS_FEATURE_LEVEL;
     options.replica.record_file_bytes = 50_000;
-    let member = Member::open(options).expect("the directory is intact and free");
-    // With it comes the news of what its release understands.
+    let member = Member::open(options).expect("open member");
+    // Announcing publishes the member's feature level, which raises the cluster's.
     member.announce(MemberAnnouncement { name: "n1".into(), ..MemberAnnouncement::default() });
-    while member.cluster().status().await.expect("it runs").feature_level < STREAMS_FEATURE_LEVEL {
+    while member.cluster().status().await.expect("read status").feature_level
+        < STREAMS_FEATURE_LEVEL
+    {
         tokio::task::yield_now().await;
     }
     member
@@ -31,10 +32,10 @@ async fn append(member: &Member, stream: &str, body: String) {
     let record =
         StreamRecord { kind: "said".into(), body: (*body).into(), ..StreamRecord::default() };
     let append = Append::new(SYNOD, stream, vec![record]);
-    member.store().txn(Txn::new(vec![Op::Append(append)])).await.expect("it is served");
+    member.store().txn(Txn::new(vec![Op::Append(append)])).await.expect("append record");
 }
 
-/// Everything that `pick` leads to.
+/// Reads all pages, starting at `pick`.
 async fn read_all(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord> {
     let mut all = Vec::new();
     loop {
@@ -46,7 +47,7 @@ async fn read_all(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord
             wait: Duration::ZERO,
         };
         let page = member.store().records(request, Consistency::Linearizable).await;
-        let page = page.expect("they can be read");
+        let page = page.expect("read records");
         let is_end = page.records.is_empty() || page.next == Position::ZERO;
         all.extend(page.records.iter().map(|record| (**record).clone()));
         if is_end {
@@ -70,9 +71,9 @@ async fn records_survive_restart_and_restore() {
     let all = read_all(&member, RecordSelector::After(Position::ZERO)).await;
     assert_eq!(all.len(), 60);
     let mut backup = Vec::new();
-    let mut snapshot = member.cluster().snapshot().await.expect("it is cut");
+    let mut snapshot = member.cluster().snapshot().await.expect("take snapshot");
     while let Some(part) = snapshot.parts.recv().await {
-        backup.extend_from_slice(&part.expect("it can be read"));
+        backup.extend_from_slice(&part.expect("read snapshot chunk"));
     }
     assert_eq!(backup.len() as u64, snapshot.len);
     member.shutdown().await;
@@ -84,11 +85,12 @@ async fn records_survive_restart_and_restore() {
 
     let other = tempfile::tempdir().expect("a directory");
     let file = other.path().join("backup");
-    std::fs::write(&file, backup).expect("there is room");
-    let backup = synod_member::read_backup(&file).expect("whole");
+    std::fs::write(&file, backup).expect("write to temp dir");
+    let backup = synod_member::read_backup(&file).expect("read backup");
     let cluster = InitialCluster::parse("new", "n1=http://127.0.0.1:1").expect("a cluster");
-    let bootstrap = cluster.bootstrap_config("n1").expect("one of its members");
-    synod_member::restore(&other.path().join("data"), backup, bootstrap).expect("there is room");
+    let bootstrap = cluster.bootstrap_config("n1").expect("n1 is listed");
+    synod_member::restore(&other.path().join("data"), backup, bootstrap)
+        .expect("write to temp dir");
     let member = open(other.path()).await;
     append(&member, "a", "after".into()).await;
     let restored = read_all(&member, RecordSelector::After(Position::ZERO)).await;

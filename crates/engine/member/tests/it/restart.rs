@@ -1,4 +1,4 @@
-//! What was acknowledged is there after a restart.
+//! Tests that acknowledged writes survive a restart.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A new cluster from a backup.
+//! Tests bootstrapping a new cluster from a backup.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use synod_store::{Cluster, Consistency, NewMember};
 
 use crate::support::{open, options, put, value};
 
-/// E17, etcd #20071 and #20896: a cluster that was to begin anew kept old members.
+/// E17, etcd #20071 and #20896: a restored cluster kept its old members.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_creates_new_cluster() {
     let directory = tempfile::tempdir().unwrap();
@@ -22,7 +22,7 @@ async fn restore_creates_new_cluster() {
     for n in 0..100 {
         newest = put(&old.store(), &format!("key-{n}"), &"x".repeat(1000)).await.unwrap();
     }
-    // It never starts.
+    // This learner never starts.
     let learner = NewMember { peer_urls: vec!["http://127.0.0.1:3".into()], is_learner: true };
     let learner = old.cluster().add_member(learner).await.unwrap().id;
     let mut snapshot = old.cluster().snapshot().await.unwrap();
@@ -32,7 +32,7 @@ async fn restore_creates_new_cluster() {
     }
     let file = directory.path().join("backup");
     fs::write(&file, &bytes).unwrap();
-    // As `etcdctl snapshot save` leaves it.
+    // Pad and hash the file as `etcdctl snapshot save` does.
     let saved = directory.path().join("saved");
     bytes.resize(bytes.len().next_multiple_of(512), 0);
     bytes.extend(synod_crypto::sha256(&bytes));
@@ -75,7 +75,7 @@ async fn restore_creates_new_cluster() {
             tokio::task::yield_now().await;
         }
         for old in [old.identity().member, learner].map(|id| id.to_string()) {
-            assert!(!known().contains(&old), "{old} is looked for: {}", known());
+            assert!(!known().contains(&old), "{old} is still in peers.json: {}", known());
         }
         new.shutdown().await;
     }

@@ -1,4 +1,4 @@
-//! Ending in order.
+//! Tests graceful shutdown.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn shutdown_finishes_accepted_writes_and_rejects_new_ones() {
         match write.await.unwrap() {
             Ok(_) => accepted += 1,
             Err(Error::Stopped { .. }) => {}
-            Err(other) => panic!("neither done nor refused: {other}"),
+            Err(other) => panic!("unexpected error: {other}"),
         }
     }
     assert!(matches!(put(&store, "late", "value").await, Err(Error::Stopped { .. })));

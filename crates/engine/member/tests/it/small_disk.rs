@@ -1,7 +1,6 @@
-//! A member whose disk has no room for its snapshots.
+//! Tests a member whose disk is too small for its snapshots.
 //!
-//! The disk is a file system in memory that only this test sees: it runs itself once more, in a mount
-//! namespace of its own.
+//! Each test re-executes itself in a private mount namespace, with a tmpfs as the disk.
 
 use std::io::Write;
 use std::path::Path;
@@ -14,32 +13,28 @@ use synod_store::{Error, SYNOD, Store};
 
 use crate::support::{put, value};
 
-/// Where the small disk is, within the namespace.
+/// Holds the disk's mount point inside the namespace.
 const DISK: &str = "SYNOD_TEST_SMALL_DISK";
 
-/// How long a write may take to find room.
+/// The longest that a write may wait for disk space.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Room for two snapshots of 4 MB and for the log from the newer one on; not for a third snapshot and the
-/// log from the older one on.
+/// The disk fits two 4 MB snapshots and the log since the newer one, but not a third snapshot and
+/// the log since the older one.
 #[test]
 fn survives_snapshots_that_do_not_fit() {
-    with_small_disk(24 << 20, "a_member_outlives_snapshots_that_do_not_fit", write_and_restart);
+    with_small_disk(24 << 20, "survives_snapshots_that_do_not_fit", write_and_restart);
 }
 
-/// Room for two segments of the usual size, and for little else.
+/// The disk fits two default-size segments and little else.
 #[test]
 fn restarts_after_disk_was_filled_and_freed() {
-    with_small_disk(
-        150_000_000,
-        "a_member_starts_on_150_mb_that_were_filled_and_emptied",
-        fill_and_empty,
-    );
+    with_small_disk(150_000_000, "restarts_after_disk_was_filled_and_freed", fill_and_empty);
 }
 
 #[test]
 fn write_timeout_reports_full_disk() {
-    with_small_disk(8 << 20, "a_write_that_times_out_names_the_full_disk", async |disk: &Path| {
+    with_small_disk(8 << 20, "write_timeout_reports_full_disk", async |disk: &Path| {
         let mut options = MemberOptions::new(disk.join("data"));
         options.replica.segment_bytes = 1 << 20;
         options.replica.raft.request_timeout = Duration::from_millis(200);
@@ -65,7 +60,7 @@ fn write_timeout_reports_full_disk() {
     });
 }
 
-/// Runs the test of this `name` once more, and there runs `work` on a disk of so many bytes.
+/// Re-executes the test `name` in a namespace, where it runs `body` on a disk of size `bytes`.
 fn with_small_disk(bytes: u64, name: &str, body: impl AsyncFnOnce(&Path)) {
     if let Some(disk) = std::env::var_os(DISK) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -79,7 +74,7 @@ fn with_small_disk(bytes: u64, name: &str, body: impl AsyncFnOnce(&Path)) {
         command.args(arguments).env(DISK, directory.path()).stdin(Stdio::null()).output()
     };
     if !unshare(Path::new("true"), &[]).is_ok_and(|probe| probe.status.success()) {
-        // Not by a macro, whose words are kept back when a test passes.
+        // Bypass `eprintln!`, whose output is captured when a test passes.
         return std::io::stderr().write_all(b"\nSKIPPED: no disk can be mounted here\n\n").unwrap();
     }
     let test = format!("small_disk::{name}");
@@ -104,43 +99,44 @@ async fn write_and_restart(disk: &Path) {
             let key = format!("key-{:03}", n % 400);
             let value = format!("{round} {n} {body}");
             let deadline = Instant::now() + WRITE_TIMEOUT;
-            // On a busy machine the log gets ahead of the snapshot that makes room for it, and a writer hears so.
+            // On a busy machine the log can outrun the snapshot that frees space for it, so retry.
             while let Err(error) = put(&store, &key, &value).await {
-                assert!(Instant::now() < deadline, "the member works on: {error}");
+                assert!(Instant::now() < deadline, "write on a full disk: {error}");
             }
             if n % 900 == 899 {
-                // The writer waits for a snapshot. Else the log of a busy machine can take the snapshot's room.
+                // Wait for a snapshot. Otherwise, on a busy machine, the log can take the space
+                // that the snapshot needs.
                 while let Err(error) = store.snapshot().await {
-                    assert!(Instant::now() < deadline, "no room is made: {error}");
+                    assert!(Instant::now() < deadline, "snapshot keeps failing: {error}");
                 }
             }
         }
         member.shutdown().await;
     }
-    // And a start on a disk with room for nothing but a few notes.
+    // Restart with only 64 KiB free.
     let ballast = fill(disk);
     ballast.set_len(ballast.metadata().unwrap().len() - (64 << 10)).unwrap();
     let member = Member::open(options.clone()).expect("a start on a full disk");
-    put(&member.store(), "key-000", "last").await.expect("the member works on");
-    member.store().snapshot().await.expect_err("there is no room");
-    put(&member.store(), "key-000", "very last").await.expect("the member works on");
+    put(&member.store(), "key-000", "last").await.expect("write on a full disk");
+    member.store().snapshot().await.expect_err("snapshot must fail on a full disk");
+    put(&member.store(), "key-000", "very last").await.expect("write on a full disk");
     std::fs::remove_file(disk.join("ballast")).unwrap();
-    member.store().snapshot().await.expect("there is room again");
+    member.store().snapshot().await.expect("snapshot after freeing space");
     member.shutdown().await;
-    // A new member has nothing that it could do meanwhile, and does not wait.
+    // A new member cannot free any space, so it fails instead of waiting.
     let options = MemberOptions::new(disk.join("new"));
     let error = Member::open(options).expect_err("a log needs more than the whole disk");
     assert!(matches!(error, OpenMemberError::DiskFull { .. }), "{error}");
 }
 
-/// Takes all room that is left.
+/// Fills the remaining disk space.
 fn fill(disk: &Path) -> std::fs::File {
     let mut ballast = std::fs::File::create(disk.join("ballast")).unwrap();
     while ballast.write_all(&[0; 4096]).is_ok() {}
     ballast
 }
 
-/// More is written than the disk holds, to 3 MB of keys.
+/// Overwrites 3 MB of keys with more data in total than the disk holds.
 async fn fill_and_empty(disk: &Path) {
     let options = MemberOptions::new(disk.join("data"));
     let body = "x".repeat(128 << 10);
@@ -151,13 +147,12 @@ async fn fill_and_empty(disk: &Path) {
             assert_eq!(value(&store, "round").await, Some((round - 1).to_string()));
         }
         for n in 0..560 {
-            let revision =
-                put(&store, &format!("key-{}", n % 24), &body).await.expect("there is room");
+            let revision = put(&store, &format!("key-{}", n % 24), &body).await.expect("write key");
             if n % 8 == 0 {
-                store.compact(SYNOD, revision).await.expect("it is the newest revision");
+                store.compact(SYNOD, revision).await.expect("compact");
             }
         }
-        put(&store, "round", &round.to_string()).await.expect("there is room");
+        put(&store, "round", &round.to_string()).await.expect("write key");
         drop(fill(disk));
         member.shutdown().await;
         std::fs::remove_file(disk.join("ballast")).unwrap();

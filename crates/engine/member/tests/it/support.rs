@@ -1,4 +1,4 @@
-//! Opening members and asking them.
+//! Helpers that open a member, and read and write its keys.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use synod_store::{
     Consistency, Error, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn,
 };
 
-/// Small sizes, so that a short run crosses segments and snapshots.
+/// Returns options with small sizes, so that a short run crosses segments and snapshots.
 pub(crate) fn options(directory: &Path) -> MemberOptions {
     let mut options = MemberOptions::new(directory.join("data"));
     options.replica.segment_bytes = 64 << 10;
@@ -17,7 +17,7 @@ pub(crate) fn options(directory: &Path) -> MemberOptions {
 }
 
 pub(crate) fn open(directory: &Path) -> Member {
-    Member::open(options(directory)).expect("the directory is intact and free")
+    Member::open(options(directory)).expect("open member")
 }
 
 pub(crate) async fn put(store: &MemberStore, key: &str, value: &str) -> Result<Revision, Error> {
@@ -27,6 +27,6 @@ pub(crate) async fn put(store: &MemberStore, key: &str, value: &str) -> Result<R
 
 pub(crate) async fn value(store: &MemberStore, key: &str) -> Option<String> {
     let request = RangeRequest::new(SYNOD, KeyRange::key(key));
-    let range = store.range(request, Consistency::Linearizable).await.expect("it can be read");
+    let range = store.range(request, Consistency::Linearizable).await.expect("read key");
     range.kvs.first().map(|kv| kv.value.to_text_lossy())
 }

@@ -1,9 +1,9 @@
-//! Real processes, killed or starved of space: whatever they acknowledged must be there.
+//! Tests that acknowledged writes survive when a real process is killed or runs out of disk space.
 //!
-//! The test starts itself again as the process to be killed. A child prints a line for each
-//! acknowledged write, so what its parent has read before the end of the pipe was acknowledged.
+//! The test re-executes itself as the child. The child prints a line after each acknowledged write,
+//! so every complete line that the parent reads is an acknowledgement.
 //!
-//! `SYNOD_KILL_ROUNDS` sets how many processes are killed, for longer runs.
+//! `SYNOD_KILL_ROUNDS` sets the number of kills, for longer runs.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -16,7 +16,7 @@ use synod_store::{Consistency, Error, KeyRange, Op, Put, RangeRequest, SYNOD, St
 const ROUNDS: u64 = 24;
 /// Concurrent writers of a child: enough that batches hold several writes.
 const WRITERS: u64 = 8;
-/// Writes of a child that has little room: enough for several tries to make a snapshot.
+/// Enough writes for several snapshot attempts under the file size limit.
 const SIZE_LIMITED_WRITES: u64 = 3000;
 
 fn main() {
@@ -26,14 +26,14 @@ fn main() {
         [_, "child-starved", directory, limit] => {
             write_until_full(directory, limit.parse().expect("a number of bytes"));
         }
-        // Whatever else is asked of a test binary: there is nothing to list or filter.
+        // Ignore the test harness's arguments: there is nothing to list or filter.
         _ => {
             every_acknowledged_write_survives_sigkill();
             println!("test every_acknowledged_write_survives_sigkill ... ok");
             full_disk_stops_member_without_data_loss();
-            println!("test a_full_disk_stops_the_member_and_loses_nothing ... ok");
+            println!("test full_disk_stops_member_without_data_loss ... ok");
             member_survives_failed_snapshot();
-            println!("test a_snapshot_without_room_ends_no_member ... ok");
+            println!("test member_survives_failed_snapshot ... ok");
         }
     }
 }
@@ -48,17 +48,19 @@ fn every_acknowledged_write_survives_sigkill() {
         .map_or(ROUNDS, |rounds| rounds.parse().expect("SYNOD_KILL_ROUNDS is a number"));
     for round in 0..rounds {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        // Every fourth is killed while it opens.
+        // Every fourth child is killed during startup.
         let lines = if round % 4 == 0 { 0 } else { (random >> 33) % 1500 };
         let mut child = spawn_child("child-writer", directory.path(), &round.to_string());
-        let mut output = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        let mut output = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
         for _ in 0..lines {
-            record_ack(&mut acknowledged, &output.next().expect("it writes on").expect("text"));
+            record_ack(
+                &mut acknowledged,
+                &output.next().expect("child keeps writing").expect("text"),
+            );
         }
-        child.kill().expect("it runs until it is killed");
-        child.wait().expect("it was started here");
-        // A line that the kill cut short was printed after its acknowledgement all the same, but
-        // it can't be read.
+        child.kill().expect("kill child");
+        child.wait().expect("wait for child");
+        // Drain the pipe. A line truncated by the kill was also acknowledged, but cannot be parsed.
         for line in output {
             record_ack(&mut acknowledged, &line.expect("text"));
         }
@@ -71,63 +73,63 @@ fn every_acknowledged_write_survives_sigkill() {
 }
 
 fn full_disk_stops_member_without_data_loss() {
-    // Not even the second segment can be made.
+    // The limit is too small for the second segment.
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (acknowledged, stopped) = run_with_size_limit(directory.path(), 40 << 10);
-    let reason = stopped.expect("it said why it stopped");
+    let reason = stopped.expect("child printed its stop reason");
     assert!(reason.contains("wal-") && reason.contains("File too large"), "{reason}");
     assert!(acknowledged.len() > 20, "{} writes before: {reason}", acknowledged.len());
     assert_recovers(directory.path(), &acknowledged);
 }
 
 fn member_survives_failed_snapshot() {
-    // There is room for segments, and not for a snapshot of all that they hold.
+    // The limit fits a segment, but not a snapshot of all data.
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (acknowledged, stopped) = run_with_size_limit(directory.path(), 65 << 10);
     assert_eq!((acknowledged.len() as u64, stopped), (1 + SIZE_LIMITED_WRITES, None));
     assert_recovers(directory.path(), &acknowledged);
 }
 
-/// Lets a member write that may have no file above the limit. Answers what it acknowledged, and why it
-/// stopped, if it did.
+/// Runs a child under a file size limit. Returns its acknowledged writes, and its stop reason if
+/// any.
 fn run_with_size_limit(directory: &Path, limit: u64) -> (BTreeMap<String, u64>, Option<String>) {
     let mut child = spawn_child("child-starved", directory, &limit.to_string());
     let mut acknowledged = BTreeMap::new();
     let mut stopped = None;
-    for line in BufReader::new(child.stdout.take().expect("it is piped")).lines() {
+    for line in BufReader::new(child.stdout.take().expect("stdout is piped")).lines() {
         let line = line.expect("text");
         match line.strip_prefix("stopped ") {
             Some(text) => stopped = Some(text.to_owned()),
             None => record_ack(&mut acknowledged, &line),
         }
     }
-    assert!(child.wait().expect("it was started here").success());
+    assert!(child.wait().expect("wait for child").success());
     (acknowledged, stopped)
 }
 
 fn spawn_child(role: &str, directory: &Path, argument: &str) -> Child {
-    let program = std::env::current_exe().expect("this program has a path");
+    let program = std::env::current_exe().expect("get current executable");
     Command::new(program)
-        .args([role, directory.to_str().expect("a plain path"), argument])
+        .args([role, directory.to_str().expect("UTF-8 path"), argument])
         .stdout(Stdio::piped())
         .spawn()
-        .expect("this program can be started again")
+        .expect("spawn child process")
 }
 
-/// Notes an acknowledgement: key and revision. A line cut short by the kill is none.
+/// Records the key and revision in `line`, unless the kill truncated it.
 fn record_ack(acknowledged: &mut BTreeMap<String, u64>, line: &str) {
     if let Some((key, revision)) = line.strip_suffix('.').and_then(|line| line.split_once(' ')) {
         acknowledged.insert(key.to_owned(), revision.parse().expect("a revision"));
     }
 }
 
-/// Opens the directory and looks for every acknowledged write. Answers the snapshot it started
-/// from.
+/// Reopens the member and asserts that it has every acknowledged write. Returns the index of the
+/// snapshot that it loaded.
 fn assert_recovers(
     directory: &Path,
     acknowledged: &BTreeMap<String, u64>,
 ) -> synod_store::LogIndex {
-    let member = Member::open(options(directory)).expect("a killed process damages nothing");
+    let member = Member::open(options(directory)).expect("reopen member after kill");
     runtime().block_on(async {
         let all = RangeRequest::new(SYNOD, KeyRange::all());
         let found = member.store().range(all, Consistency::Linearizable).await.expect("readable");
@@ -153,7 +155,7 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 fn write_until_killed(directory: &str, round: &str) {
-    let member = Member::open(options(Path::new(directory))).expect("the last one was killed");
+    let member = Member::open(options(Path::new(directory))).expect("open member");
     runtime().block_on(async {
         let writers = (0..WRITERS).map(|writer| {
             let (store, round) = (member.store(), round.to_owned());
@@ -164,7 +166,7 @@ fn write_until_killed(directory: &str, round: &str) {
             })
         });
         for writer in writers.collect::<Vec<_>>() {
-            writer.await.expect("it writes until it is killed");
+            writer.await.expect("writer task panicked");
         }
     });
 }
@@ -174,7 +176,7 @@ fn write_until_full(directory: &str, limit: u64) {
     let member = Member::open(options(Path::new(directory))).expect("there is space at first");
     runtime().block_on(async {
         let store = member.store();
-        // With the first write the first segment is there.
+        // The first write ensures that the first segment exists.
         write(&store, "first").await.expect("there is space at first");
         synod_sys::limit::limit_file_size(Some(limit)).expect("lowering is allowed");
         let mut first_error = None;
@@ -188,7 +190,7 @@ fn write_until_full(directory: &str, limit: u64) {
         let is_disk_error = matches!(first_error, Error::Unknown { .. } | Error::Stopped { .. });
         assert!(is_disk_error, "the disk was full: {first_error}");
         let Err(Error::Stopped { reason }) = write(&store, "later").await else {
-            panic!("a stopped member takes no writes")
+            panic!("a stopped member must reject writes")
         };
         assert_eq!(member.stopped().await, reason);
         println!("stopped {reason}");
@@ -200,7 +202,7 @@ async fn write(store: &MemberStore, key: &str) -> Result<(), Error> {
     let response = store.txn(Txn::new(vec![Op::Put(put)])).await?;
     let mut out = std::io::stdout().lock();
     let line = format!("{key} {}.\n", response.changed[0].1);
-    // A parent that is gone reads no more; the kill is on its way.
+    // A write error means that the parent has stopped reading and the kill is imminent.
     let _ = out.write_all(line.as_bytes()).and_then(|()| out.flush());
     Ok(())
 }

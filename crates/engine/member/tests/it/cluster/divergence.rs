@@ -68,7 +68,7 @@ async fn tie_suspends_both_until_third_member_starts() {
     for name in ["n1", "n2"] {
         let store = cluster.store(name);
         let is_suspended = async || matches!(store.stats(SYNOD).await, Err(Error::Busy));
-        eventually("it is suspended", async || is_suspended().await.then_some(())).await;
+        eventually("the member is suspended", async || is_suspended().await.then_some(())).await;
         assert!(matches!(put(&store, "key", "x").await, Err(Error::Busy)));
     }
     eventually("n1 leads", async || {
