@@ -1,4 +1,4 @@
-//! What a message between two members costs: processor time over the whole way, both ends included.
+//! Benchmarks the CPU time per message between two members, both ends included. Run it with
 //! `cargo bench -p synod-net`.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use synod_net::{
 const LEN: usize = 300;
 const ROUND_TRIPS: usize = 50_000;
 const ONE_WAY_MESSAGES: usize = 1_000_000;
-/// Messages under way at a time: below what may wait for a peer, so that none is dropped.
+/// The number of messages in flight. It is below the send queue's limit, so that none is dropped.
 const WINDOW: usize = 2048;
 
 struct CountingHandler(Sender<usize>);
@@ -68,13 +68,13 @@ fn measure(name: &str, security: impl Fn(MemberId) -> PeerSecurity) {
     });
     let round_trip = || {
         send(&one_handle, 2);
-        one_received.recv().expect("an answer");
+        one_received.recv().expect("receive echo");
     };
     round_trip();
     report(&format!("{name}/round-trip/{LEN}"), ROUND_TRIPS, || {
         (0..ROUND_TRIPS).for_each(|_| round_trip());
     });
-    let received = echo.join().expect("it ended");
+    let received = echo.join().expect("echo thread panicked");
     report(&format!("{name}/one-way/{LEN}"), ONE_WAY_MESSAGES, || {
         let mut in_flight = 0;
         for _ in 0..ONE_WAY_MESSAGES {
@@ -93,7 +93,7 @@ fn measure(name: &str, security: impl Fn(MemberId) -> PeerSecurity) {
 fn send(handle: &synod_net::TransportHandle, to: u64) {
     let mut frame = PeerFrame::new();
     frame.extend_from_slice(&[7; LEN]);
-    assert!(handle.send(MemberId::new(to), GroupId::new(1), frame), "it was dropped");
+    assert!(handle.send(MemberId::new(to), GroupId::new(1), frame), "frame was dropped");
 }
 
 fn report(name: &str, count: usize, run: impl FnOnce()) {

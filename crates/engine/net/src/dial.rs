@@ -1,4 +1,4 @@
-//! Connecting to a member.
+//! Opens and authenticates outbound peer connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,55 +24,52 @@ use crate::keyring::{Keyring, WrongKeyError};
 use crate::reloadable_config::ReloadableConfig;
 use crate::send_queue::BoxedWriter;
 
-/// For shaking hands.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A connection whose other side acknowledges nothing for so long is dead. While packets are lost,
-/// TCP tries again after ever longer pauses; a new connection starts with short ones.
+/// A connection without TCP acknowledgements for this long is dead. Under packet loss, reconnecting
+/// is faster than TCP's growing retransmission backoff.
 pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type BoxedReader = Box<dyn AsyncRead + Send + Unpin>;
 
-/// How to make sure of whoever answers.
+/// The way a dialed peer is authenticated.
 #[derive(Clone)]
 pub(crate) enum OutboundAuth {
-    /// By a certificate for the host.
     HostCertificates(ReloadableConfig<ClientConfig>),
-    /// By the key that is pinned for the member.
     PinnedKeys(Arc<Keyring>),
     LoopbackOnly,
-    /// By a certificate that names the member.
+    /// Certificates that contain the member id.
     MemberCertificates(ReloadableConfig<ClientConfig>),
     None,
 }
 
-/// A connection on which both sides want to talk.
+/// An outbound connection that has completed its handshake.
 pub(crate) struct OutboundConnection {
     pub(crate) reader: PeerFrameReader<BoxedReader>,
     pub(crate) writer: BoxedWriter,
-    /// What the other side said.
     pub(crate) welcome: PeerWelcome,
-    /// The other side goes on with [reports](crate::report).
+    /// Whether the peer continues with the [report exchange](crate::report_exchange).
     pub(crate) exchanges_reports: bool,
 }
 
-/// Why there is no connection.
+/// An error from connecting to a peer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
-    #[error("what answers there speaks another protocol")]
+    #[error("the server at this address uses another protocol")]
     WrongProtocol,
     #[error(transparent)]
     Io(io::Error),
-    #[error("{0} is not on this machine, and without certificates members talk only within one")]
+    #[error("{0} is not on this machine; without certificates, members connect only over loopback")]
     NotLoopback(SocketAddr),
     #[error(
-        "a member of another cluster answers there. If one cluster was restored or forced from the \
-         other, stop the members of the old one: the new one never sees their writes [SYN-0019]"
+        "a member of another cluster is at this address. If one cluster was restored or forced \
+         from the other, stop the members of the old one: the new one never sees their writes \
+         [SYN-0019]"
     )]
     OtherCluster,
     #[error("refused: {0}")]
     Rejected(#[from] HandshakeRejection),
-    #[error("no answer in time")]
+    #[error("timed out")]
     TimedOut,
     #[error(transparent)]
     WrongKey(#[from] WrongKeyError),
@@ -91,7 +88,7 @@ impl From<io::Error> for DialError {
     }
 }
 
-/// Connects to `address`, a host name or IP address with a port, and says `hello`.
+/// Connects to `address`, a host name or IP address with a port, and sends `hello`.
 pub(crate) async fn dial(
     address: &str,
     auth: &OutboundAuth,
@@ -100,7 +97,7 @@ pub(crate) async fn dial(
     dial_with_topic(address, auth, hello, 0).await
 }
 
-/// The same, with a `topic` in the hello's frame.
+/// Like [`dial`], but sets `topic` in the hello frame.
 pub(crate) async fn dial_with_topic(
     address: &str,
     auth: &OutboundAuth,
@@ -151,7 +148,8 @@ async fn handshake(
             let stream = keyring.connector().connect(placeholder_name(), stream).await?;
             let presented = peer_key(stream.get_ref().1);
             let ((member, _), presented) = hello.to.zip(presented).ok_or(DialError::WrongMember)?;
-            // Before the hello: a liar's address may lead to a third member, whose connection it would end.
+            // Check before the hello: a Byzantine member's address may point to a third member, and
+            // the hello would close this member's real connection to it.
             keyring.check(member, presented)?;
             let (reader, writer) = tokio::io::split(stream);
             (Box::new(reader), Box::new(writer))
@@ -174,7 +172,7 @@ async fn handshake(
     let (header, payload) = inbox.next().await?;
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     if header.kind != PeerFrameKind::Welcome {
-        return Err(invalid("it answered with something else than a welcome".to_owned()).into());
+        return Err(invalid("expected a welcome frame".to_owned()).into());
     }
     let response = decode_response(&inbox.bytes()[payload]);
     let response = response.map_err(|error| invalid(error.to_string()))?;
@@ -196,19 +194,20 @@ async fn handshake(
     })
 }
 
-/// The server name where members are known by their identity or their key. Nobody looks at it.
+/// Returns a TLS server name for peers that are verified by member id or key. The name is never
+/// checked.
 fn placeholder_name() -> ServerName<'static> {
-    ServerName::try_from("member.synod").expect("it is a name")
+    ServerName::try_from("member.synod").expect("valid server name")
 }
 
-/// The host in `host:port`, as a certificate names it.
+/// Returns the TLS server name for `host:port`.
 fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     host.try_into().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
-/// Whether who has `shown` a certificate is the one that `hello` is for.
+/// Checks that the `presented` certificate belongs to the member that `hello` addresses.
 fn check_identity(hello: &PeerHello, presented: MemberIdentity) -> Result<(), DialError> {
     if hello.from.is_some_and(|(from, _)| from.cluster != presented.cluster) {
         return Err(DialError::OtherCluster);
@@ -219,9 +218,10 @@ fn check_identity(hello: &PeerHello, presented: MemberIdentity) -> Result<(), Di
     }
 }
 
-/// The answer in a frame: the question's number, and the bytes if there are some.
+/// Parses a response frame into the request id and the body, which is `None` if the request was
+/// declined.
 pub(crate) fn parse_response(payload: &[u8]) -> io::Result<(u64, Option<&[u8]>)> {
-    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "an answer that is none");
+    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "malformed response frame");
     let (head, bytes) = payload.split_at_checked(9).ok_or_else(invalid)?;
     let (id, has_body): (u64, bool) = decode_all(head).map_err(|_| invalid())?;
     Ok((id, has_body.then_some(bytes)))

@@ -1,6 +1,7 @@
-//! Whether a member runs already, with the directory that this one is a copy of.
+//! Checks at startup whether this member already runs from another copy of its directory.
 //!
-//! Two with one identity would vote twice, and acknowledge what only one of them has.
+//! Two processes with one identity would vote twice, and acknowledge entries that only one of them
+//! has.
 
 use synod_crypto::MemberIdentity;
 use synod_peer_identity::Incarnation;
@@ -9,8 +10,10 @@ use tokio::runtime;
 use crate::dial::{OutboundAuth, dial};
 use crate::handshake::PeerHello;
 
-/// The one of `addresses` at which the same member answers. Blocks until all were tried, on a thread of its
-/// own: whoever starts a member may be a task. This one must not listen yet, or it would find itself.
+/// Returns the first of `addresses` at which the same incarnation of this member responds.
+///
+/// Blocks, and uses a separate thread because the caller may be inside a runtime. Call it before
+/// listening, or the member finds itself.
 pub(crate) fn find_running(
     addresses: &[String],
     auth: &OutboundAuth,
@@ -19,7 +22,7 @@ pub(crate) fn find_running(
 ) -> Option<String> {
     let find = || {
         let runtime = runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        // It comes as a stranger, since a member refuses to talk to itself.
+        // Connect anonymously, because a member rejects its own id.
         let hello =
             PeerHello { from: None, to: Some((identity.member, Some(own))), feature_level: 0 };
         let is_duplicate = async |address: &String| {
@@ -33,10 +36,10 @@ pub(crate) fn find_running(
             }
             None
         });
-        // The system may look for a name for minutes, and can't be stopped.
+        // A DNS lookup can take minutes and cannot be cancelled.
         runtime.shutdown_background();
         found
     };
-    // Without a thread or a runtime the member does not come up in any case, and says why.
+    // Without a thread or a runtime, startup fails later anyway, with a proper error.
     std::thread::scope(|scope| scope.spawn(find).join().ok().flatten())
 }

@@ -1,4 +1,5 @@
-//! Whether a data directory is a copy: one of its files holds that file's own inode and birth time.
+//! Detects a copied data directory. The fingerprint file holds its own inode and birth time, which
+//! a copy changes.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -12,18 +13,18 @@ use synod_sys::file_identity::FileIdentity;
 const FILE_NAME: &str = "birthmark";
 const TEMP_FILE_NAME: &str = ".birthmark";
 
-/// How the mark of a sole voter's copy begins.
+/// The prefix of the file's content in a copy of a sole voter.
 const SOLE_COPY_PREFIX: &[u8] = b"sole copy";
 
-/// Where a directory comes from.
+/// The result of checking a directory's fingerprint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DirectoryOrigin {
-    /// A mark that is damaged counts as a copy's.
+    /// The fingerprint does not match, or is corrupt.
     Copy,
-    /// A copy that has run as a sole voter. Its log ended here before that.
+    /// A copy that has run as a sole voter. Holds the end of its log before that.
     SoleCopy(LogPosition),
     Original,
-    /// It is new, restored, or of a release that made no marks.
+    /// The directory is new, restored, or from a release without fingerprints.
     Unmarked,
 }
 

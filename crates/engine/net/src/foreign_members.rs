@@ -1,7 +1,8 @@
-//! Members of other clusters that call here.
+//! Tracks members of other clusters that connect to this one.
 //!
-//! After a restore or a forced start, the old cluster's members may come back. They call the addresses that they know,
-//! and nothing else tells the new cluster of them: it leaves them alone.
+//! After a restore or a forced start, the old cluster's members may return and dial their known
+//! addresses. These connections are the only sign of them, because the new cluster never dials
+//! them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,21 +12,22 @@ use std::time::{Duration, Instant};
 use synod_base::{ClusterId, MemberId};
 use synod_crypto::MemberIdentity;
 
-/// A member that is up calls every few seconds.
+/// A running member reconnects every few seconds.
 const ENTRY_TTL: Duration = Duration::from_secs(10);
 
 /// More than a cluster has members.
 const ENTRIES_MAX: usize = 16;
 
-/// Who has called lately, from where, and when last.
+/// The host and last connection time of each recently seen foreign member.
 #[derive(Debug, Default)]
 pub(crate) struct ForeignMembers(Mutex<BTreeMap<(ClusterId, MemberId), (IpAddr, Instant)>>);
 
 impl ForeignMembers {
-    /// Notes the call if `caller` does not belong to `own`, and says so once for as long as it keeps calling.
+    /// Records `peer` if it does not belong to the cluster `own`. Logs only once while it keeps
+    /// reconnecting.
     pub(crate) fn on_connect(&self, own: ClusterId, peer: MemberIdentity, host: IpAddr) {
         let MemberIdentity { cluster, member } = peer;
-        let mut seen = self.0.lock().expect("nobody panics with it");
+        let mut seen = self.0.lock().expect("lock poisoned");
         seen.retain(|_, (_, last_seen)| last_seen.elapsed() < ENTRY_TTL);
         if cluster != own
             && seen.len() < ENTRIES_MAX
@@ -33,16 +35,16 @@ impl ForeignMembers {
         {
             tracing::error!(
                 %member, %cluster, %host,
-                "a member of another cluster calls here. If one cluster was restored or forced from \
-                 the other, stop the members of the old one: the new one never sees their writes \
-                 [SYN-0019]"
+                "a member of another cluster connected to this member. If one cluster was \
+                 restored or forced from the other, stop the members of the old one: the new one \
+                 never sees their writes [SYN-0019]"
             );
         }
     }
 
-    /// The hosts that have called lately.
+    /// Returns the hosts of recently seen foreign members.
     pub(crate) fn hosts(&self) -> Vec<IpAddr> {
-        let seen = self.0.lock().expect("nobody panics with it");
+        let seen = self.0.lock().expect("lock poisoned");
         let recent = seen.values().filter(|(_, last_seen)| last_seen.elapsed() < ENTRY_TTL);
         let mut hosts: Vec<IpAddr> = recent.map(|(host, _)| *host).collect();
         hosts.sort_unstable();

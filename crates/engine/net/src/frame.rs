@@ -1,13 +1,13 @@
-//! The bytes between members.
+//! The wire format between members.
 //!
 //! A frame is a header of 20 bytes and a payload. All integers are little-endian:
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! |---|---|
 //! | 4 | length of the payload |
 //! | 1 | version of this format |
 //! | 1 | kind |
-//! | 2 | topic: of a question, what it is about; of a hello or a welcome, whether reports follow |
+//! | 2 | topic: in a request, its type; in a hello or a welcome, whether reports follow |
 //! | 4 | group |
 //! | 8 | checksum of the payload, seeded with the eight bytes before |
 
@@ -18,21 +18,20 @@ use synod_base::{Bytes, Encode, GroupId, checksum, checksum_of_parts};
 
 pub(crate) const HEADER_BYTES: usize = 20;
 
-/// The version of frames, and of what is said in a hello.
+/// The version of the frame format and of the handshake.
 pub(crate) const VERSION: u8 = 1;
 
-/// More than any message has: requests are bounded by 8 MiB, chunks and batches by less.
+/// Exceeds every valid message: requests are limited to 8 MiB, and chunks and batches to less.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 32 << 20;
 
-/// The same where a peer may lie, and so fill the buffer on purpose. A request of 8 MiB fits with its
-/// signatures, and no buffer grows beyond 16 MiB.
+/// The limit under pinned keys, where a peer may fill the buffer on purpose. An 8 MiB request fits
+/// with its signatures, and no buffer grows beyond 16 MiB.
 pub(crate) const KEYED_PAYLOAD_BYTES_MAX: usize = 15 << 20;
 
-/// From this length on sharing bytes costs less than copying them: a part of its own costs a slot
-/// of the vectored write and a counter that other threads touch.
+/// The length from which sharing is cheaper than copying. A shared part costs a slot in the
+/// vectored write and a contended reference count.
 const SHARED_BYTES_MIN: usize = 4096;
 
-/// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum PeerFrameKind {
@@ -49,10 +48,10 @@ impl PeerFrameKind {
         [Self::Hello, Self::Welcome, Self::Message, Self::Request, Self::Response, Self::Report];
 }
 
-/// The payload of a message, made of what is encoded into it and what it shares with others.
+/// An outgoing frame, built from owned and shared byte ranges.
 #[derive(Clone, Debug)]
 pub struct PeerFrame {
-    /// The first one begins with room for the header.
+    /// The first part starts with space for the header.
     parts: Vec<FramePart>,
     len: usize,
 }
@@ -79,7 +78,7 @@ impl Default for PeerFrame {
 }
 
 impl PeerFrame {
-    /// An empty payload.
+    /// Creates a frame with an empty payload.
     #[must_use]
     pub fn new() -> Self {
         let mut first = Vec::with_capacity(HEADER_BYTES + 108);
@@ -87,7 +86,7 @@ impl PeerFrame {
         Self { parts: vec![FramePart::Owned(first)], len: HEADER_BYTES }
     }
 
-    /// The payload that is `value`'s canonical bytes.
+    /// Creates a frame whose payload is the canonical encoding of `value`.
     #[must_use]
     pub fn from_value(value: &impl Encode) -> Self {
         let mut frame = Self::new();
@@ -100,12 +99,12 @@ impl PeerFrame {
         self.append(|out| value.encode(out));
     }
 
-    /// Appends `bytes` as they are, without a length.
+    /// Appends `bytes` without a length prefix.
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         self.append(|out| out.extend_from_slice(bytes));
     }
 
-    /// Appends `bytes` as they are, without a length. Long ones are shared and not copied.
+    /// Appends `bytes` without a length prefix. Large buffers are shared instead of copied.
     pub fn extend_shared(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_BYTES_MIN {
             return self.extend_from_slice(bytes);
@@ -114,7 +113,7 @@ impl PeerFrame {
         self.parts.push(FramePart::Shared(bytes.clone()));
     }
 
-    /// Bytes on the wire.
+    /// Returns the size on the wire, including the header.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -124,14 +123,14 @@ impl PeerFrame {
             self.parts.push(FramePart::Owned(Vec::new()));
         }
         let Some(FramePart::Owned(out)) = self.parts.last_mut() else {
-            unreachable!("it was just put")
+            unreachable!("the last part is owned")
         };
         let before = out.len();
         write(out);
         self.len += out.len() - before;
     }
 
-    /// Writes the header. What is appended later does not count.
+    /// Writes the header, which does not cover bytes appended later.
     pub(crate) fn seal(&mut self, kind: PeerFrameKind, topic: u16, group: GroupId) {
         let mut fields = [VERSION, kind as u8, 0, 0, 0, 0, 0, 0];
         fields[2..4].copy_from_slice(&topic.to_le_bytes());
@@ -154,14 +153,14 @@ impl PeerFrame {
         header[12..].copy_from_slice(&sum.to_le_bytes());
     }
 
-    /// All bytes in one piece, for what is small and rare.
+    /// Copies the frame into one buffer. Use it only for small, infrequent frames.
     pub(crate) fn into_vec(self) -> Vec<u8> {
         self.parts.iter().flat_map(FramePart::bytes).copied().collect()
     }
 }
 
-/// Fills `slices` with what is left of `frames` when `written` bytes of the first are gone, and
-/// returns how many it filled.
+/// Fills `slices` from `frames`, skipping the first `written` bytes. Returns the number of slices
+/// filled.
 pub(crate) fn gather<'a>(
     frames: &'a VecDeque<PeerFrame>,
     written: usize,
@@ -177,12 +176,13 @@ pub(crate) fn gather<'a>(
     slices.iter_mut().zip(parts).map(|(slice, part)| *slice = IoSlice::new(part)).count()
 }
 
-/// What arrives is no frame.
+/// The received bytes belong to another protocol or version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a frame of this protocol's version")]
 pub(crate) struct WrongProtocolError;
 
-/// Looks at the version as soon as it is here: another protocol may say less than a header.
+/// Checks the version byte as soon as it arrives, because another protocol may send less than a
+/// full header.
 pub(crate) fn check_version(received: &[u8]) -> Result<(), WrongProtocolError> {
     if received.get(4).is_none_or(|version| *version == VERSION) {
         Ok(())
@@ -191,7 +191,6 @@ pub(crate) fn check_version(received: &[u8]) -> Result<(), WrongProtocolError> {
     }
 }
 
-/// What a header says.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerFrameHeader {
     pub(crate) len: usize,
@@ -203,7 +202,7 @@ pub(crate) struct PeerFrameHeader {
 }
 
 impl PeerFrameHeader {
-    /// Reads a header of this version whose payload may have `len_max` bytes.
+    /// Parses a header, and rejects a payload longer than `len_max`.
     pub(crate) fn parse(bytes: &[u8; HEADER_BYTES], len_max: usize) -> Result<Self, &'static str> {
         let read_u32 = |offset: usize| {
             u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
@@ -214,18 +213,18 @@ impl PeerFrameHeader {
         let kind = PeerFrameKind::ALL.into_iter().find(|kind| *kind as u8 == bytes[5]);
         let header = Self {
             len: read_u32(0) as usize,
-            kind: kind.ok_or("a frame of an unknown kind")?,
+            kind: kind.ok_or("unknown frame kind")?,
             topic: u16::from_le_bytes([bytes[6], bytes[7]]),
             group: GroupId::new(read_u32(8)),
             seed: read_u64(4),
             checksum: read_u64(12),
         };
-        if header.len > len_max { Err("a frame that is too long") } else { Ok(header) }
+        if header.len > len_max { Err("frame is too long") } else { Ok(header) }
     }
 
     pub(crate) fn check(&self, payload: &[u8]) -> Result<(), &'static str> {
         let is_intact = checksum(self.seed, payload) == self.checksum;
-        if is_intact { Ok(()) } else { Err("a frame with a wrong checksum") }
+        if is_intact { Ok(()) } else { Err("frame checksum mismatch") }
     }
 }
 

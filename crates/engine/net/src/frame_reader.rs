@@ -1,4 +1,4 @@
-//! Reads frames, many with one system call.
+//! A buffered reader that reads many frames with one system call.
 
 use std::io;
 use std::ops::Range;
@@ -7,20 +7,20 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::frame::{HEADER_BYTES, PeerFrameHeader, check_version};
 
-/// Holds some two hundred small messages.
+/// Fits about 200 small messages.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// The least room to read into: below it bytes are moved to the front, or the buffer grows.
+/// The minimum free space for a read. With less, the buffer is compacted or grown.
 const FREE_BYTES_MIN: usize = 16 << 10;
 
-/// A buffer that one long message made larger than this is given back.
+/// A buffer that has grown beyond this size is freed once it is empty.
 const RETAINED_BYTES_MAX: usize = 2 << 20;
 
-/// The bytes of a connection that have arrived.
+/// The read half of a connection, with its buffer.
 pub(crate) struct PeerFrameReader<R> {
     reader: R,
     buffer: Vec<u8>,
-    /// Where what was not taken yet begins and ends.
+    /// The part of `buffer` that has not been parsed yet.
     unread: Range<usize>,
     len_max: usize,
 }
@@ -30,23 +30,25 @@ impl<R: AsyncRead + Unpin> PeerFrameReader<R> {
         Self { reader, buffer: vec![0; BUFFER_BYTES], unread: 0..0, len_max }
     }
 
-    /// From here on payloads may have `len_max` bytes.
     pub(crate) fn set_payload_limit(&mut self, len_max: usize) {
         self.len_max = len_max;
     }
 
-    /// Reads once. What was taken before is gone then. Cancel safe.
+    /// Reads once from the connection, which invalidates earlier payload ranges. Cancel safe.
     pub(crate) async fn fill(&mut self) -> io::Result<()> {
         self.reserve();
         let read = self.reader.read(&mut self.buffer[self.unread.end..]).await?;
         if read == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the other side has closed"));
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                "connection closed by the peer",
+            ));
         }
         self.unread.end += read;
         Ok(())
     }
 
-    /// The next frame that is here in full, and where its payload is.
+    /// Returns the next fully buffered frame, with its payload's range in [`bytes`](Self::bytes).
     pub(crate) fn try_next(&mut self) -> io::Result<Option<(PeerFrameHeader, Range<usize>)>> {
         let unread = &self.buffer[self.unread.clone()];
         check_version(unread).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -60,7 +62,7 @@ impl<R: AsyncRead + Unpin> PeerFrameReader<R> {
         Ok(Some((header, start..self.unread.start)))
     }
 
-    /// The next frame, however long it takes.
+    /// Waits for the next frame, without a timeout.
     pub(crate) async fn next(&mut self) -> io::Result<(PeerFrameHeader, Range<usize>)> {
         loop {
             if let Some(frame) = self.try_next()? {
@@ -70,12 +72,14 @@ impl<R: AsyncRead + Unpin> PeerFrameReader<R> {
         }
     }
 
-    /// The bytes in which payloads are; good until the next [`fill`](Self::fill).
+    /// Returns the buffer that payload ranges refer to. They are valid until the next
+    /// [`fill`](Self::fill).
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.buffer
     }
 
-    /// The buffer grows only as bytes arrive: a length alone reserves nothing.
+    /// Ensures free space for a read. The buffer grows only as bytes arrive, so a forged length
+    /// allocates nothing.
     fn reserve(&mut self) {
         if self.unread.is_empty() {
             self.unread = 0..0;

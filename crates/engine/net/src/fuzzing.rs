@@ -1,4 +1,4 @@
-//! What a stranger may send before anything is known of them, for `cargo xtask fuzz`.
+//! The `cargo xtask fuzz` target for input from unauthenticated peers.
 
 use synod_base::{ClusterId, GroupId, MemberId, decode_all, encode_to_vec};
 use synod_crypto::MemberIdentity;
@@ -10,7 +10,7 @@ use crate::handshake::{
 };
 use crate::report_message::ReportMessage;
 
-/// One of each kind.
+/// Returns one encoded sample of each message type.
 #[must_use]
 pub fn samples() -> Vec<Vec<u8>> {
     let member = MemberId::new(7);
@@ -45,10 +45,10 @@ pub fn samples() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Reads the bytes as each of them.
+/// Decodes the bytes as each message type.
 ///
 /// # Panics
-/// When what was read would be written otherwise.
+/// Panics if a decoded message encodes to different bytes.
 pub fn read(bytes: &[u8]) {
     if let Some((header, payload)) = bytes.split_first_chunk::<HEADER_BYTES>()
         && let Ok(header) = PeerFrameHeader::parse(header, PAYLOAD_BYTES_MAX)
@@ -56,12 +56,12 @@ pub fn read(bytes: &[u8]) {
         let _ = header.check(payload);
     }
     if let Ok(hello) = decode_all::<PeerHello>(bytes) {
-        assert!(encode_to_vec(&hello) == bytes, "{hello:?} has other bytes");
+        assert!(encode_to_vec(&hello) == bytes, "{hello:?} does not round-trip");
     }
     if let Ok(report) = ReportMessage::from_payload(bytes) {
-        assert!(encode_to_vec(&report) == bytes, "{report:?} has other bytes");
+        assert!(encode_to_vec(&report) == bytes, "{report:?} does not round-trip");
     }
     if let Ok(response) = decode_response(bytes) {
-        assert!(encode_response(&response) == bytes, "{response:?} has other bytes");
+        assert!(encode_response(&response) == bytes, "{response:?} does not round-trip");
     }
 }

@@ -1,4 +1,4 @@
-//! What a transport hands to its owner.
+//! The callbacks through which a transport delivers inbound traffic.
 
 use std::ops::Range;
 
@@ -8,30 +8,31 @@ use tokio::sync::mpsc::OwnedPermit;
 
 use crate::frame::{PeerFrame, PeerFrameKind};
 
-/// Questions of one connection that may wait for their answers.
+/// The maximum number of pending requests per connection.
 pub(crate) const PENDING_REQUESTS_MAX: usize = 64;
 
-/// Takes what arrives. Called on the transport's only thread: it must not wait for anything, and
-/// passes work on.
+/// Receives inbound traffic. The methods run on the transport's only thread, so they must not
+/// block.
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Messages of `from`, in the order in which they were sent. All that one read brought come
-    /// together, so that the one who decides is woken once.
+    /// Handles messages from a peer, in the order sent. All messages of one read arrive together,
+    /// so the receiving thread is woken only once.
     fn on_messages(&self, from: MemberId, messages: MessageBatch<'_>);
 
-    /// A question. It may be answered later, from any thread.
+    /// Handles a request. The response may be sent later, from any thread.
     fn on_request(&self, request: PeerRequest);
 
-    /// Somebody says that this member is none any more: that it was removed, or was met with a data directory
-    /// that is gone. [`TransportHandle::check_exclusion`](crate::TransportHandle::check_exclusion) tells what to make of it. Called as often as
-    /// it is said, and never under [`PeerSecurity::PinnedKeys`](crate::PeerSecurity::PinnedKeys).
+    /// Called each time a peer reports that this member was removed or has lost its data directory.
+    /// [`check_exclusion`](crate::TransportHandle::check_exclusion) evaluates the reports. Never
+    /// called under [`PinnedKeys`](crate::PeerSecurity::PinnedKeys).
     fn on_exclusion_report(&self) {}
 
-    /// This member has gone back in time or runs twice, and has to stop. The reason says what to do. Called only
-    /// for a member with a [`PeerProgressStore`](crate::PeerProgressStore), maybe more than once.
+    /// Called, possibly more than once, when this member must stop because it has rolled back or is
+    /// a clone. The reason includes the remedy. Requires a
+    /// [`PeerProgressStore`](crate::PeerProgressStore).
     fn on_rejected(&self, _reason: String) {}
 }
 
-/// Messages that arrived together: an iterator over group and bytes.
+/// An iterator over the group and payload of messages that arrived together.
 #[derive(Clone, Debug)]
 pub struct MessageBatch<'a> {
     pub(crate) buffer: &'a [u8],
@@ -53,23 +54,22 @@ impl<'a> Iterator for MessageBatch<'a> {
 
 impl ExactSizeIterator for MessageBatch<'_> {}
 
-/// A question that waits for its answer. Dropped, it tells the asker that there is none.
+/// An inbound request. Dropping it without a response declines it.
 #[derive(Debug)]
 pub struct PeerRequest {
-    /// Who asks; `None` for one that is not a member, which may only ask to become one.
+    /// The sender, or `None` for a non-member, which may only request to join.
     pub from: Option<MemberId>,
-    /// What it is about.
+    /// The request type.
     pub topic: u16,
-    /// The question.
     pub body: Vec<u8>,
     pub(crate) id: u64,
     pub(crate) response_slot: Option<OwnedPermit<PeerFrame>>,
-    /// Its part of what a member that may lie can have waiting.
+    /// Counts the request toward its sender's quota, under pinned keys.
     pub(crate) _quota_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl PeerRequest {
-    /// Sends the answer. It is lost when the connection is.
+    /// Sends the response. It is lost if the connection has closed.
     pub fn respond(mut self, bytes: &[u8]) {
         self.send(Some(bytes));
     }
@@ -87,7 +87,8 @@ impl Drop for PeerRequest {
     }
 }
 
-/// An answer: the question's number, whether there is one, and its bytes.
+/// Builds a response frame from the request id, a flag that is false for a declined request, and
+/// the body.
 pub(crate) fn response_frame(id: u64, response: Option<&[u8]>) -> PeerFrame {
     let mut frame = PeerFrame::from_value(&id);
     frame.encode(&response.is_some());

@@ -1,4 +1,5 @@
-//! How two members find out whether they should talk.
+//! The handshake messages: a [`PeerHello`], followed by a [`PeerWelcome`] or a
+//! [`HandshakeRejection`].
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, encode_to_vec};
 use synod_crypto::MemberIdentity;
@@ -6,46 +7,47 @@ use synod_peer_identity::{ExclusionReason, Incarnation, RollbackError};
 
 use crate::frame::VERSION;
 
-/// A hello is short; nobody may send more before saying who they are.
+/// The payload limit until a peer has identified itself.
 pub(crate) const HELLO_BYTES_MAX: usize = 1024;
 
-/// The topic of a hello or welcome whose sender goes on to exchange reports.
+/// The topic of a hello or welcome whose sender supports the report exchange.
 pub(crate) const REPORTS_TOPIC: u16 = 1;
 
-/// What members with pinned keys send as their incarnation. Nobody looks at it.
+/// The placeholder incarnation of members with pinned keys. It is never checked.
 pub(crate) const NO_INCARNATION: Incarnation = Incarnation::new(u64::MAX);
 
-/// What whoever connects says first.
+/// The first message on a connection, sent by the dialer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerHello {
-    /// The member that speaks; `None` for one that wants to join.
+    /// The sender, or `None` if it is not a member.
     pub(crate) from: Option<(MemberIdentity, Incarnation)>,
-    /// The member that it means to reach, and which one it has met; `None` for any.
+    /// The intended receiver, with the incarnation that the sender has recorded for it. `None`
+    /// accepts any.
     pub(crate) to: Option<(MemberId, Option<Incarnation>)>,
-    /// What the speaker understands.
+    /// The highest feature level that the sender supports.
     pub(crate) feature_level: u32,
 }
 
-/// The answer of one that wants to talk.
+/// The response that accepts a hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerWelcome {
-    /// Which one it is of all that had its id.
     pub(crate) incarnation: Incarnation,
-    /// What it understands.
+    /// The highest feature level that the sender supports.
     pub(crate) feature_level: u32,
 }
 
-/// How a new member is started, in the flags of either name that the binary goes by.
-pub(crate) const JOIN_HINT: &str = "with --join (by the name etcd: `etcdctl member add`, then \
-                                  --initial-cluster-state existing)";
+/// The flags that start a new member, when the binary runs as `synod` and as `etcd`.
+pub(crate) const JOIN_HINT: &str =
+    "with --join (when run as etcd: `etcdctl member add`, then --initial-cluster-state existing)";
 
-/// How the refusal of a member of another cluster begins. It is text, because release 0.1.0 knows no code for it.
+/// The prefix of the rejection for a member of another cluster. Peers match this text, because
+/// release 0.1.0 has no code for it.
 const OTHER_CLUSTER_PREFIX: &str = "this is cluster";
 
-/// Why a member does not want to talk.
+/// The reason why a member rejects a connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandshakeRejection {
-    /// A member has less than it once had.
+    /// A member's progress is below its watermark.
     #[error(
         "member {member} has gone back in time: its data directory is an old copy or a clone that ends at \
          {has}, and the member had reached {had}; unless the member runs elsewhere, remove it (`synod \
@@ -54,33 +56,36 @@ pub(crate) enum HandshakeRejection {
         member = .0.member, has = .0.actual, had = .0.expected
     )]
     RolledBack(RollbackError),
-    /// The cluster goes on without the member.
+    /// A membership change removed the member.
     #[error(
-        "member {0} was removed from the cluster for good; to run a new one here, empty the data \
-         directory and start {JOIN_HINT}. If it has the cluster's only authority.pem, keep that file"
+        "member {0} was removed from the cluster permanently; to run a new one here, empty the \
+         data directory and start {JOIN_HINT}. If it has the cluster's only authority.pem, keep \
+         that file"
     )]
     Removed(MemberId),
-    /// A member has come back without what it had promised.
+    /// A member returned without its votes and acknowledged entries.
     #[error(
         "the data directory of member {0} was lost or replaced by an old copy, so it lacks \
-         acknowledged writes; unless the member runs elsewhere, remove it (`synod member remove {0}`), \
-         then move the directory aside and start a new one {JOIN_HINT}. Keep the directory if it has \
-         served clients since. If it is to begin a new cluster, end the old members first [SYN-0017]"
+         acknowledged writes; unless the member runs elsewhere, remove it (`synod member remove \
+         {0}`), then move the directory aside and start a new one {JOIN_HINT}. Keep the directory \
+         if it has served clients since. To start a new cluster from it, stop the old members \
+         first [SYN-0017]"
     )]
     Replaced(MemberId),
     /// Another process runs as the same member, at the member's known address.
     #[error(
-        "member {0} runs twice, from copies of one data directory, and the one at its known address goes \
-         on; to make the other a new member, empty its directory and start it {JOIN_HINT} [SYN-0017]"
+        "member {0} runs twice, from copies of one data directory, and the one at its known \
+         address keeps running; to make the other a new member, empty its directory and start it \
+         {JOIN_HINT} [SYN-0017]"
     )]
     Cloned(MemberId),
-    /// One of the two is not whom the other takes it for.
+    /// Any other reason, such as a wrong cluster, member id or certificate.
     #[error("{0}")]
     Other(String),
 }
 
 impl HandshakeRejection {
-    /// Why a member is refused for good.
+    /// Returns the rejection for a permanently excluded member.
     pub(crate) fn excluded(member: MemberId, exclusion: ExclusionReason) -> Self {
         match exclusion {
             ExclusionReason::Removed => Self::Removed(member),
@@ -88,17 +93,17 @@ impl HandshakeRejection {
         }
     }
 
-    /// The refusal of a peer that may lie. It is no verdict, and it must not read as this member's advice to
-    /// empty a directory.
+    /// Rewrites an untrusted peer's rejection as a mere claim. It must not exclude this member, or
+    /// read as advice to empty a directory.
     pub(crate) fn into_untrusted(self) -> Self {
         Self::Other(match self {
             Self::RolledBack(rollback) => {
-                format!("the peer claims that member {} went back", rollback.member)
+                format!("the peer claims that member {} rolled back", rollback.member)
             }
             Self::Cloned(member) => format!("the peer claims that member {member} runs twice"),
             Self::Removed(member) => format!("the peer claims that member {member} was removed"),
             Self::Replaced(member) => format!("the peer claims that member {member} lost its data"),
-            Self::Other(reason) => format!("the peer says {reason:?}"),
+            Self::Other(reason) => format!("the peer reports {reason:?}"),
         })
     }
 
@@ -106,7 +111,7 @@ impl HandshakeRejection {
         matches!(self, Self::Other(reason) if reason.starts_with(OTHER_CLUSTER_PREFIX))
     }
 
-    /// What it says for good of `member`, if it is about that one.
+    /// Returns the reason if this rejection permanently excludes `member`.
     pub(crate) fn exclusion_of(&self, member: MemberId) -> Option<ExclusionReason> {
         match self {
             Self::Removed(rejected) if *rejected == member => Some(ExclusionReason::Removed),
@@ -117,8 +122,10 @@ impl HandshakeRejection {
 }
 
 impl PeerHello {
-    /// Whether this is meant for `own`, and comes from whom it says: `certified` is what was shown by TLS,
-    /// `None` without.
+    /// Checks that the hello is addressed to `own` and matches the sender's certificate.
+    ///
+    /// `certified` is `None` if member certificates are not in use, and `Some(None)` if the sender
+    /// presented none.
     pub(crate) fn check(
         &self,
         own: MemberIdentity,
@@ -144,7 +151,7 @@ impl PeerHello {
             return Err(format!("both sides are member {}: one has the other's data", own.member));
         }
         match certified {
-            Some(None) => Err("a member has to show its certificate".into()),
+            Some(None) => Err("a member must present its certificate".into()),
             Some(Some(presented)) if presented != from => Err(format!(
                 "your certificate is member {}'s, not {}'s",
                 presented.member, from.member
@@ -177,7 +184,7 @@ impl Decode for PeerHello {
     }
 }
 
-/// What is answered to a hello.
+/// Encodes the response to a hello.
 pub(crate) fn encode_response(response: &Result<PeerWelcome, HandshakeRejection>) -> Vec<u8> {
     match response {
         Ok(PeerWelcome { incarnation, feature_level }) => {
@@ -206,7 +213,7 @@ pub(crate) fn decode_response(
         3 => Err(HandshakeRejection::Removed(Decode::decode(&mut input)?)),
         4 => Err(HandshakeRejection::RolledBack(Decode::decode(&mut input)?)),
         5 => Err(HandshakeRejection::Cloned(Decode::decode(&mut input)?)),
-        _ => return Err(start.error("an answer to a hello")),
+        _ => return Err(start.error("a handshake response")),
     };
     input.finish()?;
     Ok(response)
@@ -270,9 +277,9 @@ mod tests {
         check(hello(two, 3, Some(OLD)), None, Some("correct its address"));
         check(hello(Some(identity(2, 2)), 1, Some(OLD)), None, Some("you belong to"));
         check(hello(Some(own), 1, None), None, Some("both sides"));
-        check(hello(two, 1, None), Some(None), Some("show its certificate"));
+        check(hello(two, 1, None), Some(None), Some("present its certificate"));
         check(hello(two, 1, None), Some(Some(identity(1, 3))), Some("your certificate is"));
-        // Whom it has met is looked at later.
+        // Incarnations are checked in a later step.
         check(hello(two, 1, Some(OLD)), None, None);
     }
 }

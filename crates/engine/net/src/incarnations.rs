@@ -1,4 +1,5 @@
-//! Whom this member has met, kept in its data directory, and what the others say of it.
+//! Persists the known incarnations in the data directory, and collects the peers' exclusion
+//! reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,22 +18,22 @@ use crate::handshake::HandshakeRejection;
 
 const FILE_NAME: &str = "incarnations";
 
-/// The incarnations of this member and of those that it has met.
+/// The incarnations of this member and of every peer that it has connected with.
 #[derive(Debug)]
 pub(crate) struct IncarnationStore {
     member: MemberId,
     own: Incarnation,
     file: Option<PathBuf>,
-    /// As they are in the file.
+    /// Mirrors the file.
     known: Mutex<KnownIncarnations>,
     reports: Mutex<ExclusionReports>,
-    /// Peers that were refused for missing data, and have not been accepted since.
+    /// Peers that were rejected for missing data, and have not been accepted since.
     rejected: Mutex<BTreeSet<MemberId>>,
 }
 
 impl IncarnationStore {
-    /// Reads what `directory` holds. One that has no incarnation yet gets it, durably. Without a
-    /// directory everything is forgotten with the process.
+    /// Loads the incarnations from `directory`, and durably creates the member's own if it has
+    /// none. Without a directory, nothing is persisted.
     pub(crate) fn open(member: MemberId, directory: Option<&Path>) -> io::Result<Self> {
         let file = directory.map(|directory| directory.join(FILE_NAME));
         let stored = file.as_deref().map_or_else(|| Ok(BTreeMap::new()), read)?;
@@ -56,23 +57,22 @@ impl IncarnationStore {
         })
     }
 
-    /// Whose they are.
+    /// Returns the id of the local member.
     pub(crate) fn member(&self) -> MemberId {
         self.member
     }
 
-    /// This member's own.
+    /// Returns the local member's incarnation.
     pub(crate) fn own(&self) -> Incarnation {
         self.own
     }
 
-    /// The one that was met of `member`, if any was.
     pub(crate) fn get(&self, member: MemberId) -> Option<Incarnation> {
         self.known().get(member)
     }
 
-    /// Whether to talk to `caller`, who knows this member by `met`. One that takes it for another is
-    /// refused in this member's own name.
+    /// Checks an inbound peer, which has recorded `expected` as this member's incarnation. If that
+    /// differs, the rejection names this member instead of the peer.
     pub(crate) fn check_peer(
         &self,
         peer: MemberId,
@@ -91,8 +91,8 @@ impl IncarnationStore {
         }
     }
 
-    /// Whether `member` is who it was. One that was never met is written down before this returns,
-    /// so before anything that it says can count. That takes a sync, once per member.
+    /// Checks `member` against its recorded incarnation. An unknown member is persisted before this
+    /// returns, and so before any of its messages is processed. That costs one sync per member.
     pub(crate) fn verify_or_record(
         &self,
         member: MemberId,
@@ -106,7 +106,7 @@ impl IncarnationStore {
         }
         write(self.file.as_deref(), &known).map_err(|error| {
             known.forget(member);
-            HandshakeRejection::Other(format!("whom it met can't be written down: {error}"))
+            HandshakeRejection::Other(format!("failed to save the peer's incarnation: {error}"))
         })
     }
 
@@ -116,7 +116,7 @@ impl IncarnationStore {
         rejection
     }
 
-    /// Records a peer that is refused for missing data, for `synod doctor`.
+    /// Records a peer that is rejected for missing data, for `synod doctor`.
     pub(crate) fn record_rejection(&self, rejection: &HandshakeRejection) {
         if let HandshakeRejection::RolledBack(RollbackError { member, .. })
         | HandshakeRejection::Replaced(member) = rejection
@@ -127,10 +127,11 @@ impl IncarnationStore {
     }
 
     pub(crate) fn rejected(&self) -> MutexGuard<'_, BTreeSet<MemberId>> {
-        self.rejected.lock().expect("no holder of the lock panics")
+        self.rejected.lock().expect("lock poisoned")
     }
 
-    /// These members were removed. What this one is itself, the others tell it.
+    /// Marks `members` as removed, except the local member, which learns of its removal only from
+    /// its peers.
     pub(crate) fn mark_removed(&self, members: &BTreeSet<MemberId>) {
         let mut known = self.known();
         if known.mark_removed(members) {
@@ -138,7 +139,6 @@ impl IncarnationStore {
         }
     }
 
-    /// The members that are known to be removed.
     pub(crate) fn removed(&self) -> BTreeSet<MemberId> {
         let known = self.known();
         let removed = known
@@ -147,13 +147,13 @@ impl IncarnationStore {
         removed.map(|(member, _)| member).collect()
     }
 
-    /// What `peer`, which was asked, says of this member.
+    /// Records whether a dialed `peer` considers this member excluded.
     pub(crate) fn on_response(&self, peer: MemberId, response: Option<ExclusionReason>) {
         self.reports().on_response(peer, response);
     }
 
-    /// Why this member is none any more, if it has to believe that. From then on its directory can't be
-    /// opened.
+    /// Returns a rejection if the reports prove that this member is excluded. Its directory then
+    /// never opens again.
     pub(crate) fn check_exclusion(
         &self,
         local: &LocalMembership<'_>,
@@ -166,7 +166,7 @@ impl IncarnationStore {
         Some(HandshakeRejection::excluded(self.member, exclusion))
     }
 
-    /// This member has gone back in time. From now on its directory can't be opened.
+    /// Marks this member as rolled back. Its directory then never opens again.
     pub(crate) fn mark_self_replaced(&self) {
         let mut known = self.known();
         if known.exclude_self(ExclusionReason::Replaced) {
@@ -174,32 +174,32 @@ impl IncarnationStore {
         }
     }
 
-    /// Holds for this process also where it can't be written.
+    /// Persists an exclusion. If the write fails, the exclusion still holds for this process.
     fn save(&self, known: &KnownIncarnations) {
         if let Err(error) = write(self.file.as_deref(), known) {
-            tracing::warn!(%error, "who is no member any more can't be written down");
+            tracing::warn!(%error, "failed to save the excluded members");
         }
     }
 
     fn known(&self) -> MutexGuard<'_, KnownIncarnations> {
-        self.known.lock().expect("nobody panics with it")
+        self.known.lock().expect("lock poisoned")
     }
 
     fn reports(&self) -> MutexGuard<'_, ExclusionReports> {
-        self.reports.lock().expect("nobody panics with it")
+        self.reports.lock().expect("lock poisoned")
     }
 }
 
-/// Why `member` does not start from `directory` any more, if the others have refused it there.
+/// Returns the error message if `directory` records that `member` was excluded by its peers.
 ///
 /// # Errors
-/// When the directory can't be read.
+/// Fails if the directory cannot be read.
 pub fn stored_rejection(member: MemberId, directory: &Path) -> io::Result<Option<String>> {
     let exclusion = read(&directory.join(FILE_NAME))?.get(&member).and_then(|own| own.exclusion());
     Ok(exclusion.map(|exclusion| HandshakeRejection::excluded(member, exclusion).to_string()))
 }
 
-/// A member per line: its id, and its incarnation.
+/// Parses the file, which has one member id and incarnation per line, in hex.
 fn read(file: &Path) -> io::Result<BTreeMap<MemberId, Incarnation>> {
     let text = match fs::read_to_string(file) {
         Ok(text) => text,
@@ -211,7 +211,9 @@ fn read(file: &Path) -> io::Result<BTreeMap<MemberId, Incarnation>> {
         let (member, incarnation) = line.split_once(' ')?;
         Some((MemberId::new(number(member)?), Incarnation::new(number(incarnation)?)))
     };
-    let invalid = |line| io::Error::other(format!("{line:?} is no member and its incarnation"));
+    let invalid = |line| {
+        io::Error::other(format!("invalid line {line:?}: expected a member id and an incarnation"))
+    };
     text.lines().map(|line| parse(line).ok_or_else(|| invalid(line))).collect()
 }
 

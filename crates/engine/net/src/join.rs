@@ -1,4 +1,4 @@
-//! Asking before one is a member.
+//! Requests from a process that is not a member, such as one that is joining.
 
 use std::time::Duration;
 
@@ -11,49 +11,45 @@ use crate::frame::PeerFrameKind;
 use crate::handshake::PeerHello;
 use crate::peer::request_frame;
 
-/// Why one that wants to join has no answer.
+/// An error from [`request_as_non_member`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinRequestError {
     /// There is no connection to a member of the right cluster.
     #[error("can't reach a member of the cluster at {address}: {reason}")]
     Connect { address: String, reason: String },
-    /// The member was asked and does not answer.
-    #[error("the member at {0} does not answer this")]
+    /// The member received the request and declined it.
+    #[error("the member at {0} declined the request")]
     Declined(String),
-    /// Something else than a member answers.
+    /// The address is not a peer listener.
     #[error(
-        "{0} is no peer address: what answers there speaks another protocol; members reach each other at \
-         another port than clients do, usually 2380"
+        "{0} is not a peer address: the server there uses another protocol; use the peer port, \
+         usually 2380, not the client port"
     )]
     WrongProtocol(String),
-    /// The member does not talk to one that asks so.
+    /// The member rejected the handshake.
     #[error("the member at {address} refused: {reason}")]
-    Rejected {
-        address: String,
-        /// What is missing.
-        reason: String,
-    },
+    Rejected { address: String, reason: String },
 }
 
-/// How one that wants to join makes sure of whom it asks.
+/// The way a non-member authenticates the member that it connects to.
 #[derive(Clone, Debug)]
 pub enum JoinSecurity {
-    /// By certificates of an operator's authority.
+    /// Certificates from the operator's authority.
     HostCertificates(HostCredentials),
-    /// Not at all, and therefore only on this machine.
+    /// No authentication, and therefore only loopback addresses.
     LoopbackOnly,
-    /// Not at all, on any address, because the operator said so.
+    /// No authentication on any address, at the operator's request.
     None,
-    /// By what the join token says of the cluster's authority.
+    /// The cluster's authority, for example as pinned by a join token.
     Trust(ClusterTrust),
 }
 
-/// Asks the member at `address` (`host:port`) something without being a member. Members answer
-/// only what helps one to join. Needs a tokio runtime. Cancel safe.
+/// Sends a request to the member at `address` (`host:port`). Members serve non-members only the
+/// topics needed to join. Needs a tokio runtime. Cancel safe.
 ///
 /// # Errors
-/// When there is no answer before `deadline` has passed. The question may have arrived even so.
+/// Fails if no response arrives within `timeout`. The request may have been delivered anyway.
 pub async fn request_as_non_member(
     address: &str,
     security: JoinSecurity,
@@ -73,13 +69,13 @@ pub async fn request_as_non_member(
     response.ok_or_else(|| JoinRequestError::Declined(address.to_owned()))
 }
 
-/// Whether `member` runs at `address` (`host:port`). The caller comes as a stranger, so the member notes nothing of
-/// it. Needs a tokio runtime, and takes some seconds at most. Cancel safe.
+/// Returns whether `member` runs at `address` (`host:port`). Connects anonymously, so the member
+/// records nothing. Needs a tokio runtime, and takes at most a few seconds. Cancel safe.
 pub async fn is_up(member: MemberId, address: &str, security: JoinSecurity) -> bool {
     dial_anonymously(address, security, Some(member)).await.is_ok()
 }
 
-/// Connects as a stranger to the member `to`, or to any.
+/// Connects to the member `to`, or to any member if it is `None`.
 async fn dial_anonymously(
     address: &str,
     security: JoinSecurity,
@@ -110,7 +106,7 @@ async fn send_request(
     link.writer.flush().await?;
     let (header, payload) = link.reader.next().await?;
     if header.kind != PeerFrameKind::Response {
-        return Err(std::io::Error::other("it sent something else than an answer").into());
+        return Err(std::io::Error::other("expected a response frame").into());
     }
     let (_, response) = parse_response(&link.reader.bytes()[payload])?;
     Ok(response.map(<[u8]>::to_vec))

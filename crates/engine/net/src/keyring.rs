@@ -1,4 +1,4 @@
-//! This member's key, and the key that is pinned for each of the others.
+//! This member's key, and the pinned key of each peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,18 +15,18 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::handler::PENDING_REQUESTS_MAX;
 
-/// What the unanswered questions of one member may hold. The longest frame fits.
+/// The maximum size of one member's pending requests. The largest frame fits.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 
-/// What all connections in both directions are checked against.
+/// The keys that authenticate inbound and outbound connections.
 pub(crate) struct Keyring {
     own: Mutex<(TlsAcceptor, TlsConnector)>,
     pins: Mutex<BTreeMap<MemberId, Arc<PinnedKey>>>,
-    /// Of all who claim an id that has no pin.
+    /// Rate-limits warnings about ids that have no pin.
     warnings: LogThrottle,
 }
 
-/// One member's key, and what is counted for that member over all its connections.
+/// One member's key, and the limits shared by all its connections.
 pub(crate) struct PinnedKey {
     key: PublicKey,
     is_revoked: watch::Sender<bool>,
@@ -34,7 +34,7 @@ pub(crate) struct PinnedKey {
     warnings: LogThrottle,
 }
 
-/// The other side has proved a key that is not the member's.
+/// A peer authenticated with a key that is not pinned for its member id.
 #[derive(Debug, thiserror::Error)]
 pub(crate) struct WrongKeyError {
     member: MemberId,
@@ -60,7 +60,7 @@ impl Keyring {
         self.own().1.clone()
     }
 
-    /// The pin of `member`, if the key that was `shown` is that one.
+    /// Returns the pin of `member` if it matches the `presented` key.
     pub(crate) fn check(
         &self,
         member: MemberId,
@@ -72,8 +72,8 @@ impl Keyring {
         }
     }
 
-    /// Lets `change` edit the keys, and revokes the pins that no longer hold. Returns the members whose pins
-    /// came, went or changed.
+    /// Applies `change` to the keys, and revokes the outdated pins. Returns the members whose pins
+    /// were added, removed or changed.
     pub(crate) fn change_pins(
         &self,
         change: impl FnOnce(&mut BTreeMap<MemberId, PublicKey>),
@@ -93,7 +93,8 @@ impl Keyring {
         changed
     }
 
-    /// Each member has its own limit, so that warnings about one do not hide those about another.
+    /// Logs a wrong key. The rate limit is per member, so that warnings about one do not hide those
+    /// about another.
     pub(crate) fn warn(&self, address: SocketAddr, error: &WrongKeyError) {
         let pin = self.pins().get(&error.member).cloned();
         let limit = pin.as_ref().map_or(&self.warnings, |pin| &pin.warnings);
@@ -103,11 +104,11 @@ impl Keyring {
     }
 
     fn own(&self) -> MutexGuard<'_, (TlsAcceptor, TlsConnector)> {
-        self.own.lock().expect("nobody panics with it")
+        self.own.lock().expect("lock poisoned")
     }
 
     fn pins(&self) -> MutexGuard<'_, BTreeMap<MemberId, Arc<PinnedKey>>> {
-        self.pins.lock().expect("nobody panics with it")
+        self.pins.lock().expect("lock poisoned")
     }
 }
 
@@ -125,14 +126,14 @@ impl PinnedKey {
         })
     }
 
-    /// Waits until the member has another pin or none. Cancel safe.
+    /// Waits until the pin is replaced or removed. Cancel safe.
     pub(crate) async fn revoked(&self) {
         // The sender is a part of `self`, so the channel does not close.
         let _ = self.is_revoked.subscribe().wait_for(|is_revoked| *is_revoked).await;
     }
 
-    /// Room for a question of `len` bytes. Questions outlive their connection, so a bound for each connection
-    /// would not hold against a member that connects again and again.
+    /// Reserves quota for a request of `len` bytes. The quota is per member, because requests
+    /// outlive their connection and a member could evade a per-connection limit by reconnecting.
     pub(crate) fn reserve(&self, len: usize) -> Result<OwnedSemaphorePermit, TryAcquireError> {
         let bytes = len.max(REQUEST_BYTES_MAX / PENDING_REQUESTS_MAX);
         self.request_bytes.clone().try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
@@ -141,10 +142,15 @@ impl PinnedKey {
 
 impl fmt::Display for WrongKeyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the key {} was shown for member {}, ", to_hex(&self.presented), self.member)?;
+        write!(
+            f,
+            "the key {} was presented for member {}, ",
+            to_hex(&self.presented),
+            self.member
+        )?;
         match &self.expected {
             Some(key) => write!(f, "whose key is {}", to_hex(key))?,
-            None => f.write_str("who has no pinned key")?,
+            None => f.write_str("which has no pinned key")?,
         }
         f.write_str(": check the member's address, its key file and the roster")
     }
@@ -161,8 +167,9 @@ mod tests {
         let keyring = Keyring::new(&SigningKey::from_seed([1; 32]), &pins);
         let message = keyring.check(member, [0x0c; 32]).err().unwrap().to_string();
         let (presented, expected) = ("0c".repeat(32), "ab".repeat(32));
-        let start =
-            format!("the key {presented} was shown for member {member}, whose key is {expected}");
+        let start = format!(
+            "the key {presented} was presented for member {member}, whose key is {expected}"
+        );
         assert!(message.starts_with(&start), "{message}");
     }
 }

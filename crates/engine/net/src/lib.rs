@@ -1,36 +1,40 @@
-//! The framed transport between members. It moves bytes and decides nothing.
+//! The framed transport between members.
 //!
-//! Each member connects to each of its peers and sends on that connection; what the peer sends
-//! comes by the peer's own. So there is one connection per direction, and only answers to questions
-//! and notes flow back. A message arrives once, in order, or not at all: Raft makes up
-//! for loss. What waits for one peer is bounded and delays no other.
+//! Each member dials every peer and sends on that connection, so there is one connection per
+//! direction. Only responses and progress reports flow back. Messages arrive in order and at most
+//! once; Raft recovers from loss. Each peer's send queue is bounded, and does not delay other
+//! peers.
 //!
-//! Two members talk only if each is still the one that the other met first: one that has lost its data
-//! directory has also lost what it had promised. Whom to believe in that is decided by `synod-peer-identity`.
-//! Members with a [`PeerProgressStore`] also refuse one that has gone back in time, or runs twice.
-//! Under [`PeerSecurity::PinnedKeys`] peers may lie, so none is believed and only its key counts.
+//! Two members connect only if each still has the incarnation that the other first saw, because a
+//! member that lost its data directory also lost its votes and entries. `synod-peer-identity` makes
+//! these decisions. Members with a [`PeerProgressStore`] also reject rolled-back and cloned peers.
+//! Under [`PeerSecurity::PinnedKeys`], peers may be Byzantine, so their claims are ignored and only
+//! their keys count.
 //!
-//! [`TransportHandle::send`] writes to the socket itself when it can. What one read brought is handed over
-//! in one call, so that the thread which owns the replica is woken once for it.
+//! [`TransportHandle::send`] writes directly to the socket when it can. All messages of one read
+//! are delivered in one call, so the replica's thread is woken only once.
 //!
 //! ```
 //! use std::sync::mpsc::{Sender, channel};
 //!
 //! use synod_base::{ClusterId, GroupId, MemberId};
 //! use synod_crypto::MemberIdentity;
-//! use synod_net::{Frame, Handler, Messages, Options, Question, Security, Transport};
+//! use synod_net::{
+//!     MessageBatch, PeerFrame, PeerHandler, PeerRequest, PeerSecurity, PeerTransport,
+//!     TransportOptions,
+//! };
 //!
-//! /// Passes messages on to the thread that owns the replica, one wake-up for all.
-//! struct ToCore(Sender<Vec<(MemberId, Vec<u8>)>>);
+//! /// Forwards each batch to the thread that owns the replica.
+//! struct Forwarder(Sender<Vec<(MemberId, Vec<u8>)>>);
 //!
-//! impl Handler for ToCore {
-//!     fn on_messages(&self, from: MemberId, messages: Messages<'_>) {
+//! impl PeerHandler for Forwarder {
+//!     fn on_messages(&self, from: MemberId, messages: MessageBatch<'_>) {
 //!         // Here a member decodes the bytes, off the core thread.
 //!         let _ = self.0.send(messages.map(|(_group, bytes)| (from, bytes.to_vec())).collect());
 //!     }
 //!
-//!     fn on_question(&self, question: Question) {
-//!         question.answer(b"the membership, for example");
+//!     fn on_request(&self, request: PeerRequest) {
+//!         request.respond(b"the membership, for example");
 //!     }
 //! }
 //!
@@ -39,16 +43,16 @@
 //!     let identity = MemberIdentity { cluster: ClusterId::new(1), member };
 //!     let any_port = ([127, 0, 0, 1], 0).into();
 //!     let (sender, received) = channel();
-//!     let options = Options::new(identity, any_port, Security::LoopbackOnly);
-//!     (member, Transport::bind(options, ToCore(sender)).unwrap(), received)
+//!     let options = TransportOptions::new(identity, any_port, PeerSecurity::LoopbackOnly);
+//!     (member, PeerTransport::bind(options, Forwarder(sender)).unwrap(), received)
 //! };
 //! let (one, one_transport, _) = start(1);
 //! let (two, two_transport, received) = start(2);
 //! let handle = one_transport.handle();
 //! handle.set_peers([(two, vec![two_transport.address().to_string()])]);
 //!
-//! let mut frame = Frame::new();
-//! frame.copy(b"hello");
+//! let mut frame = PeerFrame::new();
+//! frame.extend_from_slice(b"hello");
 //! assert!(handle.send(two, GroupId::new(1), frame));
 //! assert_eq!(received.recv().unwrap(), [(one, b"hello".to_vec())]);
 //! ```

@@ -1,4 +1,4 @@
-//! Connections that others make.
+//! Accepts, authenticates and serves inbound peer connections.
 
 use std::collections::HashMap;
 use std::io;
@@ -36,43 +36,43 @@ use crate::reloadable_config::ReloadableConfig;
 use crate::report_exchange::ReportExchange;
 use crate::send_queue::BoxedWriter;
 
-/// Far more than a cluster has members. Others may knock, but not use up the descriptors.
+/// Far more than a cluster has members, but few enough that other clients cannot exhaust the file
+/// descriptors.
 pub(crate) const CONNECTIONS_MAX: usize = 256;
 
-// A full lobby leaves a place for each member.
+// Pending handshakes must leave enough connections for the members.
 const _: () = assert!(pending_handshakes::SLOTS_MAX <= CONNECTIONS_MAX / 2);
 
-/// For TLS and hello together.
+/// Covers the TLS handshake and the hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The first byte of TLS. A hello begins with its length, which is never this.
+/// The first byte of a TLS connection. A plaintext hello starts with its length, which is never 22.
 const TLS_FIRST_BYTE: u8 = 22;
 
-/// What one that is no member may ask with: a token and a certificate request.
+/// The payload limit for non-members. A join token and a certificate request fit.
 const NON_MEMBER_BYTES_MAX: usize = 64 << 10;
 
-/// For all that it asks. Otherwise idle strangers could take every place.
+/// The lifetime of a non-member's connection, so that idle ones cannot use up the connection limit.
 const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What members with pinned keys tell everybody else.
-const KEY_REQUIRED: &str = "only members are admitted here, each by the key that is pinned for it";
+/// The rejection of non-members under pinned keys.
+const KEY_REQUIRED: &str = "only members with a pinned key may connect";
 
-/// How to make sure of whoever connects.
+/// The way an inbound peer is authenticated.
 pub(crate) enum InboundAuth {
-    /// By any certificate of the right authority.
+    /// Any certificate from the trusted authority.
     HostCertificates(ReloadableConfig<ServerConfig>),
-    /// By the key that is pinned for the member.
     PinnedKeys(Arc<Keyring>, PendingHandshakes),
-    /// By a certificate that names the member.
+    /// Certificates that contain the member id.
     MemberCertificates(ReloadableConfig<ServerConfig>),
     None,
 }
 
-/// The newest connection of each member; dropping the sender ends it.
+/// The newest connection of each member; dropping the sender closes it.
 pub(crate) type ActiveConnections = Arc<Mutex<HashMap<MemberId, oneshot::Sender<()>>>>;
 
 impl InboundAuth {
-    /// The configuration that checks certificates, if that is how this door works.
+    /// Returns the TLS configuration, if peers authenticate with certificates.
     pub(crate) fn tls_config(&self) -> Option<ReloadableConfig<ServerConfig>> {
         match self {
             Self::HostCertificates(tls) | Self::MemberCertificates(tls) => Some(tls.clone()),
@@ -80,23 +80,23 @@ impl InboundAuth {
         }
     }
 
-    /// What whoever says `hello` in the clear lacks.
+    /// Returns the rejection message for a `hello` that was sent without the required TLS.
     fn plaintext_rejection(&self, hello: &PeerHello) -> &'static str {
         match (self, hello.from) {
             (Self::MemberCertificates(_), None) => {
-                "a join token is needed, in SYNOD_JOIN_TOKEN or the file that --token-file names: `synod member \
-                 invite` makes one, asked of the member that was started with --init"
+                "a join token is needed, in SYNOD_JOIN_TOKEN or the file that --token-file \
+                 names: run `synod member invite` on the member that was started with --init"
             }
             (Self::PinnedKeys(..), _) => KEY_REQUIRED,
-            _ => "a member has to show its certificate",
+            _ => "a member must present its certificate",
         }
     }
 }
 
-/// What all connections share.
+/// The state shared by all inbound connections.
 pub(crate) struct PeerAcceptor {
     pub(crate) identity: MemberIdentity,
-    /// Members with pinned keys have none.
+    /// `None` under pinned keys.
     pub(crate) incarnations: Option<Arc<IncarnationStore>>,
     pub(crate) report_exchange: Option<ReportExchange>,
     pub(crate) payload_bytes_max: usize,
@@ -106,31 +106,31 @@ pub(crate) struct PeerAcceptor {
     pub(crate) connections: ActiveConnections,
     pub(crate) foreign_members: Arc<ForeignMembers>,
     pub(crate) warnings: LogThrottle,
-    /// Of members that came back without their data.
+    /// Rate-limits logs about members that returned without their data.
     pub(crate) data_loss_warnings: LogThrottle,
-    /// Of members that run twice.
+    /// Rate-limits logs about cloned members.
     pub(crate) clone_warnings: LogThrottle,
-    /// Of members that take this one for another.
+    /// Rate-limits logs about peers that consider this member excluded.
     pub(crate) exclusion_warnings: LogThrottle,
 }
 
-/// What TLS has proved of the other side.
+/// The identity that the TLS handshake established.
 #[derive(Clone, Copy)]
 enum TlsIdentity {
-    /// The member that its certificate names, if it showed one.
+    /// The member in the client certificate, if one was presented.
     Certificate(Option<MemberIdentity>),
     Key(PublicKey),
     None,
 }
 
-/// A connection whose other side has said who it is.
+/// An inbound connection that has completed its handshake.
 struct InboundSession {
     from: Option<MemberId>,
-    /// What admitted it, where keys are pinned.
+    /// The key that authenticated the peer, under pinned keys.
     pin: Option<Arc<PinnedKey>>,
     reader: PeerFrameReader<BoxedReader>,
     writer: BoxedWriter,
-    /// Set if the other side takes statements.
+    /// Set if the peer accepts progress reports.
     subscription: Option<ReportSubscription>,
 }
 
@@ -139,7 +139,7 @@ struct ReportSubscription {
     updates: watch::Receiver<()>,
 }
 
-/// Serves whoever connects.
+/// Serves peer connections for `synod_serve`.
 pub(crate) struct PeerFront {
     pub(crate) acceptor: Arc<PeerAcceptor>,
     pub(crate) tasks: Tasks,
@@ -149,7 +149,8 @@ impl synod_serve::Front for PeerFront {
     fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         let (acceptor, tasks) = (Arc::clone(&self.acceptor), self.tasks.clone());
         Box::pin(async move {
-            // What is spoken is seen by the first byte, so keys are agreed on here.
+            // TLS is negotiated here instead of in the listener, because the first byte decides
+            // whether it is used.
             let ConnectionIo::Tcp(stream) = connection.io else { return };
             let Ok(address) = stream.peer_addr() else { return };
             tokio::select! {
@@ -172,17 +173,17 @@ impl PeerAcceptor {
         let pin = session.pin.clone();
         let (keep, superseded) = oneshot::channel();
         let _keep = match session.from {
-            // The last connection may still hold messages that are older than those of this one.
+            // Close the member's previous connection, which may still hold older messages.
             Some(from) => {
-                self.connections.lock().expect("nobody panics with it").insert(from, keep);
+                self.connections.lock().expect("lock poisoned").insert(from, keep);
                 None
             }
             None => Some(keep),
         };
         tokio::select! {
             biased;
-            // All tasks share one thread: between a newer connection's welcome and the end of this
-            // one nothing is handed over.
+            // All tasks share one thread, so this connection delivers nothing after a newer one is
+            // accepted.
             _ = superseded => Ok(()),
             () = revoked(pin.as_deref()) => Ok(()),
             () = tokio::time::sleep(NON_MEMBER_TIMEOUT), if session.from.is_none() => Ok(()),
@@ -190,28 +191,29 @@ impl PeerAcceptor {
         }
     }
 
-    /// Welcomes the other side, unless it takes too long or has to make room in the lobby.
+    /// Runs the handshake, unless it times out or the connection is evicted.
     async fn admit(&self, stream: TcpStream) -> io::Result<InboundSession> {
         let address = stream.peer_addr()?;
         let handshake = async {
             let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream));
-            handshake.await.map_err(|_| invalid("it did not say hello"))?
+            handshake.await.map_err(|_| invalid("handshake timed out"))?
         };
         let InboundAuth::PinnedKeys(_, pending) = &self.auth else { return handshake.await };
         let mut slot = pending.register(address.ip());
         tokio::select! {
             biased;
             // A connection that is evicted gets no more work.
-            () = slot.evicted() => Err(invalid("too many connections have not said hello yet")),
+            () = slot.evicted() => Err(invalid("too many pending handshakes")),
             session = handshake => session,
         }
     }
 
-    /// TLS and hello.
+    /// Negotiates TLS, reads the hello, and responds to it.
     async fn handshake(&self, stream: TcpStream) -> io::Result<InboundSession> {
         let (mut first, address) = ([0], stream.peer_addr()?);
         let is_plaintext = matches!(self.auth, InboundAuth::None);
-        // One that does not speak TLS where it must would not understand a refusal in it.
+        // A peer that omits the required TLS is rejected in plaintext, so that it can read the
+        // reason.
         let lacks_tls =
             !is_plaintext && stream.peek(&mut first).await? == 1 && first != [TLS_FIRST_BYTE];
         let (reader, writer, credential): (BoxedReader, BoxedWriter, _) = match &self.auth {
@@ -231,7 +233,8 @@ impl PeerAcceptor {
                 let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 let presented = presented.map(MemberIdentity::from_certificate).transpose();
                 let presented = presented.map_err(|error| invalid(error.to_string()))?;
-                // One of another cluster hangs up when it has seen this member's certificate.
+                // Record it now: a member of another cluster disconnects once it sees this member's
+                // certificate.
                 self.record_if_foreign(presented, address);
                 let (reader, writer) = tokio::io::split(stream);
                 (Box::new(reader), Box::new(writer), TlsIdentity::Certificate(presented))
@@ -244,7 +247,7 @@ impl PeerAcceptor {
         let (mut reader, mut writer) = (PeerFrameReader::new(reader, HELLO_BYTES_MAX), writer);
         let (header, payload) = reader.next().await?;
         if header.kind != PeerFrameKind::Hello {
-            return Err(invalid("it did not begin with hello"));
+            return Err(invalid("expected a hello frame"));
         }
         let hello: PeerHello =
             decode_all(&reader.bytes()[payload]).map_err(|e| invalid(e.to_string()))?;
@@ -284,7 +287,8 @@ impl PeerAcceptor {
         }
     }
 
-    /// Exchanges reports with a member that was welcomed, and refuses it if they speak against it.
+    /// Exchanges reports with an accepted member, and rejects it if they show a rollback or a
+    /// clone.
     async fn exchange_reports(
         &self,
         exchange: &ReportExchange,
@@ -305,7 +309,7 @@ impl PeerAcceptor {
         Ok(())
     }
 
-    /// Whether to talk to who says `hello`. From here on a member is known.
+    /// Decides whether to accept the sender of `hello`. A new member's incarnation is recorded.
     fn authenticate(
         &self,
         hello: &PeerHello,
@@ -329,7 +333,7 @@ impl PeerAcceptor {
         }
     }
 
-    /// Whether each of the two is still the one that the other has met.
+    /// Checks that each side has the incarnation that the other has recorded.
     fn check_incarnations(&self, hello: &PeerHello) -> Result<(), HandshakeRejection> {
         if let (Some((from, incarnation)), Some(incarnations)) = (hello.from, &self.incarnations) {
             let expected = hello.to.and_then(|(_, expected)| expected);
@@ -344,7 +348,7 @@ impl PeerAcceptor {
         Ok(())
     }
 
-    /// Hands over what arrives, and sends answers, until the connection ends.
+    /// Dispatches inbound frames, and sends responses and reports, until the connection closes.
     async fn run_session(&self, session: &mut InboundSession) -> io::Result<()> {
         let (responses, mut response_queue) = mpsc::channel(PENDING_REQUESTS_MAX);
         let mut messages = Vec::new();
@@ -361,7 +365,7 @@ impl PeerAcceptor {
         }
     }
 
-    /// Hands over what is here.
+    /// Passes all buffered frames to the handler.
     async fn dispatch_frames(
         &self,
         session: &mut InboundSession,
@@ -374,7 +378,7 @@ impl PeerAcceptor {
             let (header, payload) = match session.reader.try_next() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
-                // What came before is good.
+                // Still deliver the valid frames before the error.
                 Err(error) => {
                     result = Err(error);
                     break;
@@ -386,7 +390,8 @@ impl PeerAcceptor {
                     let mut reader = ByteReader::new(&session.reader.bytes()[payload]);
                     let id = reader.array().map(u64::from_le_bytes);
                     let id = id.map_err(|error| invalid(error.to_string()))?;
-                    let bytes = reader.take(reader.remaining()).expect("they remain").to_vec();
+                    let bytes =
+                        reader.take(reader.remaining()).expect("length is in bounds").to_vec();
                     let quota_permit =
                         session.pin.as_ref().map(|pin| pin.reserve(bytes.len())).transpose();
                     let (Ok(slot), Ok(quota_permit)) =
@@ -406,7 +411,7 @@ impl PeerAcceptor {
                     });
                 }
                 (kind, _) => {
-                    result = Err(invalid(format!("it may not send a {kind:?} here")));
+                    result = Err(invalid(format!("unexpected {kind:?} frame")));
                     break;
                 }
             }
@@ -428,33 +433,31 @@ impl PeerAcceptor {
         {
             return keyring.warn(address, wrong_key);
         }
-        let message = match error
-            .get_ref()
-            .and_then(|error| error.downcast_ref::<HandshakeRejection>())
-        {
-            Some(rejection) if rejection.exclusion_of(self.identity.member).is_some() => {
-                if let Some(more) = self.exclusion_warnings.allow(Instant::now()) {
-                    let says = rejection;
-                    tracing::warn!(%address, %says, more, "a peer does not talk to this member");
+        let message =
+            match error.get_ref().and_then(|error| error.downcast_ref::<HandshakeRejection>()) {
+                Some(rejection) if rejection.exclusion_of(self.identity.member).is_some() => {
+                    if let Some(more) = self.exclusion_warnings.allow(Instant::now()) {
+                        let says = rejection;
+                        tracing::warn!(%address, %says, more, "a peer rejects this member");
+                    }
+                    return;
                 }
-                return;
-            }
-            // An operator has to see to it, so other warnings must not stand in its way.
-            Some(
-                HandshakeRejection::RolledBack(_)
-                | HandshakeRejection::Replaced(_)
-                | HandshakeRejection::Cloned(_),
-            ) => {
-                if let Some(more) = self.data_loss_warnings.allow(Instant::now()) {
-                    tracing::error!(%address, %error, more, "a peer was refused");
+                // These need an operator, so they have their own rate limit.
+                Some(
+                    HandshakeRejection::RolledBack(_)
+                    | HandshakeRejection::Replaced(_)
+                    | HandshakeRejection::Cloned(_),
+                ) => {
+                    if let Some(more) = self.data_loss_warnings.allow(Instant::now()) {
+                        tracing::error!(%address, %error, more, "a peer was refused");
+                    }
+                    return;
                 }
-                return;
-            }
-            Some(HandshakeRejection::Removed(_) | HandshakeRejection::Other(_)) => {
-                "a peer was refused"
-            }
-            None => "a peer's connection failed",
-        };
+                Some(HandshakeRejection::Removed(_) | HandshakeRejection::Other(_)) => {
+                    "a peer was refused"
+                }
+                None => "a peer's connection failed",
+            };
         self.warn(&format!("{address}: {error}"), message);
     }
 
@@ -465,7 +468,7 @@ impl PeerAcceptor {
     }
 }
 
-/// Why a hello is not welcome.
+/// The reason why an inbound hello is rejected.
 #[derive(Debug, thiserror::Error)]
 enum PeerAuthError {
     #[error(transparent)]
@@ -475,7 +478,7 @@ enum PeerAuthError {
 }
 
 impl PeerAuthError {
-    /// What the other side is told.
+    /// Returns the rejection to send to the peer.
     fn to_rejection(&self) -> HandshakeRejection {
         match self {
             Self::Rejected(rejection) => rejection.clone(),
@@ -493,7 +496,7 @@ impl From<PeerAuthError> for io::Error {
     }
 }
 
-/// Waits until `pin` no longer holds, and for ever without one.
+/// Waits until `pin` is revoked. Never completes for `None`.
 async fn revoked(pin: Option<&PinnedKey>) {
     match pin {
         Some(pin) => pin.revoked().await,
@@ -501,12 +504,12 @@ async fn revoked(pin: Option<&PinnedKey>) {
     }
 }
 
-/// Waits until the notes are to be passed on, and for ever without a subscription. Cancel safe.
+/// Waits until a new report is due. Never completes for `None`. Cancel safe.
 async fn next_update(subscription: Option<&mut ReportSubscription>) -> Arc<PeerProgressStore> {
     let Some(ReportSubscription { progress_store, updates }) = subscription else {
         return std::future::pending().await;
     };
-    updates.changed().await.expect("the notebook holds the sender");
+    updates.changed().await.expect("the progress store holds the sender");
     Arc::clone(progress_store)
 }
 

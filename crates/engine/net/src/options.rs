@@ -1,4 +1,4 @@
-//! What a transport is made with.
+//! The transport's configuration.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,31 +13,32 @@ use synod_task::Tasks;
 use crate::frame::{KEYED_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::progress_store::PeerProgressStore;
 
-/// How members make sure of each other.
+/// The way members authenticate each other.
 #[derive(Clone, Debug)]
 pub enum PeerSecurity {
-    /// By certificates of the cluster's authority, both ways.
+    /// Mutual TLS with certificates from the cluster's own authority.
     MemberCertificates(Arc<MemberCredentials>),
-    /// By certificates of an operator's authority, both ways: whoever has one is a member, and says
-    /// itself which.
+    /// Mutual TLS with certificates from the operator's authority. Any certificate holder may claim
+    /// any member id.
     HostCertificates(HostCredentials),
-    /// By the key that is pinned for each member, both ways. This is for members that may lie: nothing that
-    /// a peer says has an effect beyond its own connections. Nobody can ask to join, and `data_dir` and
-    /// `own_addresses` are not looked at. A message has less than 15 MiB.
+    /// Mutual TLS with a pinned key per member, for peers that may be Byzantine. A peer's claims
+    /// affect only its own connections. Join requests are rejected, `data_dir` and `own_addresses`
+    /// are ignored, and messages must be below 15 MiB.
     PinnedKeys {
-        /// This member's own, until [`TransportHandle::set_key`](crate::TransportHandle::set_key).
+        /// This member's initial key. See [`set_key`](crate::TransportHandle::set_key).
         key: Arc<SigningKey>,
-        /// Who the members are, until [`TransportHandle::set_pins`](crate::TransportHandle::set_pins). This one may be among them.
+        /// The members' initial keys, which may include this member's. See
+        /// [`set_pins`](crate::TransportHandle::set_pins).
         pins: BTreeMap<MemberId, PublicKey>,
     },
-    /// Not at all, and therefore only on this machine: other addresses are refused.
+    /// No authentication, and therefore only loopback addresses.
     LoopbackOnly,
-    /// Not at all, on any address, because the operator said so.
+    /// No authentication on any address, at the operator's request.
     None,
 }
 
 impl PeerSecurity {
-    /// How long a member's frames may be.
+    /// Returns the payload limit for frames from members.
     pub(crate) fn payload_bytes_max(&self) -> usize {
         match self {
             Self::PinnedKeys { .. } => KEYED_PAYLOAD_BYTES_MAX,
@@ -46,34 +47,35 @@ impl PeerSecurity {
     }
 }
 
-/// What a transport is made with.
+/// The configuration of a [`PeerTransport`](crate::PeerTransport).
 #[derive(Clone, Debug)]
 pub struct TransportOptions {
-    /// The member that speaks.
+    /// The local member.
     pub identity: MemberIdentity,
-    /// Where to listen; port 0 takes a free one.
+    /// Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// How members make sure of each other.
     pub security: PeerSecurity,
-    /// The member's data directory. Beside the data the transport remembers whom the member has met,
-    /// and so notices one that comes back without its own. Unless set, that ends with the process.
+    /// The directory for the peers' incarnations, which reveal a peer that returns without its
+    /// data. With `None`, they are kept only in memory.
     pub data_dir: Option<PathBuf>,
-    /// Where this member was reached last (`host:port`). If it answers there now, this directory is a copy.
+    /// This member's last known addresses (`host:port`). If it already responds at one, this
+    /// directory is a copy.
     pub own_addresses: Vec<String>,
-    /// What the member remembers of how far the others have come. Unless set, nobody is asked or told.
+    /// Enables the exchange of progress reports.
     pub progress_store: Option<Arc<PeerProgressStore>>,
-    /// What this member understands; peers are told.
+    /// The highest feature level that this member supports. It is sent in the handshake.
     pub feature_level: u32,
-    /// Bytes that may wait for one peer. Raft has up to 8 MiB on their way to a follower.
+    /// The maximum size of one peer's send queue. Raft keeps up to 8 MiB in flight to a follower.
     pub queue_bytes_max: usize,
-    /// Messages that may wait for one peer.
+    /// The maximum number of frames in one peer's send queue.
     pub queue_frames_max: usize,
-    /// What runs for the transport is a part of these, and so is what fails of it. It ends with them.
+    /// The parent of the transport's tasks. It receives their failures, and cancelling it stops the
+    /// transport.
     pub tasks: Tasks,
 }
 
 impl TransportOptions {
-    /// The usual bounds, and a task tree of the transport's own.
+    /// Returns the default options, with a new task tree.
     #[must_use]
     pub fn new(identity: MemberIdentity, listen: SocketAddr, security: PeerSecurity) -> Self {
         Self {

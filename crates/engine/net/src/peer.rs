@@ -1,4 +1,4 @@
-//! One peer: what waits for it, and the task that keeps a connection to it.
+//! The send queue of one peer, and the task that keeps a connection to it.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -24,33 +24,32 @@ use crate::report_exchange::ReportExchange;
 use crate::report_message::ReportMessage;
 use crate::send_queue::PeerSendQueue;
 
-/// More than this is written by the connection's task: a copy into the socket, and the encryption
-/// before it, take the sender some ten microseconds at most.
+/// The largest backlog that a sender writes itself. Encrypting and copying it takes about ten
+/// microseconds. The connection's task writes anything larger.
 const INLINE_WRITE_BYTES_MAX: usize = 64 << 10;
 
-/// Pauses between attempts to connect: doubled from the first to the last, and up to half less.
+/// The reconnect backoff. Jitter shortens each delay by up to half.
 const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 
-/// How a peer stands.
+/// The connection state and counters of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerStatus {
-    /// The peer.
     pub member: MemberId,
-    /// Its feature level, if there is a connection to it.
+    /// The peer's feature level, or `None` while it is disconnected.
     pub connected: Option<u32>,
     /// Bytes sent, since it became a peer.
     pub sent_bytes: u64,
     /// Messages that were dropped instead of sent, since it became a peer.
     pub dropped: u64,
-    /// Bytes that wait for it.
     pub queued_bytes: usize,
-    /// Two processes have called as this member within the last ten minutes.
+    /// Two processes have connected as this member within the last ten minutes.
     pub is_cloned: bool,
-    /// A member of another cluster answers at its address.
+    /// A member of another cluster listens at the peer's address.
     pub is_displaced: bool,
 }
 
+/// The outbound side of the transport for one peer.
 pub(crate) struct OutboundPeer {
     pub(crate) member: MemberId,
     pub(crate) addresses: Vec<String>,
@@ -59,7 +58,7 @@ pub(crate) struct OutboundPeer {
     frame_bytes_max: usize,
     report_exchange: Option<ReportExchange>,
     queue: Mutex<PeerSendQueue>,
-    /// The outbox needs its task.
+    /// Wakes the connection's task to write the queue.
     wake: Notify,
     pending_requests: Mutex<HashMap<u64, oneshot::Sender<Option<Vec<u8>>>>>,
     last_request_id: AtomicU64,
@@ -104,7 +103,7 @@ impl OutboundPeer {
         let progress_store = self.report_exchange.as_ref().map(|exchange| &exchange.progress_store);
         PeerStatus {
             member: self.member,
-            connected: *self.connected.lock().expect("nobody panics with it"),
+            connected: *self.connected.lock().expect("lock poisoned"),
             sent_bytes,
             dropped: self.dropped.load(Ordering::Relaxed),
             queued_bytes: waiting_bytes,
@@ -114,10 +113,10 @@ impl OutboundPeer {
         }
     }
 
-    /// Sends a sealed frame or drops it.
+    /// Queues a sealed frame. Returns `false` if it was dropped.
     ///
-    /// Whoever sends writes too, if the connection takes it: waking another thread for it would
-    /// cost the sender as much as the write does, and the other thread its own time on top.
+    /// The caller also writes the frame if the connection is writable. Waking another thread would
+    /// cost the caller as much as the write, plus that thread's time.
     pub(crate) fn send(&self, frame: PeerFrame) -> bool {
         let mut queue = self.queue();
         let fits = frame.len() <= self.frame_bytes_max
@@ -137,7 +136,8 @@ impl OutboundPeer {
                 std::task::Poll::Ready(Ok(()))
             );
         if !is_done {
-            // The task meets the same error, or waits for room.
+            // The connection's task then hits the same error, or waits until the socket is
+            // writable.
             queue.block();
             drop(queue);
             self.wake.notify_one();
@@ -145,7 +145,7 @@ impl OutboundPeer {
         true
     }
 
-    /// Sends a question; the answer, or none, comes by the receiver.
+    /// Sends a request. Returns `None` if it could not be queued.
     pub(crate) fn request(&self, topic: u16, request: &[u8]) -> Option<PendingPeerRequest<'_>> {
         let id = self.last_request_id.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, response) = oneshot::channel();
@@ -154,7 +154,7 @@ impl OutboundPeer {
         self.send(request_frame(id, topic, request)).then_some(pending)
     }
 
-    /// Keeps a connection for as long as it is polled. Members with pinned keys have no `incarnations`.
+    /// Connects and reconnects until it is cancelled. `incarnations` is `None` under pinned keys.
     pub(crate) async fn run(
         self: Arc<Self>,
         auth: OutboundAuth,
@@ -176,11 +176,12 @@ impl OutboundPeer {
                     let Err(error) = self.serve(link).await;
                     tracing::info!(peer = %self.member, %error, "the connection to the peer ended");
                     last_reason.clear();
-                    // Whoever welcomes and hangs up at once is not asked again and again.
+                    // Reset the backoff only after a lasting connection, in case the peer accepts
+                    // and closes at once.
                     delay = if connected_at.elapsed() > BACKOFF.max { BACKOFF.min } else { delay };
                 }
                 Err(error) => {
-                    // What waited since the last attempt is stale by now.
+                    // Frames queued since the last attempt are stale by now.
                     let stale = self.queue().clear();
                     self.dropped.fetch_add(stale as u64, Ordering::Relaxed);
                     let (peer, reason) = (self.member, error.to_string());
@@ -194,12 +195,13 @@ impl OutboundPeer {
                         }
                     }
                     match &error {
-                        // A liar can give a new reason each time.
+                        // Rate-limit, because a Byzantine peer can give a new reason each time.
                         _ if matches!(auth, OutboundAuth::PinnedKeys(_)) => {
                             self.warn(address, &reason)
                         }
                         _ if reason == last_reason => {}
-                        // The others wait for a network or a start, this one for an operator.
+                        // These need an operator. Other errors clear once the network or the peer
+                        // is up.
                         DialError::OtherCluster
                         | DialError::Rejected(
                             HandshakeRejection::RolledBack(_) | HandshakeRejection::Replaced(_),
@@ -239,8 +241,8 @@ impl OutboundPeer {
     async fn serve(&self, link: OutboundConnection) -> io::Result<std::convert::Infallible> {
         let OutboundConnection { mut reader, writer, welcome, .. } = link;
         self.queue().attach(writer);
-        *self.connected.lock().expect("nobody panics with it") = Some(welcome.feature_level);
-        // However this ends, also by being dropped, the connection must not stay.
+        *self.connected.lock().expect("lock poisoned") = Some(welcome.feature_level);
+        // Release the connection on every exit, including cancellation.
         let _detached = DisconnectGuard(self);
         self.wake.notify_one();
         tokio::select! {
@@ -249,7 +251,7 @@ impl OutboundPeer {
         }
     }
 
-    /// Writes whenever a sender could not.
+    /// Writes the frames that senders could not write themselves.
     async fn write_loop(&self) -> io::Result<std::convert::Infallible> {
         loop {
             self.wake.notified().await;
@@ -257,7 +259,7 @@ impl OutboundPeer {
         }
     }
 
-    /// Takes answers and statements; nothing else comes this way.
+    /// Reads responses and reports, the only frames that flow in this direction.
     async fn read_loop(
         &self,
         reader: &mut PeerFrameReader<BoxedReader>,
@@ -270,7 +272,7 @@ impl OutboundPeer {
                 continue;
             }
             if header.kind != PeerFrameKind::Response {
-                let message = "something else than an answer";
+                let message = "expected a response frame";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
             let (id, response) = parse_response(&reader.bytes()[payload])?;
@@ -290,16 +292,16 @@ impl OutboundPeer {
         self.dropped.fetch_add(1, Ordering::Relaxed);
         if let Some(more) = self.drop_warnings.allow(Instant::now()) {
             let peer = self.member;
-            tracing::warn!(%peer, more, "too much waits for the peer: messages are dropped");
+            tracing::warn!(%peer, more, "the peer's send queue is full; dropping messages");
         }
     }
 
     fn queue(&self) -> MutexGuard<'_, PeerSendQueue> {
-        self.queue.lock().expect("writing does not panic")
+        self.queue.lock().expect("lock poisoned")
     }
 
     fn pending_requests(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Option<Vec<u8>>>>> {
-        self.pending_requests.lock().expect("nobody panics with it")
+        self.pending_requests.lock().expect("lock poisoned")
     }
 }
 
@@ -310,7 +312,7 @@ pub(crate) fn request_frame(id: u64, topic: u16, request: &[u8]) -> PeerFrame {
     frame
 }
 
-/// A question under way. Dropped, it is forgotten.
+/// A request that awaits its response. Dropping it discards the response.
 pub(crate) struct PendingPeerRequest<'a> {
     peer: &'a OutboundPeer,
     id: u64,
@@ -323,6 +325,7 @@ impl Drop for PendingPeerRequest<'_> {
     }
 }
 
+/// Resets a peer's connection state on drop.
 struct DisconnectGuard<'a>(&'a OutboundPeer);
 
 impl Drop for DisconnectGuard<'_> {
@@ -331,13 +334,14 @@ impl Drop for DisconnectGuard<'_> {
         if let Some(exchange) = &self.0.report_exchange {
             exchange.progress_store.set_run_at_address(self.0.member, None);
         }
-        // Their answers would have come by this connection.
+        // Fail the pending requests, whose responses would have used this connection.
         self.0.pending_requests().clear();
-        *self.0.connected.lock().expect("nobody panics with it") = None;
+        *self.0.connected.lock().expect("lock poisoned") = None;
     }
 }
 
-/// Between half of `pause` and all of it, so that members do not knock in step.
+/// Returns a random duration between half of `delay` and all of it, so that members do not
+/// reconnect in lockstep.
 fn jitter(delay: Duration) -> Duration {
     let [random] = synod_sys::random::bytes().unwrap_or([128]);
     delay / 2 + delay / 2 * u32::from(random) / 255

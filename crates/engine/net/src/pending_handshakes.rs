@@ -1,8 +1,8 @@
-//! Connections that have not yet proved whose they are.
+//! Limits the number of unauthenticated connections.
 //!
-//! Anyone can open them. If the newest had to wait for a seat, idle ones could keep every member out. So the
-//! newest always gets a seat, and the source that has most seats gives up its oldest. A crowd from one source
-//! then evicts only itself.
+//! Any host can open them. If new connections had to wait for a slot, idle ones could lock every
+//! member out. A new connection therefore always gets a slot, and the source with the most slots
+//! loses its oldest. A flood from one source then evicts only its own connections.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
@@ -10,7 +10,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::oneshot;
 
-/// A member that shares its source with a crowd must finish its handshake before so many more connect.
+/// A member that shares its source with a flood must finish its handshake before this many more
+/// connections arrive.
 pub(crate) const SLOTS_MAX: usize = 128;
 
 #[derive(Default)]
@@ -18,12 +19,12 @@ pub(crate) struct PendingHandshakes(Mutex<HandshakeSlots>);
 
 #[derive(Default)]
 struct HandshakeSlots {
-    /// By arrival, each with its source. Dropping the sender evicts the connection.
+    /// Each connection's source, in order of arrival. Dropping the sender evicts the connection.
     occupied: BTreeMap<u64, (IpAddr, oneshot::Sender<()>)>,
     last_id: u64,
 }
 
-/// A connection's seat, which is free again when this is dropped.
+/// A connection's slot, which is freed on drop.
 pub(crate) struct HandshakeSlot<'a> {
     pending: &'a PendingHandshakes,
     id: u64,
@@ -44,7 +45,7 @@ impl PendingHandshakes {
     }
 
     fn slots(&self) -> MutexGuard<'_, HandshakeSlots> {
-        self.0.lock().expect("nobody panics with it")
+        self.0.lock().expect("lock poisoned")
     }
 }
 
@@ -54,7 +55,7 @@ impl HandshakeSlots {
         for (source, _) in self.occupied.values() {
             *counts.entry(*source).or_default() += 1;
         }
-        // Of equals the last one wins, which is the oldest.
+        // `max_by_key` returns the last of equal items, which in reverse order is the oldest.
         let oldest = self.occupied.iter().rev().max_by_key(|(_, (source, _))| counts[source]);
         if let Some((&id, _)) = oldest {
             self.occupied.remove(&id);
@@ -63,7 +64,7 @@ impl HandshakeSlots {
 }
 
 impl HandshakeSlot<'_> {
-    /// Waits until another connection has taken the seat.
+    /// Waits until a newer connection evicts this one.
     pub(crate) async fn evicted(&mut self) {
         let _ = (&mut self.eviction).await;
     }
@@ -75,7 +76,7 @@ impl Drop for HandshakeSlot<'_> {
     }
 }
 
-/// What one party is taken to own: an IPv4 address, or the /48 that a site gets of IPv6.
+/// Returns the address range attributed to one sender: an IPv4 address, or an IPv6 site's /48.
 fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 80 << 80).into(),

@@ -1,4 +1,5 @@
-//! A member's [`RollbackDetector`], shared by its core and its connections and kept in its data directory.
+//! Shares a member's [`RollbackDetector`] between its core and its connections, and persists its
+//! watermarks.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,26 +16,25 @@ use crate::fingerprint::{self, DirectoryOrigin};
 use crate::report_message::ReportMessage;
 use crate::watermark_file::WatermarkFile;
 
-/// News are passed on and written down at most this often. A note that is passed on waits twice, and is on disk
-/// within a second.
+/// The minimum interval between publishing and saving watermarks. A relayed watermark waits twice,
+/// so it is on disk within a second.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(400);
 
-/// How often a copy says for whom it waits.
 const PROBATION_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a member counts as running twice after it was last seen so.
+/// The time for which a member is reported as cloned after the last detection.
 const CLONE_REPORT_TTL: Duration = Duration::from_secs(600);
 
-/// What a Raft member remembers of how far the others have come. The transport exchanges it with them.
+/// A Raft member's record of its peers' progress, which the transport exchanges with them.
 pub struct PeerProgressStore {
     directory: PathBuf,
-    /// Tells this process from others that run as the same member.
+    /// A random id that distinguishes this process from clones of the same member.
     run: u64,
     detector: Mutex<RollbackDetector>,
     dirty: Notify,
-    /// Changes when the notes are to be passed on.
+    /// Signals the connections to send a new report.
     updates: watch::Sender<()>,
-    /// `None` once the member has let go of its directory.
+    /// `None` once the member has released its directory.
     files: Mutex<Option<ProgressFiles>>,
     peers: Mutex<BTreeMap<MemberId, PeerRuns>>,
     warnings: LogThrottle,
@@ -45,7 +45,7 @@ struct ProgressFiles {
     origin: DirectoryOrigin,
 }
 
-/// The processes that run as another member.
+/// The clone detection state for one peer.
 #[derive(Default)]
 struct PeerRuns {
     clone_detector: CloneDetector,
@@ -55,11 +55,13 @@ struct PeerRuns {
 }
 
 impl PeerProgressStore {
-    /// Reads the notes in `directory`, of which `remember` makes the memory. If the directory is a copy, the member
-    /// waits for `voters`, unless the operator says that it `is_moved`. Nothing is written yet.
+    /// Loads the watermarks from `directory` and passes them to `new_detector`. Writes nothing.
+    ///
+    /// If the directory is a copy, the member waits for reports from `voters`, unless the operator
+    /// has set `is_moved`.
     ///
     /// # Errors
-    /// When the directory can't be read, or the system has no randomness.
+    /// Fails if the directory cannot be read, or the system's random source is unavailable.
     pub fn open(
         directory: &Path,
         voters: Vec<MemberId>,
@@ -73,10 +75,12 @@ impl PeerProgressStore {
             (DirectoryOrigin::Copy, false) => detector.start_probation(voters, None),
             (DirectoryOrigin::SoleCopy(end), false) => detector.start_probation(voters, Some(end)),
             (DirectoryOrigin::Copy | DirectoryOrigin::SoleCopy(_), true) => {
-                tracing::info!("the data directory is a copy, and --moved vouches for it");
+                tracing::info!(
+                    "the data directory is a copy, and --moved confirms that it is current"
+                );
             }
             (_, true) => tracing::warn!(
-                "--moved is not needed; leave it out, or it will vouch for an old copy one day"
+                "--moved is not needed; leave it out, or it may let an old copy start later"
             ),
             (_, false) => {}
         }
@@ -98,7 +102,7 @@ impl PeerProgressStore {
         })
     }
 
-    /// Works on the memory. What is new in it afterwards is passed on and written down soon.
+    /// Runs `f` on the detector. Any changes are published and saved shortly afterwards.
     pub fn with_detector<T>(&self, f: impl FnOnce(&mut RollbackDetector) -> T) -> T {
         let mut detector = lock(&self.detector);
         let result = f(&mut detector);
@@ -108,14 +112,14 @@ impl PeerProgressStore {
         if let Some(entry) = detector.take_lost_entry() {
             tracing::error!(
                 "the cluster has lost committed writes: a member once had entry {entry}, and the \
-                 leader's log has none such. Most voters got old data back; a member that still has \
-                 the writes stops and names them when it is started [SYN-0017]"
+                 leader's log lacks it. A majority of the voters was rolled back; a member that \
+                 still has the writes stops and names them when it is started [SYN-0017]"
             );
         }
         result
     }
 
-    /// What this process tells another one now.
+    /// Returns this process's current report.
     pub(crate) fn report_message(&self) -> ReportMessage {
         ReportMessage { run: self.run, report: lock(&self.detector).report() }
     }
@@ -124,26 +128,26 @@ impl PeerProgressStore {
         self.updates.subscribe()
     }
 
-    /// Passes news on and writes them down, for as long as it is polled.
+    /// Publishes and saves changes until it is cancelled.
     pub(crate) async fn publish(self: Arc<Self>) {
         loop {
             self.dirty.notified().await;
             self.updates.send_replace(());
             let progress_store = Arc::clone(&self);
-            // A panic has been reported.
+            // The result is ignored, because a panic has already been reported.
             let saved = tokio::task::spawn_blocking(move || progress_store.save());
             let _ = tokio::join!(saved, tokio::time::sleep(PUBLISH_INTERVAL));
         }
     }
 
-    /// Says for whom a copy waits, until it waits no more.
+    /// Periodically logs the voters that the probation waits for, until none is left.
     pub(crate) async fn log_probation(self: Arc<Self>) {
         while let Some(pending) = self.pending_voters() {
             tracing::warn!(
                 waits_for = pending,
-                "the data directory is a copy and may be old, so this member takes no part until every \
-                 other voter has told what it remembers; start them, or restart this member with \
-                 --moved if the copy was made after it last ran [SYN-0018]"
+                "the data directory is a copy and may be old, so this member takes no part until \
+                 every other voter has reported its progress; start them, or restart this member \
+                 with --moved if the copy was made after it last ran [SYN-0018]"
             );
             tokio::time::sleep(PROBATION_LOG_INTERVAL).await;
         }
@@ -155,14 +159,14 @@ impl PeerProgressStore {
         (!pending.is_empty()).then(|| pending.join(", "))
     }
 
-    /// Writes down what is new. A member whose disk has no room for it works on.
+    /// Persists any changes. A failure, such as a full disk, is only logged.
     pub(crate) fn save(&self) {
         let mut files = lock(&self.files);
         let Some(files) = files.as_mut() else { return };
         if let Err(error) = self.write(files)
             && let Some(more) = self.warnings.allow(Instant::now())
         {
-            tracing::warn!(%error, more, "the notes on the other members can't be written down");
+            tracing::warn!(%error, more, "failed to save the other members' progress");
         }
     }
 
@@ -187,18 +191,18 @@ impl PeerProgressStore {
         files.watermarks.write(watermarks)
     }
 
-    /// Writes for the last time.
+    /// Saves once more, and disables further writes.
     pub(crate) fn close(&self) {
         self.save();
         *lock(&self.files) = None;
     }
 
-    /// As [`CloneDetector::generation`].
+    /// See [`CloneDetector::generation`].
     pub(crate) fn generation(&self, member: MemberId) -> u64 {
         lock(&self.peers).entry(member).or_default().clone_detector.generation()
     }
 
-    /// As [`CloneDetector::on_connect`].
+    /// See [`CloneDetector::on_connect`].
     pub(crate) fn on_connect(&self, member: MemberId, generation: u64, run: u64) -> CloneCheck {
         let mut peers = lock(&self.peers);
         let peer = peers.entry(member).or_default();
@@ -209,7 +213,7 @@ impl PeerProgressStore {
         check
     }
 
-    /// Which run answers at the known address of `member`, if any does.
+    /// Records the run that listens at the known address of `member`, if any.
     pub(crate) fn set_run_at_address(&self, member: MemberId, run: Option<u64>) {
         lock(&self.peers).entry(member).or_default().run_at_address = run;
     }
@@ -222,10 +226,12 @@ impl PeerProgressStore {
 
 impl std::fmt::Debug for PeerProgressStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Notebook").field("directory", &self.directory).finish_non_exhaustive()
+        f.debug_struct("PeerProgressStore")
+            .field("directory", &self.directory)
+            .finish_non_exhaustive()
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("nobody panics with it")
+    mutex.lock().expect("lock poisoned")
 }

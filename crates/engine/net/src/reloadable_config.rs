@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector};
 
-/// The configuration for the next handshake. Clones are the same.
+/// The configuration for the next handshake. Clones share it.
 pub(crate) struct ReloadableConfig<T>(watch::Sender<Arc<T>>);
 
 impl<T> Clone for ReloadableConfig<T> {

@@ -1,13 +1,15 @@
-//! How two members find out whether one of them has gone back in time, or runs twice.
+//! The exchange of progress reports, which detects rolled-back and cloned members.
 //!
-//! A member that keeps notes sets the topic of its hello, or of its welcome, to `REPORTS`. Release 0.1.0 sends
-//! zero there and does not look at it. If both have set it, three frames follow the welcome:
+//! A member that keeps watermarks sets the topic of its hello or welcome to `REPORTS_TOPIC`.
+//! Release 0.1.0 sends zero and ignores the field. If both sides set it, three frames follow the
+//! welcome:
 //!
-//! 1. The callee sends its [`ReportMessage`].
-//! 2. The caller sends its own. It is made after the first has arrived, so no note in the first is newer.
-//! 3. The callee welcomes the caller again, or refuses it.
+//! 1. The listener sends its [`ReportMessage`].
+//! 2. The dialer sends its own. It is created after the first has arrived, so no watermark in the
+//!    first is newer.
+//! 3. The listener welcomes the dialer again, or rejects it.
 //!
-//! From then on the callee sends a statement whenever its notes have changed.
+//! From then on, the listener sends a report whenever its watermarks change.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -25,7 +27,7 @@ use crate::progress_store::PeerProgressStore;
 use crate::report_message::{ReportMessage, expect_frame, invalid};
 use crate::send_queue::BoxedWriter;
 
-/// A member's side of the exchange. Clones are the same.
+/// The local side of the exchange. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct ReportExchange {
     pub(crate) progress_store: Arc<PeerProgressStore>,
@@ -34,7 +36,7 @@ pub(crate) struct ReportExchange {
 }
 
 impl ReportExchange {
-    /// The caller's part, on a connection to `callee`.
+    /// Runs the dialer's side of the exchange.
     pub(crate) async fn run_outbound(
         &self,
         peer: MemberId,
@@ -51,7 +53,8 @@ impl ReportExchange {
         .await
     }
 
-    /// The callee's part, up to the answer that it has to send. Returns whether the caller has a twin.
+    /// Runs the listener's side, except for the final response. Returns whether the peer has a
+    /// clone.
     pub(crate) async fn run_inbound(
         &self,
         peer: MemberId,
@@ -65,7 +68,7 @@ impl ReportExchange {
         let has_clone = match self.progress_store.on_connect(peer, generation, theirs.run) {
             CloneCheck::RejectedClone => return Ok(Err(HandshakeRejection::Cloned(peer))),
             CloneCheck::Superseded => {
-                let reason = format!("another process has just called as member {peer}");
+                let reason = format!("another process has just connected as member {peer}");
                 return Ok(Err(HandshakeRejection::Other(reason)));
             }
             CloneCheck::Unique => false,
@@ -77,7 +80,7 @@ impl ReportExchange {
         Ok(result.and_then(|()| self.check_own_progress(peer, &theirs.report)).map(|()| has_clone))
     }
 
-    /// Takes a statement of the member that answers at the known address of `callee`.
+    /// Handles a report from a peer that was dialed at its known address.
     pub(crate) fn on_report(
         &self,
         peer: MemberId,
@@ -105,18 +108,20 @@ impl ReportExchange {
             )
         });
         if was_sole && result.is_ok() {
-            // The other member is about to learn of more than the copy began with.
+            // Mark the directory as the original before the peer learns of entries that the copy
+            // has added.
             self.progress_store.save();
         }
         if was_last {
-            tracing::info!("no voter remembers more than this copy holds: the member takes part");
+            tracing::info!("all voters confirm that this copy is current: the member takes part");
         }
         result
             .map_err(HandshakeRejection::RolledBack)
             .inspect_err(|rejection| self.on_rejection(rejection))
     }
 
-    /// Ends this member if `refusal` is about it. One peer is enough: a note is evidence, not an opinion.
+    /// Stops this member if `rejection` concerns it. One peer is enough, because a watermark is
+    /// evidence.
     fn on_rejection(&self, rejection: &HandshakeRejection) {
         self.incarnations.record_rejection(rejection);
         let own = self.incarnations.member();
@@ -126,7 +131,8 @@ impl ReportExchange {
             return;
         }
         self.progress_store.with_detector(synod_peer_identity::RollbackDetector::fence);
-        // A twin's directory is as good as the other's, and may be needed in its place.
+        // Do not mark a clone's directory: it is as good as the original, and may be needed in its
+        // place.
         if has_rolled_back {
             self.incarnations.mark_self_replaced();
         }

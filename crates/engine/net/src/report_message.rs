@@ -1,4 +1,4 @@
-//! The frame in which a member sends its [report](crate::report).
+//! The frame of the [report exchange](crate::report_exchange).
 
 use std::io;
 
@@ -11,7 +11,7 @@ use crate::frame::{PeerFrame, PeerFrameKind};
 use crate::frame_reader::PeerFrameReader;
 use crate::send_queue::BoxedWriter;
 
-/// A report, and the process that makes it.
+/// A progress report, with the run id of the process that sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReportMessage {
     pub(crate) run: u64,
@@ -50,14 +50,17 @@ impl Decode for ReportMessage {
     }
 }
 
-/// The payload of the next frame, which must be of this kind.
+/// Returns the payload of the next frame, which must be of this kind.
 pub(crate) async fn expect_frame(
     reader: &mut PeerFrameReader<dial::BoxedReader>,
     kind: PeerFrameKind,
 ) -> io::Result<&[u8]> {
     let (header, payload) = reader.next().await?;
     if header.kind != kind {
-        return Err(invalid(format!("it sent a {:?} in the place of a {kind:?}", header.kind)));
+        return Err(invalid(format!(
+            "received a {:?} frame instead of a {kind:?} frame",
+            header.kind
+        )));
     }
     Ok(&reader.bytes()[payload])
 }

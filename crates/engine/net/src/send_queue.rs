@@ -1,4 +1,4 @@
-//! What waits for a peer, and the way out.
+//! The queue of frames to send to one peer.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -11,20 +11,19 @@ use crate::frame::{PeerFrame, gather};
 
 pub(crate) type BoxedWriter = Box<dyn AsyncWrite + Send + Unpin>;
 
-/// Parts per system call. Linux takes up to 1024; past some dozens nothing is gained.
+/// The most buffers per vectored write. Linux allows 1024, but more than a few dozen gain nothing.
 const IO_SLICES_MAX: usize = 64;
 
-/// Frames in order, and the connection they leave by, if there is one.
+/// Queued frames, and the current connection's write half, if any.
 #[derive(Default)]
 pub(crate) struct PeerSendQueue {
     frames: VecDeque<PeerFrame>,
     bytes: usize,
-    /// How much of the first frame has left.
+    /// The number of bytes already written of the first frame.
     written: usize,
-    /// What has left since the beginning.
     sent_bytes: u64,
     writer: Option<BoxedWriter>,
-    /// The connection takes no more for now: its task waits until it does.
+    /// The connection is not writable, and its task is waiting for it.
     is_blocked: bool,
 }
 
@@ -38,28 +37,27 @@ impl PeerSendQueue {
         self.frames.push_back(frame);
     }
 
-    /// Whether the one who pushed should write too.
+    /// Returns whether the caller of `push` should also write.
     pub(crate) fn is_writable(&self) -> bool {
         self.writer.is_some() && !self.is_blocked
     }
 
-    /// Bytes that wait.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes that have left, over all connections.
+    /// Returns the total bytes written, over all connections.
     pub(crate) fn sent_bytes(&self) -> u64 {
         self.sent_bytes
     }
 
-    /// Leaves the rest to the connection's task.
+    /// Leaves further writing to the connection's task.
     pub(crate) fn block(&mut self) {
         self.is_blocked = true;
     }
 
-    /// A new connection. A frame that was cut off by the end of the last one never arrived there,
-    /// so it leaves again in full; what left before it does not.
+    /// Switches to a new connection. A partly written frame was never delivered, so it is resent in
+    /// full. Earlier frames are not resent.
     pub(crate) fn attach(&mut self, writer: BoxedWriter) {
         self.writer = Some(writer);
         self.written = 0;
@@ -70,14 +68,14 @@ impl PeerSendQueue {
         self.writer = None;
     }
 
-    /// Forgets what waits, and says how many frames that were.
+    /// Drops all queued frames and returns their number.
     pub(crate) fn clear(&mut self) -> usize {
         self.bytes = 0;
         self.written = 0;
         std::mem::take(&mut self.frames).len()
     }
 
-    /// Writes until nothing is left or the connection takes no more.
+    /// Writes until the queue is empty or the connection would block.
     pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.is_blocked = true;
         while !self.frames.is_empty() {
@@ -91,7 +89,7 @@ impl PeerSendQueue {
             self.advance(written);
         }
         if let Some(writer) = &mut self.writer {
-            // TLS keeps what the socket did not take.
+            // TLS buffers the bytes that the socket did not accept.
             ready!(Pin::new(writer).poll_flush(cx))?;
         }
         self.is_blocked = false;

@@ -31,60 +31,59 @@ use crate::reloadable_config::ReloadableConfig;
 use crate::report_exchange::ReportExchange;
 use crate::{PeerSecurity, TransportOptions, duplicate_check};
 
-/// Tasks are dropped where they stand, so this is only for one that is just running.
+/// Cancelled tasks are dropped at once, so this only covers a task that is being polled.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a transport could not start.
+/// An error from starting a transport.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransportBindError {
-    /// The certificate is not usable, or another member's.
+    /// The certificate is invalid or belongs to another member.
     #[error("the member's certificate can't be used")]
     Certificate(#[source] synod_crypto::Error),
     /// Another process has a copy of the data directory, and runs as this member.
     #[error(
-        "this member runs already and answers at {0}: the data directory is a copy of its; to run a new member \
+        "this member runs already at {0}: this data directory is a copy; to run a new member \
          here, empty the directory and start {JOIN_HINT}"
     )]
     AlreadyRunning(String),
-    /// Whom the member has met can't be read or written in its data directory.
-    #[error("the member can't meet the others")]
+    /// The incarnations file cannot be read or written, or marks this member as excluded.
+    #[error("the member cannot connect to its peers")]
     Incarnations(#[source] io::Error),
-    /// The address can't be listened on.
     #[error("can't listen for peers on {address}")]
     Listen {
         address: SocketAddr,
         #[source]
         source: io::Error,
     },
-    /// Anyone who reaches the address could speak for a member.
-    #[error("peers on {0} need certificates: only loopback addresses go without")]
+    /// Without certificates, any host that reaches the address could impersonate a member.
+    #[error("peers on {0} need certificates: they are optional only on loopback addresses")]
     InsecureAddress(SocketAddr),
     /// The certificate is another member's.
     #[error("the certificate is not that of this member")]
     WrongCertificate,
 }
 
-/// Why a question has no answer.
+/// The reason why a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerRequestError {
-    /// The member was asked and has none.
-    #[error("the member does not answer this now")]
+    /// The member received the request and declined it.
+    #[error("the member declined the request")]
     Declined,
-    /// There was or is no connection. Whether the question arrived is unknown.
+    /// The connection failed or closed. The request may have been delivered.
     #[error("the connection to the member was lost")]
     ConnectionLost,
-    /// Nothing came in time. Whether the question arrived is unknown.
-    #[error("the member did not answer in time")]
+    /// The request may have been delivered.
+    #[error("the member did not respond in time")]
     TimedOut,
-    /// It was not sent: the member is no peer, or too much waits for it.
-    #[error("the question could not be sent")]
+    /// The member is not a known peer, or its send queue is full.
+    #[error("the request could not be sent")]
     NotSent,
 }
 
-/// Connections to and from all peers. Dropping it ends them and waits for its thread, which must
-/// not be the one that drops it.
+/// The connections to and from all peers. Dropping it closes them and joins the transport's thread,
+/// so it must not be dropped on that thread.
 #[derive(Debug)]
 pub struct PeerTransport {
     handle: TransportHandle,
@@ -92,21 +91,21 @@ pub struct PeerTransport {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Sends to peers. Clones are the same transport.
+/// A cloneable handle that sends to peers.
 #[derive(Clone)]
 pub struct TransportHandle(Arc<TransportState>);
 
 struct TransportState {
     options: TransportOptions,
-    /// Members with pinned keys have none: what a peer says of one could be a lie.
+    /// `None` under pinned keys, where a peer's claim about an incarnation cannot be trusted.
     incarnations: Option<Arc<IncarnationStore>>,
-    /// It may hold a handle, and so this.
+    /// Weak, because the handler may own a handle, which would form a cycle.
     handler: Weak<dyn PeerHandler>,
     report_exchange: Option<ReportExchange>,
     connections: ActiveConnections,
     foreign_members: Arc<ForeignMembers>,
     outbound_auth: OutboundAuth,
-    /// What the listener shows and trusts, where members have certificates.
+    /// The listener's TLS configuration, if members use certificates.
     server_tls: Option<ReloadableConfig<ServerConfig>>,
     runtime: runtime::Handle,
     tasks: Tasks,
@@ -126,13 +125,13 @@ impl Drop for PeerTask {
 }
 
 impl PeerTransport {
-    /// Listens, and starts the thread on which everything that arrives is handed to `handler`.
+    /// Binds the listener, and starts the thread that passes inbound traffic to `handler`.
     ///
-    /// One thread serves all connections: they cost it little, and it shares no queue with tasks
-    /// that may keep a heartbeat waiting.
+    /// One dedicated thread serves all connections. They are cheap, and no unrelated task can delay
+    /// a heartbeat there.
     ///
     /// # Errors
-    /// When the address is taken, or too open for the security asked for.
+    /// Fails if the address is in use, or is not allowed with the configured security.
     pub fn bind(
         options: TransportOptions,
         handler: impl PeerHandler,
@@ -199,8 +198,10 @@ impl PeerTransport {
         };
         let thread = std::thread::Builder::new().name("synod-net".into()).spawn(run);
         let thread = thread.map_err(listen_error)?;
-        let runtime =
-            start.recv().expect("the thread says how it started").map_err(listen_error)?;
+        let runtime = start
+            .recv()
+            .expect("the transport thread reports its startup result")
+            .map_err(listen_error)?;
         let peers = RwLock::default();
         let handler = weak;
         let shared = TransportState {
@@ -221,13 +222,12 @@ impl PeerTransport {
         Ok(Self { handle, address, thread: Some(thread) })
     }
 
-    /// Where it listens.
+    /// Returns the listener's address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The way to send.
     #[must_use]
     pub fn handle(&self) -> TransportHandle {
         self.handle.clone()
@@ -247,8 +247,8 @@ impl Drop for PeerTransport {
     }
 }
 
-/// The transport's thread. The runtime lives and ends here, since the one who binds or drops the
-/// transport may be a task of another.
+/// Runs the transport's thread. The runtime is created and dropped here, because the transport's
+/// owner may be inside another runtime.
 fn serve(
     listener: TcpListener,
     acceptor: Arc<PeerAcceptor>,
@@ -262,7 +262,7 @@ fn serve(
         let front = PeerFront { acceptor, tasks: tasks.clone() };
         let entry =
             FrontServer::new("peers", [listener], &ConnectionLimit::new(CONNECTIONS_MAX), front);
-        // The member tells itself who is connected.
+        // These metrics are discarded, because the member reports its peer connections itself.
         entry.start(&ConnectionMetrics::default(), tasks);
         drop(entered);
         Ok(runtime)
@@ -274,10 +274,10 @@ fn serve(
     let _ = started.send(Ok(runtime.handle().clone()));
     synod_task::block_on(&runtime, async {
         tasks.cancelled().await;
-        // Those that outlive it are logged, and end with the runtime.
+        // Tasks that miss the timeout are logged, and dropped with the runtime.
         let _ = tasks.shutdown(SHUTDOWN_TIMEOUT).await;
     });
-    // Where a peer's name is being looked up, the system may take minutes.
+    // Do not wait for a DNS lookup, which can take minutes.
     runtime.shutdown_background();
 }
 
@@ -318,11 +318,11 @@ fn build_auth(
 }
 
 impl TransportHandle {
-    /// Who the peers are, with the addresses to try in turn (`host:port`). Connections to peers
-    /// that stay as they were go on.
+    /// Sets the peers, each with the addresses (`host:port`) to try in turn. Unchanged peers keep
+    /// their connections.
     pub fn set_peers(&self, peers: impl IntoIterator<Item = (MemberId, Vec<String>)>) {
         let shared = &self.0;
-        let mut old = self.0.peers.write().expect("nobody panics with it");
+        let mut old = self.0.peers.write().expect("lock poisoned");
         let mut new = BTreeMap::new();
         for (member, addresses) in peers {
             if member == shared.options.identity.member || addresses.is_empty() {
@@ -335,11 +335,12 @@ impl TransportHandle {
         *old = new;
     }
 
-    /// Shows and trusts other certificates from the next handshake on. Open connections go on. Security of another
-    /// kind than the transport's changes nothing.
+    /// Replaces the certificates for new handshakes. Open connections are unaffected. Does nothing
+    /// if `security` is of another kind than the current one.
     ///
     /// # Errors
-    /// When the certificate is not usable, or another member's. The old one stays then.
+    /// Fails if the certificate is invalid or belongs to another member. The old one then stays in
+    /// use.
     pub fn renew(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
         let (inbound_auth, outbound_auth) =
             build_auth(&TransportOptions { security, ..self.0.options.clone() })?;
@@ -355,27 +356,27 @@ impl TransportHandle {
         Ok(())
     }
 
-    /// Replaces all pins of [`PeerSecurity::PinnedKeys`]; under any other security it does nothing.
+    /// Replaces all pins under [`PeerSecurity::PinnedKeys`], and does nothing otherwise.
     ///
-    /// A member whose pin changes or goes loses its connections in both directions, and what waits for it is
-    /// dropped. Messages that are being read from it at this moment may still be handed over. Other
-    /// connections go on.
+    /// A member whose pin is changed or removed loses its connections in both directions, and its
+    /// send queue. Messages that are being read from it may still be delivered. Other connections
+    /// are unaffected.
     pub fn set_pins(&self, pins: impl IntoIterator<Item = (MemberId, PublicKey)>) {
         let pins: BTreeMap<_, _> = pins.into_iter().collect();
         self.0.change_pins(|old| *old = pins);
     }
 
-    /// Replaces this member's own key of [`PeerSecurity::PinnedKeys`]; under any other security it does nothing.
+    /// Replaces this member's key under [`PeerSecurity::PinnedKeys`], and does nothing otherwise.
     ///
-    /// New connections show the new key. The open ones go on until each peer changes its pin.
+    /// New connections use the new key. Open ones continue until the peer changes its pin.
     pub fn set_key(&self, key: &SigningKey) {
         if let OutboundAuth::PinnedKeys(keyring) = &self.0.outbound_auth {
             keyring.set_key(key);
         }
     }
 
-    /// Talks no more to these members, who were removed. Each that asks why is told so. That is remembered in
-    /// the data directory. Under [`PeerSecurity::PinnedKeys`] they only lose their pins.
+    /// Disconnects removed members and rejects them from now on, also after a restart. Under
+    /// [`PeerSecurity::PinnedKeys`], only removes their pins.
     pub fn remove(&self, members: &BTreeSet<MemberId>) {
         let Some(incarnations) = &self.0.incarnations else {
             return self.0.change_pins(|pins| pins.retain(|member, _| !members.contains(member)));
@@ -384,32 +385,35 @@ impl TransportHandle {
         if let Some(report_exchange) = &self.0.report_exchange {
             report_exchange.progress_store.with_detector(|detector| detector.remove(members));
         }
-        // It connects again, and then it hears why.
-        let mut connections = self.0.connections.lock().expect("nobody panics with it");
+        // A removed member then reconnects, and learns the reason from the rejection.
+        let mut connections = self.0.connections.lock().expect("lock poisoned");
         connections.retain(|member, _| !members.contains(member));
     }
 
-    /// Whether this member has to believe those who say that it is none any more, standing so: then why, in
-    /// words that say what to do. Its data directory can't be opened again. Under [`PeerSecurity::PinnedKeys`] it
-    /// believes nobody.
+    /// Returns a message for the operator if the peers' reports prove that this member is excluded.
+    /// Its data directory then never opens again. Always returns `None` under
+    /// [`PeerSecurity::PinnedKeys`].
     #[must_use]
     pub fn check_exclusion(&self, local: &LocalMembership<'_>) -> Option<String> {
         self.0.incarnations.as_ref()?.check_exclusion(local).map(|rejection| rejection.to_string())
     }
 
-    /// Sends `frame` to the group's replica on `to`. Never waits: when too much waits for `to`, or
-    /// it is no peer, the frame is dropped, and this says so. A frame that was taken may still be
-    /// lost with the connection; what arrives, arrives once and in order.
+    /// Sends `frame` to the group's replica on `to`, without blocking. Drops the frame and returns
+    /// `false` if `to` is unknown or its queue is full.
+    ///
+    /// A queued frame can still be lost with its connection. Frames arrive in order and at most
+    /// once.
     pub fn send(&self, to: MemberId, group: GroupId, mut frame: PeerFrame) -> bool {
         frame.seal(PeerFrameKind::Message, 0, group);
         self.0.peer(to).is_some_and(|peer| peer.send(frame))
     }
 
-    /// Asks `to` something small and waits for the answer until `deadline` has passed. Needs a
-    /// tokio runtime, any. Cancel safe: the question is forgotten.
+    /// Sends a small request to `to`, and waits up to `timeout` for the response. Works on any
+    /// tokio runtime. Cancel safe.
     ///
     /// # Errors
-    /// When there is no answer; each says whether the question may have arrived.
+    /// Fails if there is no response. The variant indicates whether the request may have been
+    /// delivered.
     pub async fn request(
         &self,
         to: MemberId,
@@ -426,7 +430,7 @@ impl TransportHandle {
         }
     }
 
-    /// The voters that this member waits for, because its directory is a copy.
+    /// Returns the voters that this member waits for, because its directory is a copy.
     #[must_use]
     pub fn pending_voters(&self) -> Vec<MemberId> {
         let progress_store =
@@ -437,34 +441,37 @@ impl TransportHandle {
         pending.into_iter().flatten().collect()
     }
 
-    /// Returns the peers that were refused because their directories are old copies or were emptied.
+    /// Returns the peers that were rejected because their directories are old copies or were
+    /// emptied.
     #[must_use]
     pub fn rejected_peers(&self) -> Vec<MemberId> {
         self.0.incarnations.iter().flat_map(|known| known.rejected().clone()).collect()
     }
 
-    /// The hosts from which members of other clusters have called lately.
+    /// Returns the hosts from which members of other clusters have recently connected.
     #[must_use]
     pub fn foreign_hosts(&self) -> Vec<IpAddr> {
         self.0.foreign_members.hosts()
     }
 
-    /// How each peer stands, by id.
+    /// Returns the status of each peer, sorted by id.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerStatus> {
-        let peers = self.0.peers.read().expect("nobody panics with it");
+        let peers = self.0.peers.read().expect("lock poisoned");
         peers.values().map(|entry| entry.peer.status()).collect()
     }
 }
 
 impl std::fmt::Debug for TransportHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Handle").field("identity", &self.0.options.identity).finish_non_exhaustive()
+        f.debug_struct("TransportHandle")
+            .field("identity", &self.0.options.identity)
+            .finish_non_exhaustive()
     }
 }
 
 impl TransportState {
-    /// Marks a directory that has no mark yet, and starts what looks after the notebook.
+    /// Writes the directory's fingerprint if it is missing, and starts the progress store's tasks.
     fn start_progress_tracking(&self) {
         let Some(ReportExchange { progress_store, incarnations, .. }) = &self.report_exchange
         else {
@@ -479,15 +486,15 @@ impl TransportState {
     }
 
     fn peer(&self, member: MemberId) -> Option<Arc<OutboundPeer>> {
-        let peers = self.peers.read().expect("nobody panics with it");
+        let peers = self.peers.read().expect("lock poisoned");
         peers.get(&member).map(|entry| entry.peer.clone())
     }
 
-    /// Starts anew with each peer whose pin is another after `change`.
+    /// Applies `change`, and reconnects to each peer whose pin has changed.
     fn change_pins(&self, change: impl FnOnce(&mut BTreeMap<MemberId, PublicKey>)) {
         let OutboundAuth::PinnedKeys(keyring) = &self.outbound_auth else { return };
-        // Held throughout, so that nothing sent from here on leaves by a connection to an old key.
-        let mut peers = self.peers.write().expect("nobody panics with it");
+        // Hold the lock throughout, so that no new frame is sent on a connection with an old key.
+        let mut peers = self.peers.write().expect("lock poisoned");
         for member in keyring.change_pins(change) {
             if let Some(entry) = peers.get_mut(&member) {
                 *entry = self.connect(member, entry.peer.addresses.clone());

@@ -1,7 +1,8 @@
-//! The notes on the members, in the data directory.
+//! Stores the members' watermarks in the data directory.
 //!
-//! They change several times a second, so they are overwritten in place: that takes one sync, and no new space on
-//! a full disk. Two slots take turns, each with a checksum. Notes only rise, so whatever slot is intact is true.
+//! Watermarks change several times a second, so the file is overwritten in place. That takes one
+//! sync, and no new space on a full disk. Writes alternate between two checksummed slots.
+//! Watermarks only rise, so any intact slot is a valid lower bound.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,7 +15,7 @@ use synod_peer_identity::MemberProgress;
 const FILE_NAME: &str = "notes";
 const SLOT_BYTES: usize = 4096;
 
-/// A note takes 32 bytes, and so do checksum and count together at most.
+/// A watermark takes 32 bytes. Another 32 are reserved for the checksum and the count.
 const WATERMARKS_MAX: usize = SLOT_BYTES / 32 - 1;
 
 /// Seeds the checksum: a slot of another version is not read.
@@ -30,11 +31,12 @@ pub(crate) struct WatermarkFile {
 }
 
 impl WatermarkFile {
-    /// The file, and the notes of both slots. Notes that are lost come back from the other members.
+    /// Returns the file and the watermarks of both slots. Errors are only logged, because peers
+    /// resend lost watermarks.
     pub(crate) fn open(directory: &Path) -> (Self, Watermarks) {
         let bytes = fs::read(directory.join(FILE_NAME)).unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(%error, "the notes on the other members can't be read");
+                tracing::warn!(%error, "failed to read the other members' saved progress");
             }
             Vec::new()
         });
@@ -42,7 +44,7 @@ impl WatermarkFile {
         (Self { directory: directory.to_owned(), written: Vec::new(), writes: 0 }, watermarks)
     }
 
-    /// Makes `notes` durable, unless they are.
+    /// Writes `watermarks` durably, unless they are unchanged.
     pub(crate) fn write(&mut self, mut watermarks: Watermarks) -> io::Result<()> {
         watermarks.truncate(WATERMARKS_MAX);
         if watermarks == self.written {

@@ -1,4 +1,4 @@
-//! Members that know each other by pinned keys, over real sockets on the loopback.
+//! Tests the transport with pinned keys, over loopback sockets.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -20,10 +20,10 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-/// Long enough for a busy machine; what is awaited with it comes at once otherwise.
+/// Generous, for busy machines. Passing tests do not wait this long.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Questions about this wait for the test; others are answered with the asker's id.
+/// Requests with this topic are passed to the test. All others get the sender's id as the response.
 const HELD_TOPIC: u16 = 9;
 
 /// The kinds of frames.
@@ -39,7 +39,7 @@ fn key(seed: u8) -> SigningKey {
     SigningKey::from_seed([seed; 32])
 }
 
-/// Members and the seeds of their keys.
+/// Builds pins from pairs of member id and key seed.
 fn pins(seeds: &[(u8, u8)]) -> Vec<(MemberId, PublicKey)> {
     seeds.iter().map(|(member, seed)| (id(*member), key(*seed).public_key())).collect()
 }
@@ -79,7 +79,7 @@ struct KeyedPeer {
     saw_exclusion_report: Arc<AtomicBool>,
 }
 
-/// Members 1 to 3 are pinned to the keys with those seeds.
+/// Returns options that use the key `seed`, and pin members 1 to 3 to the seeds 1 to 3.
 fn options(member: u8, seed: u8) -> TransportOptions {
     let pins = pins(&[(1, 1), (2, 2), (3, 3)]).into_iter().collect();
     let identity = MemberIdentity { cluster: ClusterId::new(1), member: id(member) };
@@ -120,13 +120,14 @@ impl KeyedPeer {
         self.handle.send(id(to), GroupId::new(1), frame)
     }
 
-    /// For whom `to` takes this member.
+    /// Returns the id under which `to` has authenticated this member.
     async fn id_seen_by(&self, to: u8) -> Result<u8, PeerRequestError> {
         Ok(self.handle.request(id(to), 0, b"", TIMEOUT).await?[0])
     }
 
-    /// A connection to this member, which is member 1, from one that holds the key `seed` and claims to be `member`, and whether
-    /// it was welcomed. The hello says that this member was met with another data directory.
+    /// Connects to this member, which must be member 1, as `member` with the key `seed`. Returns
+    /// the stream and whether it was accepted. The hello claims a different incarnation for
+    /// member 1.
     async fn connect_as(&self, member: u8, seed: u8) -> (client::TlsStream<TcpStream>, bool) {
         let stream = TcpStream::connect(self.address()).await.unwrap();
         let tls = TlsConnector::from(key_client(&key(seed)));
@@ -155,7 +156,7 @@ async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
     payload
 }
 
-/// Takes a connection as the holder of the key `seed`, and gives `answer` to its hello.
+/// Accepts a connection with the key `seed`, and sends `response` to its hello.
 async fn accept_with(
     listener: &TcpListener,
     seed: u8,
@@ -173,7 +174,7 @@ fn welcome() -> Vec<u8> {
 }
 
 async fn with_timeout<T>(step: impl Future<Output = T>) -> T {
-    timeout(TIMEOUT, step).await.expect("it happens in time")
+    timeout(TIMEOUT, step).await.expect("timed out")
 }
 
 async fn assert_closed(mut stream: impl AsyncRead + Unpin) {
@@ -186,7 +187,7 @@ async fn delivers_messages_with_pinned_keys() {
     one.set_peer(2, two.address());
     two.set_peer(1, one.address());
     assert_eq!((one.id_seen_by(2).await, two.id_seen_by(1).await), (Ok(1), Ok(2)));
-    assert!(!one.send(2, &vec![7; 15 << 20]), "the peer would end the connection over it");
+    assert!(!one.send(2, &vec![7; 15 << 20]), "an oversized frame must not be sent");
     let long = vec![7; 9 << 20];
     assert!(one.send(2, &long));
     assert!(with_timeout(two.messages.recv()).await == Some((id(1), long)));
@@ -255,7 +256,7 @@ async fn ignores_exclusion_claims() {
     for replaced_or_removed in [2_u8, 3] {
         accept_with(&listener, 2, &encode_to_vec(&(replaced_or_removed, id(1)))).await;
     }
-    // The next attempt shows that both answers were read.
+    // The next attempt shows that both rejections were read.
     accept_with(&listener, 2, &welcome()).await;
     assert!(!one.saw_exclusion_report.load(Ordering::SeqCst));
 }

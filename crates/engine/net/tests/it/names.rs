@@ -1,6 +1,6 @@
-//! Names that are looked up in vain, and such that lead nowhere at first.
+//! Tests DNS lookups that hang, and names whose first address is unreachable.
 //!
-//! Only these tests see them: each runs itself once more, in namespaces of its own.
+//! Each test re-executes itself in private mount and network namespaces.
 
 use std::io::Write;
 use std::net::UdpSocket;
@@ -16,14 +16,14 @@ use synod_net::{
     TransportOptions,
 };
 
-/// Where the settings of the system's resolver are, within the namespaces.
+/// Holds the directory of the resolver's configuration inside the namespaces.
 const RESOLVER_DIR_ENV: &str = "SYNOD_TEST_RESOLVER";
 
-/// The resolver waits so long for an answer, and a member for less than half of that.
+/// The resolver times out after 30 seconds. A member must give up in less than half of that.
 const RESOLV_CONF: &str = "nameserver 127.0.0.1\noptions timeout:30 attempts:1\n";
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What has an IPv6 address is tried there first. What is sent there gets lost.
+/// The IPv6 address is tried first, and drops all packets.
 const HOSTS: &str = "fd00::2 two.test\n127.0.0.1 two.test\n";
 
 const SETUP_SCRIPT: &str = r#"
@@ -33,7 +33,7 @@ const SETUP_SCRIPT: &str = r#"
     mount --bind "$SYNOD_TEST_RESOLVER/resolv.conf" /etc/resolv.conf &&
     mount --bind "$SYNOD_TEST_RESOLVER/hosts" /etc/hosts && exec "$0" "$@""#;
 
-/// Runs the test of this name in the namespaces.
+/// Re-executes `test` in the namespaces, where it runs `body`.
 fn in_namespaces(test: &str, body: fn()) {
     if std::env::var_os(RESOLVER_DIR_ENV).is_some() {
         return body();
@@ -49,7 +49,7 @@ fn in_namespaces(test: &str, body: fn()) {
         command.args(arguments).env(RESOLVER_DIR_ENV, settings.path()).stdin(Stdio::null()).output()
     };
     if !unshare(Path::new("true"), &[]).is_ok_and(|probe| probe.status.success()) {
-        // Not by a macro, whose words are kept back when a test passes.
+        // Bypass `eprintln!`, whose output is captured when a test passes.
         return std::io::stderr()
             .write_all(b"\nSKIPPED: no namespaces can be made here\n\n")
             .unwrap();
@@ -78,7 +78,7 @@ fn options(member: u64) -> TransportOptions {
 
 #[test]
 fn starts_and_stops_while_dns_hangs() {
-    in_namespaces("names::a_member_starts_and_stops_while_no_name_is_answered", || {
+    in_namespaces("names::starts_and_stops_while_dns_hangs", || {
         let server = UdpSocket::bind("127.0.0.1:53").unwrap();
         let mut options = options(1);
         options.own_addresses = vec!["own.test:1".to_owned()];
@@ -98,20 +98,17 @@ fn starts_and_stops_while_dns_hangs() {
 
 #[test]
 fn falls_back_to_next_address() {
-    in_namespaces(
-        "names::a_peer_is_reached_although_the_first_address_of_its_name_is_dead",
-        || {
-            let (sender, received) = channel();
-            let two = PeerTransport::bind(options(2), SenderRecorder(sender)).unwrap();
-            let one = PeerTransport::bind(options(1), SenderRecorder(channel().0)).unwrap();
-            let name = format!("two.test:{}", two.address().port());
-            one.handle().set_peers([(MemberId::new(2), vec![name])]);
-            let started = Instant::now();
-            // What is sent without a connection is lost.
-            while received.recv_timeout(Duration::from_millis(50)).is_err() {
-                assert!(started.elapsed() < 2 * TIMEOUT, "{:?}", one.handle().peers());
-                one.handle().send(MemberId::new(2), GroupId::new(1), PeerFrame::from_value(&1_u8));
-            }
-        },
-    );
+    in_namespaces("names::falls_back_to_next_address", || {
+        let (sender, received) = channel();
+        let two = PeerTransport::bind(options(2), SenderRecorder(sender)).unwrap();
+        let one = PeerTransport::bind(options(1), SenderRecorder(channel().0)).unwrap();
+        let name = format!("two.test:{}", two.address().port());
+        one.handle().set_peers([(MemberId::new(2), vec![name])]);
+        let started = Instant::now();
+        // Keep sending, because frames are lost until a connection exists.
+        while received.recv_timeout(Duration::from_millis(50)).is_err() {
+            assert!(started.elapsed() < 2 * TIMEOUT, "{:?}", one.handle().peers());
+            one.handle().send(MemberId::new(2), GroupId::new(1), PeerFrame::from_value(&1_u8));
+        }
+    });
 }

@@ -1,4 +1,4 @@
-//! Members over real sockets on the loopback, and what may stand between them.
+//! Tests the transport over loopback sockets, including network faults and rejected peers.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -17,10 +17,9 @@ use synod_net::{
     request_as_non_member,
 };
 
-/// Long enough for a busy machine; what is awaited with it comes at once otherwise.
+/// Generous, for busy machines. Passing tests do not wait this long.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const GROUP: GroupId = GroupId::new(1);
-/// Questions about this have no answer.
 const DECLINED_TOPIC: u16 = 9;
 
 type ReceivedMessage = (MemberId, Vec<u8>);
@@ -99,8 +98,8 @@ impl TestPeer {
     }
 }
 
-/// Passes connections on to `target`, each until so many bytes went that way: then the n-th is cut
-/// or, if `stall`, left open and not read any more.
+/// Proxies connections to `target`. After `bytes(n)` bytes, the n-th connection is closed or, with
+/// `stall`, left open but no longer read.
 fn proxy(target: SocketAddr, bytes: fn(usize) -> usize, stall: bool) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -129,7 +128,7 @@ fn delivers_in_order_with_and_without_tls() {
         [(plain(1, 1), plain(1, 2)), (certified(&authority, 1), certified(&authority, 2))]
     {
         one.set_peers(&[two.endpoint()]);
-        // Of every length, some beyond the buffer and with shared parts.
+        // Vary the length. Some messages exceed the read buffer and use shared parts.
         let sent = |n: u32| vec![n as u8; if n.is_multiple_of(50) { 300_000 } else { n as usize }];
         for n in 0..200 {
             let mut frame = PeerFrame::from_value(&n);
@@ -172,7 +171,7 @@ fn stalled_peer_has_bounded_queue_and_blocks_no_other() {
     (options.queue_bytes_max, options.queue_frames_max) = (4 << 20, 100);
     let (one, two, three) = (start(options), plain(1, 2), plain(1, 3));
     one.set_peers(&[(two.id, proxy(two.transport.address(), |_| 1000, true)), three.endpoint()]);
-    // The bound in bytes, once the sockets are full.
+    // Hit the byte limit, after the socket buffers have filled.
     while one.send(two.id, &[0; 100_000]) {}
     let status = |member| {
         let peers = one.transport.handle().peers();
@@ -180,9 +179,9 @@ fn stalled_peer_has_bounded_queue_and_blocks_no_other() {
     };
     assert!(status(two.id).dropped > 0);
     assert!(status(two.id).queued_bytes <= 4 << 20);
-    // The bound in frames.
+    // Hit the frame limit.
     let small = (0..200).filter(|_| one.send(two.id, b"small")).count();
-    assert!(small <= 100, "{small} small ones were taken");
+    assert!(small <= 100, "{small} small frames were queued");
     assert!(one.send(three.id, b"still here"));
     assert_eq!(three.receive(), (one.id, b"still here".to_vec()));
     assert_eq!(status(three.id).dropped, 0);
@@ -195,7 +194,7 @@ async fn rejects_wrong_cluster_member_or_authority() {
     assert_eq!(one.request(foreign.id, 1).await, Err(PeerRequestError::ConnectionLost));
     assert_eq!(one.request(MemberId::new(3), 1).await, Err(PeerRequestError::ConnectionLost));
     assert_eq!(one.request(MemberId::new(4), 1).await, Err(PeerRequestError::NotSent));
-    // The same cluster by name, under an authority of its own.
+    // The same cluster id, but a different authority.
     let authority = || ClusterCa::create(ClusterId::new(1)).unwrap();
     let ours = authority();
     let (one, two, forged) = (certified(&ours, 1), certified(&ours, 2), certified(&authority(), 2));
@@ -205,12 +204,12 @@ async fn rejects_wrong_cluster_member_or_authority() {
     assert_eq!(forged.request(one.id, 1).await, Err(PeerRequestError::ConnectionLost));
     one.set_peers(&[two.endpoint()]);
     assert_eq!(one.request(two.id, 1).await.unwrap(), b"\x01?");
-    // A member that is not the one meant, though its certificate is good.
+    // A valid certificate, but of the wrong member.
     one.set_peers(&[(MemberId::new(3), two.transport.address())]);
     assert_eq!(one.request(MemberId::new(3), 1).await, Err(PeerRequestError::ConnectionLost));
 }
 
-/// It does not know any more for whom it has voted, and what it said was safe.
+/// Such a member has lost its votes and acknowledged entries.
 #[tokio::test]
 async fn rejects_member_with_lost_directory() {
     let directory = tempfile::tempdir().unwrap();
@@ -231,17 +230,17 @@ async fn rejects_member_with_lost_directory() {
     replaced.set_peers(&[one.endpoint()]);
     assert_eq!(replaced.request(one.id, 1).await, Err(PeerRequestError::ConnectionLost));
     drop(one);
-    // The first two know each other still, also where the other one did not connect before.
+    // The original directories still accept each other, even in the direction not used before.
     let (one, two) = (start(1, "one"), start(2, "two"));
     two.set_peers(&[one.endpoint()]);
     two.request(one.id, 1).await.unwrap();
-    // Those that were refused have met nobody: members that all begin anew get along.
+    // A rejected member has recorded no peer, so members that all start empty accept each other.
     let replaced_too = start(1, "one-replaced");
     replaced.set_peers(&[replaced_too.endpoint()]);
     replaced.request(replaced_too.id, 1).await.unwrap();
 }
 
-/// Has an error of its own where it is to look into what others say.
+/// Panics on an exclusion report.
 struct PanickingHandler;
 
 impl PeerHandler for PanickingHandler {
@@ -249,7 +248,7 @@ impl PeerHandler for PanickingHandler {
     fn on_request(&self, _: PeerRequest) {}
 
     fn on_exclusion_report(&self) {
-        panic!("nobody has thought of this");
+        panic!("handler bug");
     }
 }
 
@@ -259,12 +258,12 @@ async fn reports_task_panic_to_owner() {
     let (id, tasks) = (options.identity.member, options.tasks.clone());
     let transport = PeerTransport::bind(options, PanickingHandler).unwrap();
     let other = plain(1, 2);
-    // Which has the one ask why, each time that it connects.
+    // Every connection attempt now causes an exclusion report.
     other.transport.handle().remove(&BTreeSet::from([id]));
     let (peer, address) = other.endpoint();
     transport.handle().set_peers([(peer, vec![address.to_string()])]);
-    let failure = tokio::time::timeout(TIMEOUT, tasks.failed()).await.expect("it is told");
-    assert_eq!(failure.to_string(), "task peer failed: panicked: nobody has thought of this");
+    let failure = tokio::time::timeout(TIMEOUT, tasks.failed()).await.expect("failure is reported");
+    assert_eq!(failure.to_string(), "task peer failed: panicked: handler bug");
 }
 
 #[tokio::test]
@@ -275,7 +274,7 @@ async fn host_certificates_require_trusted_authority() {
     ours.save(&path("ca".into())).unwrap();
     let credentials = |authority: &ClusterCa, member: u64, host: &str| {
         let (key, file) = (MemberKey::create().unwrap(), path(member.to_string()));
-        // What it says of the member is not looked at.
+        // The member id in a host certificate is ignored.
         let unused_id = MemberId::new(99);
         let issued = authority.issue(unused_id, &key.request().unwrap(), &[host.into()]).unwrap();
         key.with_certificates(issued).unwrap().save(&file).unwrap();
@@ -292,7 +291,7 @@ async fn host_certificates_require_trusted_authority() {
     assert_eq!(one.request(two.id, 1).await.unwrap(), b"\x01?");
     assert_eq!(one.request(moved.id, 1).await, Err(PeerRequestError::ConnectionLost));
     assert_eq!(one.request(foreign.id, 1).await, Err(PeerRequestError::ConnectionLost));
-    // Only who is connected to is at the host that was meant.
+    // Only the listener's certificate must match its host.
     moved.set_peers(&[one.endpoint()]);
     assert_eq!(moved.request(one.id, 1).await.unwrap(), b"\x03?");
     foreign.set_peers(&[one.endpoint()]);
@@ -305,7 +304,7 @@ async fn host_certificates_require_trusted_authority() {
     let untrusted = JoinSecurity::HostCertificates(credentials(&theirs, 6, "127.0.0.1"));
     assert!(matches!(request(untrusted).await, Err(JoinRequestError::Connect { .. })));
     let result = request(JoinSecurity::None).await.unwrap_err();
-    assert!(result.to_string().contains("has to show its certificate"), "{result}");
+    assert!(result.to_string().contains("must present its certificate"), "{result}");
 }
 
 #[tokio::test]
@@ -321,24 +320,24 @@ async fn join_trusts_only_token_authority() {
     assert_eq!(request(&ours, 1).await.unwrap(), b"\0?");
     assert!(matches!(request(&ours, DECLINED_TOPIC).await, Err(JoinRequestError::Declined(_))));
     assert!(matches!(request(&theirs, 1).await, Err(JoinRequestError::Connect { .. })));
-    // Who has no token speaks in the clear, and hears in the clear what it needs.
+    // Without a token the request is in plaintext, and so is the rejection that explains the fix.
     let result =
         request_as_non_member(&address, JoinSecurity::LoopbackOnly, 1, b"?", TIMEOUT).await;
     let result = result.unwrap_err();
     assert!(matches!(result, JoinRequestError::Rejected { .. }), "{result:?}");
     assert!(result.to_string().contains("`synod member invite`"), "{result}");
-    // A member that does the same is no better off.
+    // A member that connects in plaintext is rejected too.
     let two = plain(1, 2);
     two.set_peers(&[member.endpoint()]);
     assert_eq!(two.request(member.id, 1).await, Err(PeerRequestError::ConnectionLost));
 }
 
-/// Clients have an address of their own, which is easily taken for that of the members.
+/// The client address is easily mistaken for the peer address.
 #[tokio::test]
 async fn join_detects_wrong_protocol() {
     let authority = ClusterCa::create(ClusterId::new(1)).unwrap();
     let trust = JoinSecurity::Trust(ClusterTrust::Digest(authority.digest()));
-    // What servers of HTTP and of TLS answer to what they do not understand.
+    // The responses of an HTTP server and a TLS server to invalid input.
     for response in [&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], b"\x15\x03\x03\0\x02\x02\x32"] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -352,14 +351,14 @@ async fn join_detects_wrong_protocol() {
         let request = |security| request_as_non_member(&address, security, 1, b"?", TIMEOUT);
         let result = request(JoinSecurity::LoopbackOnly).await;
         assert!(matches!(result, Err(JoinRequestError::WrongProtocol(_))), "{result:?}");
-        // An alert is an answer that TLS understands.
+        // For a TLS client, an alert is a valid message.
         let result = request(trust.clone()).await;
         let is_wrong_protocol = matches!(result, Err(JoinRequestError::WrongProtocol(_)));
         assert_eq!(is_wrong_protocol, response.starts_with(b"HTTP"), "{result:?}");
     }
 }
 
-/// Linux reaches this machine at 0.0.0.0, too, and does not call it loopback.
+/// On Linux, 0.0.0.0 reaches this machine but is not a loopback address.
 #[tokio::test]
 async fn plaintext_join_beyond_loopback_needs_opt_in() {
     let member = plain(1, 1);
@@ -384,7 +383,7 @@ async fn request_gets_own_response_or_error() {
     assert_eq!(
         one.request(two.id, 1).await.unwrap(),
         b"\x01?",
-        "the late answer is not taken for it"
+        "the late response must be discarded"
     );
 }
 
@@ -403,7 +402,7 @@ fn garbage_closes_only_its_connection() {
         let mut stream = TcpStream::connect(two.transport.address()).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let _ = stream.write_all(bytes);
-        // Closed without an answer; with unread bytes that is a reset.
+        // The peer closes without a response. Unread bytes turn the close into a reset.
         let response = stream.read(&mut [0; 16]);
         let is_closed = match &response {
             Ok(read) => *read == 0,
