@@ -10,14 +10,14 @@ use synod_store::{BoxFuture, Cluster, Error};
 ///
 /// Cancel safety: a request whose future is dropped may still be executed.
 pub trait PbftService: Cluster {
-    /// Has a request ordered, and answers with this member's signed reply, also if the request was
-    /// executed a short while ago. A refusal is this member's word alone, and others may take the
-    /// request. It waits as long as the request could still be executed.
+    /// Submits a request for ordering and returns this member's signed reply, even if the request
+    /// was already executed recently. Waits as long as the request could still be executed. A
+    /// rejection is not final, since other members may accept the request.
     fn order(
         &self,
         request: SignedRequest,
     ) -> BoxFuture<'_, Result<Result<SignedReply, PbftRequestError>, Error>>;
 
-    /// How this member stands, and the rosters that it knows. Answered without asking others.
+    /// Returns this member's status and known rosters, without contacting other members.
     fn overview(&self) -> BoxFuture<'_, Result<(PbftOverview, EpochChain), Error>>;
 }
