@@ -1,10 +1,10 @@
-//! A result, and who stands for it.
+//! A result together with the members that signed it.
 
 use synod_pbft::Sequence;
 
 use crate::round::DecidedRequest;
 
-/// What at least f + 1 members have signed.
+/// A value that at least f + 1 members have signed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attested<T> {
     pub value: T,
@@ -12,7 +12,7 @@ pub struct Attested<T> {
     pub sequence: Sequence,
     /// The names of the members that have signed it, sorted.
     pub signers: Vec<String>,
-    /// Those that have signed something else so far, and so have lied.
+    /// The members known so far to have signed a different result, which makes them faulty.
     pub dissenters: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The client's handle.
+//! The public client handle.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,15 +19,15 @@ use crate::options::PbftClientOptions;
 use crate::round::{DecidedRequest, LateReplyCheck};
 use crate::session::{self, CALLS_MAX, CallJob, SessionJob, SigningSession, unexpected_response};
 
-/// A caller waits so much longer than the session, which can say better what went wrong.
+/// A caller waits this much longer than the session, whose timeout error is more detailed.
 const TIMEOUT_SLACK: Duration = Duration::from_millis(100);
 
-/// How long [`PbftClient::endorse`] waits for the handover that it has caused.
+/// The time [`PbftClient::endorse`] waits for the resulting handover.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 const SESSION: TaskKind = TaskKind::transient("quorum-session").critical();
 
-/// A PBFT store, through one session with all its members. Clones are the same client.
+/// A client of a PBFT store, with one session across all members. Clones share the session.
 ///
 /// Cancel safety: a write whose future is dropped may still be executed.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ struct PbftClientInner {
     tasks: Tasks,
 }
 
-/// How many members consent to a roster. It takes over when there are `needed`.
+/// The number of members that have endorsed a roster. It takes effect at `needed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndorsementCount {
     pub count: u32,
@@ -50,14 +50,14 @@ pub struct EndorsementCount {
 }
 
 impl PbftClient {
-    /// Connects to all members, and learns the newest roster from a quorum of them.
+    /// Connects to all members and learns the newest roster from a quorum of them.
     ///
     /// # Errors
-    /// `Unreachable` when no quorum answers within the patience, `Denied` when the members have
-    /// other founders, and `Unsupported` when they run Raft.
+    /// Fails with `Unreachable` if no quorum responds in time, `Denied` if the members have a
+    /// different founding roster, and `Unsupported` if they run Raft.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn connect(options: PbftClientOptions) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let PbftClientOptions { epochs, key, timeout, tasks } = options;
@@ -76,24 +76,24 @@ impl PbftClient {
         })
     }
 
-    /// The rosters that are known by now.
+    /// Returns the rosters known so far.
     #[must_use]
     pub fn epochs(&self) -> EpochChain {
         self.0.members.roster().epochs.clone()
     }
 
-    /// The members that have signed another result than f + 1 others, by name.
+    /// Returns the names of members that signed a result contradicted by f + 1 others.
     #[must_use]
     pub fn faulty_members(&self) -> Vec<String> {
         self.0.members.faulty().iter().cloned().collect()
     }
 
-    /// Has a call ordered, together with those of other callers. The answer may be
-    /// [`CallResult::Failed`], which [`to_store_error`](crate::to_store_error) translates.
+    /// Submits a call, batched with those of other callers. The result may be
+    /// [`CallResult::Failed`], which [`to_store_error`](crate::to_store_error) converts.
     ///
     /// # Errors
-    /// `Unknown` when f + 1 members do not agree within the patience. `Denied`, `TooLarge` and
-    /// `Busy` say that nothing was done.
+    /// Fails with `Unknown` if f + 1 members do not agree in time. `Denied`, `TooLarge` and `Busy`
+    /// mean that the call had no effect.
     pub async fn call(&self, call: PbftCall) -> Result<Attested<CallResult>, Error> {
         let (is_write, call) = (call.is_write(), encode(&call)?);
         self.submit(|deadline, sender| {
@@ -108,10 +108,11 @@ impl PbftClient {
         .await
     }
 
-    /// The same, but it then waits up to `linger` for the other members, so as to name them all.
+    /// Like [`call`](Self::call), but waits up to `linger` for the remaining members in order to
+    /// list all signers.
     ///
     /// # Errors
-    /// As [`call`](Self::call).
+    /// See [`call`](Self::call).
     pub async fn call_and_collect_all(
         &self,
         call: PbftCall,
@@ -122,11 +123,12 @@ impl PbftClient {
         Ok(Attested::new(&decided, session::decode_results(&decided, 1)?.remove(0)))
     }
 
-    /// Gives this member's consent that `next` follows the current roster. After the last consent
-    /// that is needed, it waits a little for the new epoch.
+    /// Endorses `next` as the successor of the current roster. If that completes the quorum, waits
+    /// briefly for the new epoch.
     ///
     /// # Errors
-    /// As [`call`](Self::call). `Denied` also when the key is no member's, or `next` cannot follow.
+    /// See [`call`](Self::call). Also fails with `Denied` if the key is not a member's, or `next`
+    /// is not a valid successor.
     pub async fn endorse(&self, next: Roster) -> Result<Attested<EndorsementCount>, Error> {
         let roster = self.0.members.roster();
         let epoch = roster.committee().epoch;
@@ -142,8 +144,8 @@ impl PbftClient {
         Ok(Attested::new(&decided, EndorsementCount { count, needed }))
     }
 
-    /// Waits until f + 1 members hint that the keyspace has reached `revision`. Hints are not signed,
-    /// and only tell when a read of events is worth its cost.
+    /// Waits until f + 1 members hint that the keyspace has reached `revision`. Hints are not
+    /// signed, and only indicate when a read of events is worth its cost.
     pub async fn wait_for_revision(&self, keyspace: KeyspaceId, revision: Revision) {
         let _ = self.notifier().subscribe(keyspace).wait_for(|reached| *reached >= revision).await;
     }
@@ -164,7 +166,7 @@ impl PbftClient {
         self.order_unbatched(PbftOperation::Commands(vec![encode(call)?]), call.is_write()).await
     }
 
-    /// Asks the members for handovers until one ends `epoch`.
+    /// Polls the members for handovers until one ends `epoch`.
     async fn wait_for_handover(&self, epoch: Epoch) {
         const POLL_INTERVAL: Duration = Duration::from_millis(50);
         let mut rosters = self.0.members.watch_roster();
@@ -224,7 +226,7 @@ fn encode(call: &PbftCall) -> Result<Bytes, Error> {
 fn check_next(current: &Roster, next: &Roster) -> Result<(), String> {
     current.check_successor(next).map_err(|error| error.to_string())?;
     if encode_to_vec(next).len() > session::call_bytes_max() {
-        return Err("the new roster is longer than a request may be".into());
+        return Err("the new roster exceeds the maximum request size".into());
     }
     let members = next.members().iter().map(|member| (&member.name, member.key));
     let clients = next.clients().iter().map(|client| (&client.name, client.key));

@@ -1,7 +1,7 @@
 //! Evidence as a file: two votes of one member that contradict each other.
 //!
-//! As in a receipt, [`verify`] computes the readable fields from the signed bytes, and refuses a file
-//! whose fields differ.
+//! As in a receipt, [`verify`] computes the readable fields from the signed bytes, and rejects a
+//! file whose fields differ.
 
 use serde::{Deserialize, Serialize};
 use synod_crypto::Ed25519;
@@ -12,10 +12,10 @@ use thiserror::Error as ThisError;
 
 use crate::text::{Base64Encoded, differing_field, sanitize};
 
-/// The version of the file.
+/// The file format version.
 const FORMAT: u32 = 1;
 
-/// Who has signed two digests, and where.
+/// A verified equivocation: the member, the position and the two digests that it signed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Equivocation {
     /// The member's name.
@@ -28,14 +28,16 @@ pub struct Equivocation {
     pub digests: [Hash; 2],
 }
 
-/// Why a file convicts nobody.
+/// An evidence file failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum EvidenceError {
-    #[error("the evidence's field `{field}` is not what the member has signed")]
+    #[error("the evidence's field `{field}` does not match the signed data")]
     Altered { field: String },
-    #[error("this is no evidence: {problem}")]
+    #[error("invalid evidence file: {problem}")]
     Malformed { problem: String },
-    #[error("no member of this roster has signed these two votes against each other")]
+    #[error(
+        "the evidence does not contain two conflicting votes signed by a member of this roster"
+    )]
     Unproven,
 }
 
@@ -43,7 +45,7 @@ pub enum EvidenceError {
 #[serde(deny_unknown_fields)]
 struct EvidenceFile {
     format: u32,
-    /// `None` where the votes prove nothing.
+    /// `None` if the votes are not valid evidence.
     evidence: Option<EvidenceSummary>,
     votes: [Base64Encoded<SignedVote>; 2],
     /// From the founders to the epoch of the votes.
@@ -63,7 +65,7 @@ struct EvidenceSummary {
     digests: [String; 2],
 }
 
-/// A file that anyone with the founders' roster can check.
+/// Serializes evidence so that it can be verified with only the founding roster.
 #[must_use]
 pub fn to_json(evidence: &Evidence, epochs: &EpochChain) -> String {
     let handovers = epochs.handovers_from(Epoch::ZERO).iter();
@@ -78,15 +80,15 @@ pub fn to_json(evidence: &Evidence, epochs: &EpochChain) -> String {
     serde_json::to_string_pretty(&file).expect("evidence has only text and numbers") + "\n"
 }
 
-/// Checks a file against the roster that the verifier trusts. It needs no network.
+/// Verifies an evidence file offline against a trusted roster.
 ///
 /// # Errors
-/// When it is no such file, proves nothing, or has a readable field that was changed.
+/// Fails if the file is malformed, proves no equivocation, or has a modified readable field.
 pub fn verify(json: &str, trusted: &EpochChain) -> Result<Equivocation, EvidenceError> {
     let file: EvidenceFile = serde_json::from_str(json)
         .map_err(|error| EvidenceError::Malformed { problem: sanitize(&error) })?;
     if file.format != FORMAT {
-        let problem = format!("its format is {}; use a later release", file.format);
+        let problem = format!("unsupported format version {}; use a later release", file.format);
         return Err(EvidenceError::Malformed { problem });
     }
     let mut epochs = trusted.clone();
@@ -103,7 +105,7 @@ pub fn verify(json: &str, trusted: &EpochChain) -> Result<Equivocation, Evidence
     }
 }
 
-/// What the evidence proves, if anything.
+/// Returns the equivocation that `evidence` proves, if any.
 #[must_use]
 pub fn verify_votes(evidence: &Evidence, epochs: &EpochChain) -> Option<Equivocation> {
     let (member, vote) = (evidence.culprit(&Ed25519, epochs)?, evidence.first.vote);
@@ -118,7 +120,7 @@ pub fn verify_votes(evidence: &Evidence, epochs: &EpochChain) -> Option<Equivoca
     })
 }
 
-/// The word for a phase in files and tables.
+/// Returns the name of a phase as used in files and tables.
 #[must_use]
 pub fn phase_name(phase: VotePhase) -> &'static str {
     match phase {

@@ -1,7 +1,8 @@
-//! What follows from a survey when no single member is believed.
+//! Derives the cluster's health from its members' reports, without trusting any single one.
 //!
-//! A member's figures are its own word. Of any f + 1 members one is honest, so the cluster has
-//! reached what f + 1 of them report. A liar can thus make only itself look wrong.
+//! Each member's numbers are self-reported. Any f + 1 members include an honest one, so a value
+//! counts once f + 1 members have reached it. A faulty member can thus only make itself look
+//! unhealthy.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,23 +14,24 @@ use synod_pbft::{Hash, PbftOverview, PbftStatus, QuorumCertificate, RosterMember
 
 use crate::PbftClusterStatus;
 
-/// Members answer at different moments. Under load, an honest one may seem so many batches behind.
+/// The number of batches that a healthy member may appear to lag under load, since members respond
+/// at different times.
 const LAG_MAX: u64 = 64;
 
-/// How a member of the current roster stands.
+/// The role or health of a member of the current roster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberCondition {
     Backup,
     /// In an earlier epoch or view than the cluster, or many batches back.
     Behind,
     ChangingView,
-    /// It runs with another key than the roster lists for it.
+    /// The member's key differs from the one in the roster.
     NonVoter,
     Primary,
     Silent,
 }
 
-/// A next roster, and the members that have consented to it so far.
+/// A proposed roster and the members that have endorsed it so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endorsement {
     pub roster: Hash,
@@ -37,19 +39,20 @@ pub struct Endorsement {
 }
 
 impl PbftClusterStatus {
-    /// How many members have answered.
+    /// Returns the number of members that responded.
     #[must_use]
     pub fn response_count(&self) -> usize {
         self.overviews().count()
     }
 
-    /// The view of the current epoch that f + 1 members have reached, if so many answer.
+    /// Returns the view of the current epoch that f + 1 members have reached, or `None` if fewer
+    /// responded.
     #[must_use]
     pub fn view(&self) -> Option<View> {
         self.highest_confirmed(self.current().map(|overview| overview.status.view))
     }
 
-    /// The last batch that f + 1 members have executed, if so many answer.
+    /// Returns the last batch that f + 1 members have executed, or `None` if fewer responded.
     #[must_use]
     pub fn executed(&self) -> Option<Sequence> {
         self.highest_confirmed(self.overviews().map(|overview| overview.status.executed))
@@ -74,7 +77,7 @@ impl PbftClusterStatus {
         }
     }
 
-    /// For how long f + 1 other members have heard nothing from this one.
+    /// Returns how long f + 1 other members have received nothing from `member`.
     #[must_use]
     pub fn silent_for(&self, member: &RosterMember) -> Option<Duration> {
         let peers =
@@ -82,14 +85,14 @@ impl PbftClusterStatus {
         self.highest_confirmed(peers.map(|peer| peer.silent_for))
     }
 
-    /// Whether there is evidence against the key that the member has now.
+    /// Returns whether there is evidence against the member's current key.
     #[must_use]
     pub fn has_equivocated(&self, member: &RosterMember) -> bool {
         let mut culprits = self.evidence.iter().filter_map(|it| it.culprit(&Ed25519, &self.epochs));
         culprits.any(|culprit| culprit.key == member.key)
     }
 
-    /// How many members keep up and vote, and are not known to lie.
+    /// Returns the number of voting members that are up to date and not known to be faulty.
     #[must_use]
     pub fn healthy_count(&self) -> usize {
         self.members.iter().filter(|(member, _)| self.is_healthy(member)).count()
@@ -102,13 +105,13 @@ impl PbftClusterStatus {
             && !self.has_equivocated(member)
     }
 
-    /// The newest commit certificate that any member shows.
+    /// Returns the newest commit certificate that any member reports.
     #[must_use]
     pub fn committed(&self) -> Option<&QuorumCertificate> {
         newest(self.overviews().filter_map(|overview| overview.committed.as_ref()))
     }
 
-    /// The newest certificate of a checkpoint. An epoch begins with the one that ended the last.
+    /// Returns the newest checkpoint certificate. At the start of an epoch, that is the handover's.
     #[must_use]
     pub fn stable(&self) -> Option<&QuorumCertificate> {
         let handovers = self.epochs.handovers_from(self.epochs.first().epoch);
@@ -116,7 +119,7 @@ impl PbftClusterStatus {
         newest(reported.chain(handovers.last().map(|handover| &handover.certificate)))
     }
 
-    /// The changes of the roster under way, as far as f + 1 members report them.
+    /// Returns the pending roster changes, counting only endorsements that f + 1 members report.
     #[must_use]
     pub fn endorsements(&self) -> Vec<Endorsement> {
         let roster = &self.epochs.current().roster;
@@ -142,7 +145,7 @@ impl PbftClusterStatus {
             || self.executed().is_some_and(|executed| status.executed.plus(LAG_MAX) < executed)
     }
 
-    /// The greatest number that f + 1 of these reach.
+    /// Returns the highest value that f + 1 of `numbers` reach.
     fn highest_confirmed<T: Copy + Ord>(&self, numbers: impl Iterator<Item = T>) -> Option<T> {
         let mut numbers: Vec<T> = numbers.collect();
         numbers.sort_unstable_by_key(|number| Reverse(*number));
@@ -153,7 +156,7 @@ impl PbftClusterStatus {
         self.members.iter().filter_map(|(_, result)| result.as_ref().ok())
     }
 
-    /// The overviews of members that are in the current epoch.
+    /// Returns the overviews of members that are in the current epoch.
     fn current(&self) -> impl Iterator<Item = &PbftOverview> {
         self.overviews().filter(|overview| overview.status.epoch == self.epochs.current().epoch)
     }

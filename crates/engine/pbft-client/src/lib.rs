@@ -1,17 +1,17 @@
-//! The verifying client of a PBFT store, its roster file, receipts and evidence.
+//! The verifying client of a PBFT store, with roster files, receipts and evidence.
 //!
-//! [`PbftClient`] is a body of the store's port. It signs its calls, sends them to all members, and believes
-//! what f + 1 of them have signed. It trusts nothing but the founders' roster.
+//! [`PbftClient`] implements the `Store` trait. It signs its calls, sends them to all members, and
+//! accepts a result that f + 1 of them have signed. It trusts only the founding roster.
 //!
-//! | to learn | read |
+//! | topic | modules |
 //! |---|---|
-//! | how calls become one signed request | `quorum`, `session` |
-//! | when a result or a refusal is believed | `ballot`, `refusals`, `roots` |
-//! | why a slow or lying member holds nothing up | `link` |
-//! | how the client follows the roster | `members` |
-//! | how watches work without a trusted stream | `watching`, `bells` |
-//! | how the members stand, by the word of none alone | `survey`, `standing` |
-//! | what can be checked offline | `roster_file`, [`receipt`], [`evidence`] |
+//! | batching calls into signed requests | `client`, `session` |
+//! | accepting a result or a rejection | `round`, `rejections`, `signature_cache` |
+//! | isolating slow or faulty members | `link` |
+//! | following roster changes | `members` |
+//! | watches without a trusted stream | `watching`, `notifier` |
+//! | cluster status without trusting a single member | `status`, `health` |
+//! | offline verification | `roster_file`, [`receipt`], [`evidence`] |
 
 mod attested;
 mod client;

@@ -1,8 +1,8 @@
-//! The connection to one member, which may be slow, silent or lying.
+//! The connection to one member, which may be slow, unresponsive or faulty.
 //!
-//! A call is open as long as its [`ResponseFuture`] lives. The link sends open calls when the connection has room,
-//! and sends them again on the next connection. Nothing else is queued, so a member that takes nothing
-//! holds no memory and delays nobody.
+//! A call stays open as long as its [`ResponseFuture`] exists. The link sends open calls when the
+//! write buffer has space, and resends them after reconnecting. Nothing else is queued, so a member
+//! that stops reading neither consumes memory nor delays other calls.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
@@ -26,16 +26,17 @@ use crate::text::sanitize;
 /// The delays between connection attempts.
 const BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
-/// How long a member may answer nothing. It is asked for its overview more often.
+/// The connection is dropped after this long without a response. Overview polls are more frequent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The longest frame that a member may send. Reads are cut far below it, but not those in a transaction.
+/// The largest frame accepted from a member. Reads have a much lower limit, except inside
+/// transactions.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// One member's unchecked word.
+/// One member's unverified response.
 pub(crate) type UnverifiedResponse = Result<NativeReply, ClusterChangeError>;
 
-/// Clones are the same link.
+/// A handle to the connection. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberLink(Arc<MemberLinkInner>);
 
@@ -51,15 +52,15 @@ struct MemberLinkState {
     open: BTreeMap<u64, (NativeCall, oneshot::Sender<UnverifiedResponse>)>,
     /// The open calls below this id have been sent on this connection.
     sent_below: u64,
-    /// Calls that were sent, and that nobody waits for any more.
+    /// Calls that were cancelled after being sent, and still need a `Close` message.
     closed: Vec<u64>,
-    /// How many more answers this connection may bring.
+    /// The number of responses that the member may still send on this connection.
     outstanding: u64,
-    /// Why there is no connection.
+    /// Set while the link is disconnected.
     last_error: Option<String>,
 }
 
-/// Completes with the member's answer. Dropping it ends the member's work.
+/// Resolves to the member's response. Dropping it cancels the call on the member.
 #[derive(Debug)]
 pub(crate) struct ResponseFuture {
     id: u64,
@@ -96,7 +97,7 @@ impl MemberLink {
         }
     }
 
-    /// Connects, uses the connection until it ends, and answers why it did.
+    /// Connects and drives the connection until it closes. Returns the reason.
     async fn connect_and_run(&self, address: &str, security: &RemoteSecurity) -> String {
         match dial(address, security, None).await {
             Ok(connection) => sanitize(&self.run_connection(connection).await),
@@ -121,7 +122,7 @@ impl MemberLink {
                 outbox.put(|out| self.state().send(out));
             }
             tokio::select! {
-                // Sending first, so that what was just put in leaves at once.
+                // Poll the writer first, so that newly queued frames are sent immediately.
                 biased;
                 error = &mut sending => return error.to_string(),
                 received = inbox.fill(&mut reader) => {
@@ -134,30 +135,34 @@ impl MemberLink {
                 () = self.0.changed.notified(), if !is_full => {}
                 () = outbox.drained(), if is_full => {}
                 _ = ticks.tick() => if last_received.elapsed() > IDLE_TIMEOUT {
-                    return format!("it said nothing for {IDLE_TIMEOUT:?}");
+                    return format!("no response for {IDLE_TIMEOUT:?}");
                 },
             }
         }
     }
 
-    /// Takes all frames that are here.
+    /// Handles all complete frames in the buffer.
     fn receive(&self, inbox: &mut FrameBuffer) -> Result<(), String> {
         while let Some(frame) = inbox.next_frame().map_err(|error| error.to_string())? {
-            match decode_all(frame).map_err(|error| format!("it can't be understood: {error}"))? {
+            match decode_all(frame)
+                .map_err(|error| format!("failed to decode the response: {error}"))?
+            {
                 ToClient::Response { id, result } => self.state().on_response(id, result)?,
-                ToClient::Closing { reason } => return Err(format!("it closed: {reason}")),
-                _ => return Err("it sent what was not asked for".into()),
+                ToClient::Closing { reason } => {
+                    return Err(format!("the member closed the connection: {reason}"));
+                }
+                _ => return Err("unexpected message".into()),
             }
         }
         Ok(())
     }
 
     fn state(&self) -> MutexGuard<'_, MemberLinkState> {
-        self.0.state.lock().expect("nothing panics under the lock")
+        self.0.state.lock().expect("lock poisoned")
     }
 }
 
-/// Asks one thing over a connection of its own.
+/// Makes a single call on a dedicated connection.
 pub(crate) async fn call_once(
     address: &str,
     security: &RemoteSecurity,
@@ -167,14 +172,14 @@ pub(crate) async fn call_once(
     let link = MemberLink::default();
     let mut pending = link.call(call);
     tokio::select! {
-        // The answer first, since the connection may end right behind it.
+        // Poll the response first, since the connection may close right after it.
         biased;
         result = &mut pending => result.map_err(|error| sanitize(&error)),
         reason = link.connect_and_run(address, security) => match pending.receiver.try_recv() {
             Ok(result) => result.map_err(|error| sanitize(&error)),
             Err(_) => Err(reason),
         },
-        () = tokio::time::sleep(timeout) => Err(format!("no answer within {timeout:?}")),
+        () = tokio::time::sleep(timeout) => Err(format!("no response within {timeout:?}")),
     }
 }
 
@@ -200,10 +205,10 @@ impl MemberLinkState {
         self.sent_below = self.next_id;
     }
 
-    /// Answers are counted, because a flood of them would cost the client time.
+    /// Completes a call. Responses are counted so that a member cannot flood the client.
     fn on_response(&mut self, id: u64, result: UnverifiedResponse) -> Result<(), &'static str> {
         self.outstanding =
-            self.outstanding.checked_sub(1).ok_or("it sent more answers than it got calls")?;
+            self.outstanding.checked_sub(1).ok_or("received more responses than requests")?;
         if let Some((_, sender)) = self.open.remove(&id) {
             drop(sender.send(result));
         }
@@ -216,7 +221,7 @@ impl Future for ResponseFuture {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<UnverifiedResponse> {
         let poll = Pin::new(&mut self.receiver).poll(context);
-        poll.map(|result| result.expect("the link keeps a call until it is answered"))
+        poll.map(|result| result.expect("the link keeps a call until it completes"))
     }
 }
 

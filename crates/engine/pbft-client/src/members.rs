@@ -1,7 +1,7 @@
-//! The members that the client talks to, and how it follows changes of the roster.
+//! Keeps connections to the members of the current roster, and follows roster changes.
 //!
-//! Each member is asked for new handovers every few seconds, and at once when its reply names a newer
-//! epoch. A handover proves itself, so one member's word is enough.
+//! Each member is polled for new handovers every few seconds, and immediately when its reply names
+//! a newer epoch. A handover carries its own certificate, so a single source is enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,11 +17,11 @@ use tokio::sync::{Notify, watch};
 
 use crate::link::MemberLink;
 
-/// The longest and the shortest time between two questions. The first also keeps the connection alive.
+/// The regular interval between polls, which also keep the connection alive.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The reason of `Error::Denied` when the roster is not that of the store.
+/// The reason in `Error::Denied` if the client's roster belongs to a different store.
 pub const OTHER_FOUNDERS: &str = "the members were founded with another roster; use the file that \
                                   they were first started with, or one from `synod roster export`";
 
@@ -36,7 +36,7 @@ pub(crate) struct MemberPool {
     tasks: Tasks,
 }
 
-/// The epochs that are known, and a seat for each member of the last.
+/// The known epochs, with a handle for each member of the latest one.
 #[derive(Debug)]
 pub(crate) struct ConnectedRoster {
     pub(crate) epochs: EpochChain,
@@ -52,7 +52,7 @@ pub(crate) struct RosterMemberHandle {
     tasks: Tasks,
 }
 
-/// Which store a member says that it serves.
+/// The kind of store that a member claims to serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ServedStore {
     OtherCluster,
@@ -61,7 +61,7 @@ enum ServedStore {
 }
 
 impl MemberPool {
-    /// Begins to connect to all members.
+    /// Starts connecting to all members.
     pub(crate) fn start(epochs: EpochChain, tasks: Tasks) -> Arc<Self> {
         let roster = watch::Sender::new(Arc::new(ConnectedRoster { epochs, handles: Vec::new() }));
         let (stores, faulty) = (watch::Sender::default(), Mutex::default());
@@ -81,10 +81,10 @@ impl MemberPool {
     }
 
     pub(crate) fn faulty(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.faulty.lock().expect("nothing panics under the lock")
+        self.faulty.lock().expect("lock poisoned")
     }
 
-    /// Waits until a quorum of the newest roster has said that it knows no newer one.
+    /// Waits until a quorum of the newest roster has confirmed that it knows no newer one.
     pub(crate) async fn wait_for_quorum(&self, timeout: Duration) -> Result<(), Error> {
         let mut stores = self.store_kinds.subscribe();
         let ready = async {
@@ -100,17 +100,19 @@ impl MemberPool {
             let (roster, stores) = (self.roster(), self.store_kinds.borrow().clone());
             let details = roster.describe_members(|id| match stores.get(&id) {
                 Some(ServedStore::OtherCluster) => Some("it serves another cluster".into()),
-                Some(ServedStore::SameCluster) => Some("answered".into()),
+                Some(ServedStore::SameCluster) => Some("responded".into()),
                 Some(ServedStore::Raft) => Some("it runs Raft".into()),
                 None => None,
             });
             let needed = roster.committee().roster.quorum();
-            let reason = format!("fewer than {needed} answered within {timeout:?} ({details})");
+            let reason =
+                format!("fewer than {needed} members responded within {timeout:?} ({details})");
             Err(Error::Unreachable { reason })
         })
     }
 
-    /// The circle of `epochs`. Members that stay where they are keep their connections.
+    /// Connects to the latest roster of `epochs`. Members whose address is unchanged keep their
+    /// connections.
     fn connect_roster(
         self: &Arc<Self>,
         old: &ConnectedRoster,
@@ -162,7 +164,7 @@ impl MemberPool {
         }
     }
 
-    /// Answers `None` if the member has more to tell.
+    /// Applies a member's report. Returns `None` if the member may have more handovers.
     fn on_report(self: &Arc<Self>, report: &PbftMemberReport) -> Option<ServedStore> {
         if report.cluster != self.roster().committee().cluster {
             return Some(ServedStore::OtherCluster);
@@ -200,23 +202,24 @@ impl ConnectedRoster {
         self.epochs.current()
     }
 
-    /// The members' names, sorted.
+    /// Returns the members' names, sorted.
     pub(crate) fn names(&self, ids: &[MemberId]) -> Vec<String> {
         let members = self.committee().roster.members().iter();
         members.filter(|it| ids.contains(&it.id)).map(|it| it.name.clone()).collect()
     }
 
-    /// For an error: what each member has `said`, or why it is not connected.
+    /// Formats each member's `status`, or else its connection error, for an error message.
     pub(crate) fn describe_members(&self, status: impl Fn(MemberId) -> Option<String>) -> String {
         let line = |(member, handle): (&RosterMember, &RosterMemberHandle)| {
             let detail = status(handle.id).or_else(|| handle.link.last_error());
-            format!("{}: {}", member.name, detail.as_deref().unwrap_or("no answer"))
+            format!("{}: {}", member.name, detail.as_deref().unwrap_or("no response"))
         };
         let members = self.committee().roster.members().iter();
         members.zip(&self.handles).map(line).collect::<Vec<_>>().join("; ")
     }
 
-    /// Whether the roster fits the store, once enough members have answered.
+    /// Checks that the roster matches the store. Returns `None` until enough members have
+    /// responded.
     fn check_store(&self, stores: &BTreeMap<MemberId, ServedStore>) -> Option<Result<(), Error>> {
         let count =
             |it| self.handles.iter().filter(|handle| stores.get(&handle.id) == Some(&it)).count();
@@ -235,7 +238,7 @@ impl ConnectedRoster {
 }
 
 impl RosterMemberHandle {
-    /// Has the member asked for new handovers soon.
+    /// Triggers an early poll for new handovers.
     pub(crate) fn poll_now(&self) {
         self.poll_now.notify_one();
     }

@@ -1,8 +1,9 @@
-//! What wakes watches: the revision that each watched keyspace is known to have reached.
+//! Wakes watches when a keyspace reaches a new revision.
 //!
-//! Hints are unsigned, and only say when to ask. A bell rings for the lowest revision that f + 1 members
-//! hint at. One of them is honest, so liars cannot cause a single poll, and f silent members stall nothing.
-//! All watches of a keyspace share one bell, and so one call at each member.
+//! Members send unsigned revision hints, which only trigger a poll. The notifier publishes the
+//! lowest revision among f + 1 hints. One of those is honest, so faulty members cannot trigger a
+//! poll, and f silent members cannot stall a watch. All watches of a keyspace share one channel,
+//! and thus one call per member.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 use crate::link::MemberLink;
 use crate::members::{ConnectedRoster, MemberPool};
 
-/// The pause before a member that gave no useful hint is asked again.
+/// The delay before retrying a member that returned no useful hint.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 const NOTIFIER: TaskKind = TaskKind::transient("quorum-bell");
@@ -37,9 +38,9 @@ impl RevisionNotifier {
         Self { senders: RevisionSenders::default(), members, tasks }
     }
 
-    /// The members are asked for hints as long as somebody listens.
+    /// Subscribes to a keyspace's revision. The members are polled as long as a subscriber exists.
     pub(crate) fn subscribe(&self, keyspace: KeyspaceId) -> watch::Receiver<Revision> {
-        let mut senders = self.senders.lock().expect("nothing panics under the lock");
+        let mut senders = self.senders.lock().expect("lock poisoned");
         let sender = senders.entry(keyspace).or_insert_with(|| {
             let sender = watch::Sender::new(Revision::ZERO);
             let (senders, members) = (Arc::clone(&self.senders), Arc::clone(&self.members));
@@ -61,10 +62,10 @@ async fn publish_revisions(
     loop {
         let (roster, known) = (Arc::clone(&rosters.borrow_and_update()), *sender.borrow());
         tokio::select! {
-            // In this order, because hints are of no use without listeners, or from an old roster.
+            // Poll hints last: they are useless without subscribers or from an old roster.
             biased;
             () = sender.closed() => {
-                let mut senders = senders.lock().expect("nothing panics under the lock");
+                let mut senders = senders.lock().expect("lock poisoned");
                 if sender.is_closed() {
                     senders.remove(&keyspace);
                     return;
@@ -78,7 +79,7 @@ async fn publish_revisions(
     }
 }
 
-/// A revision above `known` that an honest member has reached.
+/// Waits for a revision above `known` that an honest member has reached.
 async fn next_revision(
     roster: &ConnectedRoster,
     keyspace: KeyspaceId,

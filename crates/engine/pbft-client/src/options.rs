@@ -1,4 +1,4 @@
-//! Whom the client trusts, and who it is.
+//! Client configuration.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ pub struct PbftClientOptions {
     pub epochs: EpochChain,
     /// A key that the roster lists.
     pub key: SigningKey,
-    /// How long a call waits for f + 1 members to agree.
+    /// The time a call waits for f + 1 members to agree.
     pub timeout: Duration,
-    /// Where the connections and watches run as tasks.
+    /// The parent of the connection and watch tasks.
     pub tasks: Tasks,
 }
 
 impl PbftClientOptions {
-    /// The usual patience, and a task tree of the client's own.
+    /// Creates options with the default timeout and a new task tree.
     pub fn new(epochs: EpochChain, key: SigningKey) -> Self {
         Self { epochs, key, timeout: DEFAULT_TIMEOUT, tasks: Tasks::new() }
     }

@@ -1,8 +1,8 @@
-//! Receipts: files that prove offline what a key held at a position, and who says so.
+//! Receipts: signed files that prove a key's value at a position and can be verified offline.
 //!
-//! A receipt has readable fields and a proof. [`Receipt::verify`] computes the fields from the proof's
-//! signed bytes, and refuses a receipt whose readable fields differ. A receipt says nothing about what
-//! the key holds now.
+//! A receipt has readable fields and a proof. [`Receipt::verify`] computes the fields from the
+//! proof's signed bytes, and rejects a receipt whose readable fields differ. A receipt proves
+//! nothing about the key's current value.
 
 mod pbft;
 mod raft;
@@ -22,10 +22,10 @@ use self::summary::ReceiptSummary;
 use crate::text::{differing_field, sanitize};
 use crate::{PbftClient, RosterFile, RosterFileError};
 
-/// The version of the file.
+/// The file format version.
 const FORMAT: u32 = 1;
 
-/// Nothing in it counts before [`verify`](Self::verify).
+/// A receipt file. Its content is untrusted until [`verify`](Self::verify) succeeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Receipt {
@@ -48,7 +48,7 @@ pub enum ReceiptConsensus {
     Raft,
 }
 
-/// What the signed bytes of a receipt say.
+/// The facts that a receipt's signed bytes prove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedReceipt {
     pub consensus: ReceiptConsensus,
@@ -66,27 +66,27 @@ pub struct VerifiedReceipt {
     pub position: u64,
     /// Under PBFT, the epoch whose roster has the signers.
     pub epoch: Option<Epoch>,
-    /// Their names, sorted.
+    /// The signers' names, sorted.
     pub signers: Vec<String>,
 }
 
-/// Why a receipt proves nothing.
+/// A receipt failed verification.
 #[derive(Debug, ThisError)]
 pub enum ReceiptError {
-    #[error("the receipt's field `{field}` is not what its members have signed")]
+    #[error("the receipt's field `{field}` does not match the signed data")]
     Altered { field: String },
-    #[error("this is no receipt: {problem}")]
+    #[error("invalid receipt file: {problem}")]
     Malformed { problem: String },
     #[error(transparent)]
     Roster(#[from] RosterFileError),
-    #[error("the receipt does not hold under this roster: {problem}")]
+    #[error("the receipt is not valid for this roster: {problem}")]
     Unproven { problem: String },
 }
 
-/// A receipt from a PBFT store for what `key` holds now, or for its absence.
+/// Fetches a receipt from a PBFT store for the current value or the absence of `key`.
 ///
 /// # Errors
-/// As [`PbftClient::call`], and when the store refuses the read.
+/// Fails if [`PbftClient::call`] fails or the store rejects the read.
 pub async fn get(client: &PbftClient, keyspace: KeyspaceId, key: Bytes) -> Result<Receipt, Error> {
     let (proof, verified) = pbft::get(client, keyspace, key).await?;
     Ok(Receipt {
@@ -96,10 +96,11 @@ pub async fn get(client: &PbftClient, keyspace: KeyspaceId, key: Bytes) -> Resul
     })
 }
 
-/// The same from a Raft store, whose members have the keys that `roster` lists.
+/// Fetches a receipt from a Raft store whose members have the keys listed in `roster`.
 ///
 /// # Errors
-/// `Unreachable` when no majority signs the same statement; it says what each member answered.
+/// Fails with `Unreachable` if no majority signs the same statement. The error lists each member's
+/// response.
 pub async fn get_under_raft(
     roster: &RosterFile,
     security: &RemoteSecurity,
@@ -123,20 +124,23 @@ impl Receipt {
     }
 
     /// # Errors
-    /// When the text is no receipt that this release can read.
+    /// Fails if the text is malformed or has an unsupported format version.
     pub fn from_json(json: &str) -> Result<Self, ReceiptError> {
         let receipt: Self =
             serde_json::from_str(json).map_err(|error| malformed(&sanitize(&error)))?;
         match receipt.format {
             FORMAT => Ok(receipt),
-            other => Err(malformed(&format!("its format is {other}; use a later release"))),
+            other => {
+                Err(malformed(&format!("unsupported format version {other}; use a later release")))
+            }
         }
     }
 
-    /// Checks it against the roster that the verifier trusts. It needs no network.
+    /// Verifies the receipt offline against a trusted roster.
     ///
     /// # Errors
-    /// When too few members have signed, a signature does not hold, or a readable field was changed.
+    /// Fails if too few members have signed, a signature is invalid, or a readable field was
+    /// modified.
     pub fn verify(&self, roster: &RosterFile) -> Result<VerifiedReceipt, ReceiptError> {
         let verified = match &self.proof {
             ReceiptProof::Pbft(proof) => proof.verify(&roster.epochs()?)?,

@@ -1,13 +1,14 @@
-//! When refusals end a request.
+//! Decides when the members' rejections make a request fail.
 //!
-//! A liar may refuse and still pass the request on, and a backup that refused it from the client takes
-//! it from the primary. So only a lasting reason proves that nothing was done.
+//! A faulty member may reject a request and still relay it, and a backup that rejected it from the
+//! client accepts it from the primary. So only a permanent reason proves that the request had no
+//! effect.
 //!
-//! | refusal | ends the request when | and then |
+//! | rejection | final if | outcome |
 //! |---|---|---|
-//! | `Forged`, `Stranger`, `TooLarge` | a quorum gives them | nothing was done: those left cannot order it |
-//! | `Clock` | a quorum gives it | a write is unknown: execution allows twice the distance |
-//! | `Stale` | f + 1 give it, and replies stay out | a write is unknown: it may have been executed |
+//! | `InvalidSignature`, `UnknownKey`, `TooLarge` | a quorum returns it | no effect: the other members cannot order the request |
+//! | `ClockSkew` | a quorum returns it | unknown for a write: execution tolerates twice the skew |
+//! | `Stale` | f + 1 return it and no result arrives | unknown for a write: it may have been executed |
 //! | `Busy` | never | |
 
 use std::collections::BTreeMap;
@@ -18,13 +19,14 @@ use synod_store::Error;
 
 use crate::members::ConnectedRoster;
 
-/// Why a request has no result.
+/// The reason a request got no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RoundError {
     ClockSkew,
-    /// It cannot be executed.
+    /// The request can never be executed.
     Denied(PbftRequestError),
-    /// It will not be executed from now on. The text says what each member has said.
+    /// The request may have been executed, but will not be in the future. The text lists each
+    /// member's response.
     Stale(String),
     Undecided(String),
 }

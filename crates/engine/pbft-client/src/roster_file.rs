@@ -1,4 +1,4 @@
-//! The roster as a TOML file: what every member, client and verifier has to trust.
+//! The roster as a TOML file: the root of trust for every member, client and verifier.
 //!
 //! ```toml
 //! cluster = "ledger"
@@ -31,7 +31,7 @@ use thiserror::Error as ThisError;
 
 pub use write::write_roster;
 
-/// What a roster file lists. For receipts under Raft it may have any number of members.
+/// A parsed roster file. For receipts under Raft it may have any number of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RosterFile {
     path: PathBuf,
@@ -41,7 +41,7 @@ pub struct RosterFile {
     handovers: Vec<Handover>,
 }
 
-/// Why a file gives no roster.
+/// A roster file is unreadable or invalid.
 #[derive(Debug, ThisError)]
 pub enum RosterFileError {
     #[error("{}: {problem}", path.display())]
@@ -60,11 +60,11 @@ pub enum RosterFileError {
     Roster { path: PathBuf, problem: RosterError },
 }
 
-/// The founders of a PBFT store, and the later rosters that the file proves.
+/// Reads the founding roster of a PBFT store and the later rosters that the file proves.
 ///
 /// # Errors
-/// As [`RosterFile::read`] and [`RosterFile::epochs`], and when the newest roster lists an address
-/// twice.
+/// Fails if [`RosterFile::read`] or [`RosterFile::epochs`] fails, or the newest roster lists an
+/// address twice.
 pub fn read_roster(path: &Path) -> Result<EpochChain, RosterFileError> {
     let epochs = RosterFile::read(path)?.epochs()?;
     match duplicate_address(&epochs.current().roster) {
@@ -73,7 +73,8 @@ pub fn read_roster(path: &Path) -> Result<EpochChain, RosterFileError> {
     }
 }
 
-/// Says which address the roster lists twice, if any. Only one listener can have it.
+/// Returns an error message if the roster lists an address twice, since only one listener can bind
+/// it.
 #[must_use]
 pub fn duplicate_address(roster: &Roster) -> Option<String> {
     let mut users = BTreeMap::new();
@@ -91,17 +92,17 @@ pub fn duplicate_address(roster: &Roster) -> Option<String> {
 
 impl RosterFile {
     /// # Errors
-    /// When the file cannot be read, or as [`parse`](Self::parse).
+    /// Fails if the file cannot be read or [`parse`](Self::parse) fails.
     pub fn read(path: &Path) -> Result<Self, RosterFileError> {
         let text = std::fs::read_to_string(path)
             .map_err(|source| RosterFileError::Read { path: path.to_owned(), source })?;
         Self::parse(path, &text)
     }
 
-    /// `path` is only named in errors.
+    /// Parses `text`. `path` is used only in errors.
     ///
     /// # Errors
-    /// When the text has a mistake, a weak key, or one key for two members.
+    /// Fails if the text is invalid or contains a weak or duplicate key.
     pub fn parse(path: &Path, text: &str) -> Result<Self, RosterFileError> {
         parse::file(path, text).map_err(|error| RosterFileError::Invalid {
             path: path.to_owned(),
@@ -110,7 +111,8 @@ impl RosterFile {
         })
     }
 
-    /// The members of the tables, by name. There is at least one, and each has its own key.
+    /// Returns the founding members, sorted by name. There is at least one, and each has its own
+    /// key.
     #[must_use]
     pub fn members(&self) -> &[RosterMember] {
         &self.members
@@ -120,10 +122,10 @@ impl RosterFile {
         !self.handovers.is_empty()
     }
 
-    /// The file as the roster of a PBFT store.
+    /// Verifies the handovers and returns the resulting chain of rosters.
     ///
     /// # Errors
-    /// When PBFT cannot run with so many members, or a handover does not hold.
+    /// Fails if PBFT does not support the number of members, or a handover is invalid.
     pub fn epochs(&self) -> Result<EpochChain, RosterFileError> {
         let path = || self.path.clone();
         let founders =

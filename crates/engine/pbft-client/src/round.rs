@@ -1,7 +1,8 @@
-//! One signed request on its way to all members, and what they say to it (PBFT §4.1).
+//! Sends one signed request to all members and collects their replies (PBFT §4.1).
 //!
-//! A result counts when f + 1 members have signed it. A refusal is unsigned and one member's word, so
-//! that member is asked again after a pause. `refusals` says when refusals end a request.
+//! A result is accepted once f + 1 members have signed it. A rejection is unsigned and comes from a
+//! single member, so the request is retried at that member after a delay. The `rejections` module
+//! decides when rejections are final.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,20 +22,20 @@ use crate::rejections::{self, RoundError};
 use crate::signature_cache::CachingVerifier;
 use crate::text::sanitize;
 
-/// The pause before a member that has refused is asked again.
+/// The delay before retrying at a member that rejected the request.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How long replies may still come once an honest member has called the request stale.
+/// The time to keep waiting for replies after an honest member has rejected the request as stale.
 const STALE_GRACE: Duration = Duration::from_secs(1);
 
 pub(crate) struct RequestRound {
     request: SignedRequest,
     members: Arc<MemberPool>,
     roster: Arc<ConnectedRoster>,
-    /// Each gives the index of its seat.
+    /// Each call yields its member's index in `roster.handles`.
     calls: FuturesUnordered<BoxFuture<'static, (usize, UnverifiedResponse)>>,
     replies: ReplyCollector,
-    /// The last reply, refusal or failure on each member's connection.
+    /// The last reply, rejection or failure on each member's connection.
     received: BTreeMap<MemberId, SignedReply>,
     rejections: BTreeMap<MemberId, PbftRequestError>,
     failures: BTreeMap<MemberId, String>,
@@ -46,11 +47,11 @@ pub(crate) struct DecidedRequest {
     pub(crate) agreed: AgreedResult,
 }
 
-/// Which late replies have their signatures checked.
+/// Selects the late replies whose signatures are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LateReplyCheck {
     All,
-    /// A reply that says what is agreed cannot show a liar.
+    /// Only replies that differ from the agreed result, since no others can expose a faulty member.
     Differing,
 }
 
@@ -67,7 +68,7 @@ impl RequestRound {
         let mut expiry = std::pin::pin!(tokio::time::sleep_until(deadline));
         loop {
             let agreed = tokio::select! {
-                // Replies first: a result that is here counts.
+                // Poll replies first, so that an available result wins over the timeout.
                 biased;
                 Some((index, result)) = round.calls.next() => round.on_response(index, result),
                 Ok(()) = rosters.changed() => round.on_roster(&rosters.borrow_and_update().clone()),
@@ -110,7 +111,7 @@ impl RequestRound {
         match result {
             Ok(wire::NativeReply::Ordered(reply)) => return self.on_reply(index, *reply),
             Ok(wire::NativeReply::Rejected(rejection)) => _ = self.rejections.insert(id, rejection),
-            Ok(_) => _ = self.failures.insert(id, "it answered what was not asked".into()),
+            Ok(_) => _ = self.failures.insert(id, "unexpected response".into()),
             Err(error) => _ = self.failures.insert(id, sanitize(&error)),
         }
         let (link, call) =
@@ -132,7 +133,7 @@ impl RequestRound {
         agreed
     }
 
-    /// Asks the new roster, and counts the replies so far by its keys.
+    /// Resends the request to the new roster, and re-verifies the replies so far against its keys.
     fn on_roster(&mut self, roster: &Arc<ConnectedRoster>) -> Option<AgreedResult> {
         let received = std::mem::take(&mut self.received);
         *self = Self::new(Arc::clone(&self.members), Arc::clone(roster), self.request.clone());
@@ -149,7 +150,7 @@ impl RequestRound {
             replied.or(rejected).or_else(|| self.failures.get(&id).cloned())
         });
         let needed = self.roster.committee().roster.weak_quorum();
-        let reason = format!("fewer than {needed} members have signed one result ({details})");
+        let reason = format!("fewer than {needed} members have signed the same result ({details})");
         match rejections::is_stale(&self.roster, &self.rejections) {
             true => RoundError::Stale(reason),
             false => RoundError::Undecided(reason),
@@ -174,7 +175,7 @@ impl DecidedRequest {
         &self.round.request
     }
 
-    /// Takes the replies of the other members, for at most `linger`.
+    /// Collects the remaining members' replies for at most `linger`.
     pub(crate) async fn collect_late_replies(&mut self, linger: Duration, check: LateReplyCheck) {
         let collect = async {
             while let Some((index, result)) = self.round.calls.next().await {
@@ -191,7 +192,8 @@ impl DecidedRequest {
         let _ = tokio::time::timeout(linger, collect).await;
     }
 
-    /// One good reply of each voucher that has signed in an epoch that the client knows.
+    /// Returns one valid reply per signer of the agreed result, skipping epochs that the client
+    /// does not know.
     pub(crate) fn proofs(&self) -> Vec<SignedReply> {
         let committee = self.roster().committee();
         let proofs = self.round.received.values().filter(|reply| {

@@ -1,4 +1,5 @@
-//! The task that signs: one request at a time, which holds all calls that have gathered meanwhile.
+//! The session task, which batches queued calls into signed requests and sends one request at a
+//! time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,23 +20,24 @@ use crate::members::MemberPool;
 use crate::rejections::RoundError;
 use crate::round::{DecidedRequest, LateReplyCheck, RequestRound};
 
-/// Calls in one request. More would save nothing, and would make a member's step long.
+/// Maximum number of calls per request. More would save nothing and would block a member for too
+/// long.
 pub(crate) const CALLS_MAX: usize = 1024;
 
-/// Decided requests whose late replies are awaited, and for how long. While so many wait for a slow
-/// member, later requests are closed at once.
+/// Maximum number of decided requests that wait for late replies. Beyond that, requests are closed
+/// as soon as they are decided.
 const LINGERING_MAX: usize = 8;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a request has beside its calls: key, session, timestamp, tag, count and signature.
+/// The size of a request without its calls: key, session, timestamp, tag, count and signature.
 const HEADER_BYTES: usize = 32 + 8 + 8 + 1 + 4 + 64;
-/// What stands before each call.
+/// The length prefix of each call.
 const LENGTH_BYTES: usize = 4;
 
 const LATE_REPLIES: TaskKind = TaskKind::transient("quorum-hearing");
 
 pub(crate) enum SessionJob {
-    /// A request of its own, whose caller takes the replies.
+    /// An operation sent in its own request. The caller receives the signed replies.
     Unbatched {
         operation: PbftOperation,
         is_write: bool,
@@ -48,7 +50,7 @@ pub(crate) enum SessionJob {
 pub(crate) struct CallJob {
     pub(crate) call: Bytes,
     pub(crate) is_write: bool,
-    /// Whether it may share a request with other calls.
+    /// Whether the call may share a request with other calls.
     pub(crate) is_batchable: bool,
     pub(crate) deadline: Instant,
     pub(crate) result_tx: oneshot::Sender<Result<Attested<CallResult>, Error>>,
@@ -66,12 +68,12 @@ pub(crate) struct SigningSession {
     tasks: Tasks,
 }
 
-/// The longest call, in its canonical bytes.
+/// Returns the maximum encoded size of a call.
 pub(crate) fn call_bytes_max() -> usize {
     synod_pbft::PbftOptions::default().batch_bytes_max - HEADER_BYTES - LENGTH_BYTES
 }
 
-/// The answers to a request of `count` calls.
+/// Decodes the results of a request with `count` calls.
 pub(crate) fn decode_results(
     decided: &DecidedRequest,
     count: usize,
@@ -82,7 +84,7 @@ pub(crate) fn decode_results(
     }
 }
 
-/// What the members have agreed on, unless that is a refusal.
+/// Decodes the agreed response, turning a rejection into an error.
 pub(crate) fn decode_response(decided: &DecidedRequest) -> Result<PbftResponse, Error> {
     match decode_all(&decided.agreed.result).map_err(|_| unexpected_response())? {
         PbftResponse::Rejected(rejection) => Err(Error::Denied { reason: rejection.to_string() }),
@@ -91,7 +93,7 @@ pub(crate) fn decode_response(decided: &DecidedRequest) -> Result<PbftResponse, 
 }
 
 pub(crate) fn unexpected_response() -> Error {
-    let reason = "the members answered what was not asked; use a client of their release";
+    let reason = "unexpected response from the members; use a client of the same release";
     Error::Unknown { reason: reason.into() }
 }
 
@@ -140,7 +142,7 @@ impl SigningSession {
         }
     }
 
-    /// The calls that wait and fit into one request with the first.
+    /// Collects the queued calls that fit into one request with `first`.
     fn collect_batch(&mut self, first: CallJob) -> Vec<CallJob> {
         let mut remaining = call_bytes_max() - first.call.len();
         let mut calls = vec![first];
@@ -165,7 +167,7 @@ impl SigningSession {
 
     async fn order_calls(&mut self, calls: Vec<CallJob>) {
         let commands = PbftOperation::Commands(calls.iter().map(|job| job.call.clone()).collect());
-        let deadline = calls.iter().map(|job| job.deadline).max().expect("there is a first");
+        let deadline = calls.iter().map(|job| job.deadline).max().expect("the batch is not empty");
         let is_batched = calls.len() > 1;
         match self.order(commands, deadline).await {
             Ok(decided) => {
@@ -175,7 +177,7 @@ impl SigningSession {
             Err(failure) => calls.into_iter().for_each(|job| self.on_failure(job, &failure)),
         }
         if is_batched {
-            // The callers bring their next calls, so that those share a request again.
+            // Let the callers queue their next calls, so that those are batched too.
             tokio::task::yield_now().await;
         }
     }
@@ -192,7 +194,8 @@ impl SigningSession {
             SignedRequest::sign(&self.key, cluster, self.id, self.last_timestamp, operation);
         let outcome = RequestRound::run(&self.members, request, deadline).await;
         if matches!(outcome, Err(RoundError::ClockSkew)) {
-            // If the clock is set back, only a new session can follow it.
+            // Timestamps must increase within a session, so start a new one in case the clock is
+            // set back.
             (self.id, self.last_timestamp) = (self.id.wrapping_add(1), Time::ZERO);
         }
         outcome
@@ -221,7 +224,7 @@ impl SigningSession {
         }
     }
 
-    /// A read whose replies are lost is simply made again.
+    /// Fails the call, or retries it if it is a read whose replies were lost.
     fn on_failure(&mut self, job: CallJob, failure: &RoundError) {
         if matches!(failure, RoundError::Stale(_)) && !job.is_write && Instant::now() < job.deadline
         {

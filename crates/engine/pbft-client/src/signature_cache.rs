@@ -1,18 +1,18 @@
-//! The signatures that this process has checked lately.
+//! A process-wide cache of recently verified signatures.
 //!
-//! A member signs one root for all replies of a batch. The sessions of one process would each check
-//! that same signature, which costs more than all else that they do.
+//! A member signs one Merkle root for all replies of a batch. Without the cache, every session in
+//! the process would verify that same signature, which dominates a session's cost.
 
 use std::sync::Mutex;
 
 use synod_crypto::Ed25519;
 use synod_pbft::{SignatureClaim, Verifier};
 
-/// Each holds the last good claim whose signature begins with its index. A slot stays locked during a
-/// check, so that another thread with the same claim waits for it and does not repeat it.
+/// Valid claims, indexed by the signature's first byte. A slot stays locked during verification, so
+/// that another thread with the same claim waits instead of repeating the work.
 static VERIFIED: [Mutex<Option<SignatureClaim>>; 256] = [const { Mutex::new(None) }; 256];
 
-/// Gives the same answers as [`Ed25519`].
+/// An [`Ed25519`] verifier that caches valid signatures.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CachingVerifier;
 

@@ -1,4 +1,4 @@
-//! Asks every member how it stands. That needs no key, and is not ordered.
+//! Polls every member for its status. The calls need no key and are not ordered.
 
 use std::time::Duration;
 
@@ -12,21 +12,22 @@ use tokio::time::Instant;
 
 use crate::link::call_once;
 
-/// More than an honest member keeps. A liar can make proofs against itself, and each costs two checks.
+/// More than an honest member keeps. A faulty member can fabricate evidence against itself, and
+/// each item costs two signature checks.
 const EVIDENCE_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PbftClusterStatus {
-    /// The newest that any member could prove.
+    /// The longest verified chain of rosters that any member returned.
     pub epochs: EpochChain,
-    /// The members of the newest roster, by name. An overview's certificates and evidence hold; the rest
-    /// is that member's word.
+    /// The members of the newest roster, sorted by name. An overview's certificates and evidence
+    /// are verified; the rest is self-reported.
     pub members: Vec<(RosterMember, Result<PbftOverview, String>)>,
-    /// Checked, and each proof once.
+    /// Verified and deduplicated.
     pub evidence: Vec<Evidence>,
 }
 
-/// Each member has `patience` to answer.
+/// Polls all members of the newest roster, allowing each `timeout` to respond.
 pub async fn cluster_status(mut epochs: EpochChain, timeout: Duration) -> PbftClusterStatus {
     let (mut polled, mut polls) = (Vec::new(), FuturesUnordered::new());
     let mut responses: Vec<(RosterMember, Result<PbftOverview, String>)> = Vec::new();
@@ -43,7 +44,7 @@ pub async fn cluster_status(mut epochs: EpochChain, timeout: Duration) -> PbftCl
         if let Some(members) = roster.iter().map(find).collect::<Option<Vec<_>>>() {
             break members;
         }
-        let (member, overview, proved) = polls.next().await.expect("a member is still asked");
+        let (member, overview, proved) = polls.next().await.expect("a poll is still pending");
         responses.push((member, overview));
         if proved.current().epoch > epochs.current().epoch {
             epochs = proved;
@@ -63,7 +64,7 @@ async fn poll_member(
     (member, checked, epochs)
 }
 
-/// Extends `epochs` by the member's handovers.
+/// Fetches a member's overview, and extends `epochs` with its handovers.
 async fn fetch(
     member: &RosterMember,
     epochs: &mut EpochChain,
@@ -75,13 +76,13 @@ async fn fetch(
         let NativeReply::Report(report) =
             call_once(&member.client_address, &RemoteSecurity::Plain, call, remaining).await?
         else {
-            return Err("it answered what was not asked".into());
+            return Err("unexpected response".into());
         };
         if report.cluster != epochs.first().cluster {
             return Err("it serves a cluster that was founded with another roster".into());
         }
         if !report.handovers.iter().all(|handover| epochs.extend(&Ed25519, handover)) {
-            return Err("it shows a handover that does not hold".into());
+            return Err("it sent an invalid handover".into());
         }
         if report.handovers.len() < PbftMemberReport::HANDOVERS_MAX {
             return Ok(report.overview);
@@ -101,15 +102,15 @@ fn verify_overview(
         })
     };
     let problem = if overview.id != member.id {
-        "another member answers at its address"
+        "another member responds at its address"
     } else if !is_valid(VotePhase::Checkpoint, &overview.stable) {
-        "it shows a checkpoint certificate that does not hold"
+        "it sent an invalid checkpoint certificate"
     } else if !is_valid(VotePhase::Commit, &overview.committed) {
-        "it shows a commit certificate that does not hold"
+        "it sent an invalid commit certificate"
     } else if overview.evidence.len() > EVIDENCE_MAX
         || overview.evidence.iter().any(|it| it.culprit(&Ed25519, epochs).is_none())
     {
-        "it shows evidence that proves nothing"
+        "it sent invalid evidence"
     } else {
         return Ok(overview);
     };

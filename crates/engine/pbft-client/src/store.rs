@@ -1,4 +1,4 @@
-//! The store's port, spoken in signed calls. Every read is ordered, and so linearizable.
+//! Implements [`Store`] with signed calls. Every read is ordered, and therefore linearizable.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::client::PbftClient;
 use crate::session::unexpected_response;
 use crate::watching;
 
-/// What the port calls a failure that the members have agreed on.
+/// Converts a call failure that the members agreed on into a store error.
 #[must_use]
 pub fn to_store_error(failure: PbftCallError) -> Error {
     let what = match failure {
@@ -23,12 +23,9 @@ pub fn to_store_error(failure: PbftCallError) -> Error {
         PbftCallError::Rejected(error) => return Error::Rejected(error),
         PbftCallError::Malformed => "this call: the members run an earlier release".into(),
         PbftCallError::TooLong => {
-            format!("answers above {} bytes; ask for less at a time", PbftResponse::BYTES_MAX)
-                .into()
+            format!("responses above {} bytes; read less at a time", PbftResponse::BYTES_MAX).into()
         }
-        PbftCallError::Unsupported => {
-            "streams, or commands that only members give: it runs PBFT".into()
-        }
+        PbftCallError::Unsupported => "streams or internal commands: it runs PBFT".into(),
     };
     Error::Unsupported { feature: what }
 }
@@ -56,7 +53,7 @@ impl PbftClient {
     }
 }
 
-/// Awaits a result that must match a pattern, and gives a value from it.
+/// Awaits a result that must match a pattern, and extracts a value from it.
 macro_rules! expect {
     ($future:expr, $pattern:pat => $value:expr) => {
         Box::pin(async move {

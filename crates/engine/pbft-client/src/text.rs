@@ -1,11 +1,11 @@
-//! Text for people: canonical bytes in files, and the words of members that may lie.
+//! Text helpers: base64 for signed values in files, and sanitizing of untrusted messages.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use synod_base::{Decode, Encode, decode_all, encode_to_vec};
 
-/// A value that JSON holds as its canonical bytes, in base64.
+/// A value that is serialized as the base64 of its canonical encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Base64Encoded<T>(pub(crate) T);
 
@@ -34,7 +34,7 @@ pub(crate) fn decode_base64<T: Decode>(text: &str) -> Option<T> {
     decode_all(&STANDARD.decode(text).ok()?).ok()
 }
 
-/// The name of a field of `signed` that `shown` has otherwise.
+/// Returns the name of a field that differs between `claimed` and `signed`.
 pub(crate) fn differing_field<T: Serialize>(claimed: &T, signed: &T) -> Option<String> {
     let [claimed, signed] =
         [claimed, signed].map(|it| serde_json::to_value(it).expect("fields are text and numbers"));
@@ -42,7 +42,7 @@ pub(crate) fn differing_field<T: Serialize>(claimed: &T, signed: &T) -> Option<S
     fields.find(|(name, value)| claimed.get(name) != Some(value)).map(|(name, _)| name.clone())
 }
 
-/// What a member or a file has said, made safe to print: one short line.
+/// Makes untrusted text safe to print by removing control characters and truncating it.
 pub(crate) fn sanitize(text: &impl ToString) -> String {
     const CHARS_MAX: usize = 300;
     text.to_string().chars().filter(|letter| !letter.is_control()).take(CHARS_MAX).collect()

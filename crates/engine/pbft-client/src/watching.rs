@@ -1,4 +1,4 @@
-//! A watch: ordered reads of events, one whenever the keyspace has moved on.
+//! Implements watches by issuing an ordered event read whenever the keyspace's revision advances.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 use crate::client::PbftClient;
 use crate::session::unexpected_response;
 
-/// The pause after a read without events. Other keys of the keyspace may change all the time, and each
-/// read is ordered.
+/// The delay after a read without events. Unwatched keys may change constantly, and each read goes
+/// through consensus.
 const IDLE_DELAY: Duration = Duration::from_millis(10);
 
-/// The pause after a read without a result.
+/// The delay after a failed read.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 const WATCH: TaskKind = TaskKind::transient("quorum-watch");
@@ -35,7 +35,7 @@ pub(crate) async fn start(client: &PbftClient, request: WatchRequest) -> Result<
     let task_client = client.clone();
     client.tasks().spawn(WATCH, async move {
         let error = tokio::select! {
-            // In this order, because a reader that is gone wants nothing.
+            // Check for a dropped receiver first, to avoid needless reads.
             biased;
             () = sender.closed() => return,
             error = follow(&task_client, request, page, &sender) => error,
@@ -61,7 +61,7 @@ async fn follow(
             false => drop(sender.send(Ok(page.batch)).await),
         }
         if page.is_caught_up {
-            // The client keeps the bell as long as anyone listens.
+            // Cannot fail: the notifier keeps the sender while a subscriber exists.
             let _ = revisions.wait_for(|reached| *reached >= from).await;
         }
         page = loop {
@@ -74,7 +74,7 @@ async fn follow(
     }
 }
 
-/// Reads whole revisions. One that is longer than a page takes several.
+/// Reads complete revisions, using several calls if one revision exceeds a page.
 async fn read(client: &PbftClient, request: &WatchRequest) -> Result<WatchPage, Error> {
     let mut events: Vec<Arc<Event>> = Vec::new();
     loop {

@@ -42,7 +42,7 @@ struct BenchNode {
 }
 
 impl BenchCluster {
-    /// Starts a new cluster, and waits until it takes writes.
+    /// Starts a new cluster, and waits until it accepts writes.
     pub(crate) async fn start(
         consensus: BenchConsensus,
         synod: &Path,
@@ -56,7 +56,7 @@ impl BenchCluster {
         let mut cluster = Self { nodes, processes: Vec::new(), pbft_options, leader: 0, dir };
         for index in 0..cluster.size() {
             let process = cluster.command(synod, &cluster.nodes[index])?.spawn();
-            cluster.processes.push(process.context("`synod` cannot be started")?);
+            cluster.processes.push(process.context("failed to start `synod`")?);
         }
         cluster.leader =
             cluster.find_leader().await.with_context(|| cluster.start_failure_message())?;
@@ -67,12 +67,12 @@ impl BenchCluster {
         self.nodes.len()
     }
 
-    /// The place of the leader or primary at the start.
+    /// Returns the index of the initial leader or primary.
     pub(crate) fn leader(&self) -> usize {
         self.leader
     }
 
-    /// Under Raft it connects to the leader, which saves Raft a hop.
+    /// Connects a client. Under Raft it connects to the leader, which saves a hop.
     pub(crate) async fn client(&self) -> anyhow::Result<Arc<dyn Store>> {
         Ok(match &self.pbft_options {
             Some(options) => Arc::new(PbftClient::connect(options.clone()).await?),
@@ -109,7 +109,7 @@ impl BenchCluster {
                 None => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         }
-        anyhow::bail!("the members do not all name one primary")
+        anyhow::bail!("the members disagree on the primary")
     }
 
     fn command(&self, synod: &Path, node: &BenchNode) -> anyhow::Result<Command> {
@@ -132,22 +132,22 @@ impl BenchCluster {
 
     fn start_failure_message(&self) -> String {
         let log = self.dir.path().join(&self.nodes[0].name).with_extension("log");
-        format!("the cluster does not come up:\n{}", fs::read_to_string(log).unwrap_or_default())
+        format!("the cluster failed to start:\n{}", fs::read_to_string(log).unwrap_or_default())
     }
 }
 
 impl Drop for BenchCluster {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            // It may have ended already, which is as good.
+            // The process may have exited already.
             let _ = process.kill();
             let _ = process.wait();
         }
     }
 }
 
-/// Each place has free ports at an address of its own. Connections leave from 127.0.0.1, so none takes
-/// such a port before its member has.
+/// Picks free ports on a separate loopback address for each node. Outgoing connections use
+/// 127.0.0.1, so they cannot take a port before its member binds it.
 fn allocate_nodes(count: usize) -> anyhow::Result<Vec<BenchNode>> {
     let node = |number| {
         let bind = || TcpListener::bind(format!("127.0.0.{}:0", 10 + number));
@@ -164,7 +164,7 @@ fn allocate_nodes(count: usize) -> anyhow::Result<Vec<BenchNode>> {
     (1..=count).map(node).collect()
 }
 
-/// Writes keys and roster, and answers with a client's options.
+/// Writes the keys and the roster, and returns the client options.
 fn bootstrap_pbft(nodes: &[BenchNode], dir: &Path) -> anyhow::Result<PbftClientOptions> {
     let mut members = Vec::new();
     for node in nodes {

@@ -1,4 +1,4 @@
-//! Callers that each put one value after the other.
+//! A closed-loop write load: each caller issues one put at a time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,12 +10,11 @@ use tokio::task::JoinSet;
 pub(crate) const CALLERS: usize = 200;
 pub(crate) const VALUE_BYTES: usize = 256;
 
-/// The time before the measured one.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PutStats {
-    /// Puts a second.
+    /// Puts per second.
     pub(crate) rate: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
@@ -26,7 +25,7 @@ pub(crate) async fn put(store: &dyn Store, caller: usize) -> Result<(), Error> {
     store.txn(Txn::new(vec![Op::Put(put)])).await.map(drop)
 }
 
-/// Runs one caller on each store. The puts that end within `time` count.
+/// Runs one caller on each store. Measures the puts that finish within `time` after the warm-up.
 pub(crate) async fn run(stores: Vec<Arc<dyn Store>>, time: Duration) -> anyhow::Result<PutStats> {
     let from = Instant::now() + WARM_UP;
     let mut callers = JoinSet::new();
@@ -45,7 +44,7 @@ pub(crate) async fn run(stores: Vec<Arc<dyn Store>>, time: Duration) -> anyhow::
     }
     let latencies: Result<Vec<_>, _> = callers.join_all().await.into_iter().collect();
     let mut latencies = latencies?.concat();
-    ensure!(!latencies.is_empty(), "no put ended within {time:?}");
+    ensure!(!latencies.is_empty(), "no put finished within {time:?}");
     latencies.sort_unstable();
     let ms = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
     Ok(PutStats {

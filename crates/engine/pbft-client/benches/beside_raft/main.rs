@@ -1,7 +1,8 @@
-//! What PBFT costs beside Raft. `cargo xtask bench-pbft` builds and runs it.
+//! Compares the performance of PBFT and Raft. `cargo xtask bench-pbft` builds and runs it.
 //!
 //! Members are real processes that sync every write. They share the processors with each other and
-//! with the clients, which run on one thread. Each turn has a new cluster, and the cases take turns.
+//! with the clients, which run on one thread. Each run uses a new cluster, and the cases are
+//! interleaved.
 
 mod cluster;
 mod load;
@@ -17,7 +18,7 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use crate::cluster::{BenchCluster, BenchConsensus};
 use crate::load::{CALLERS, PutStats};
 
-/// A slow member stands still for the first time, and then runs for the second.
+/// A slow member is alternately stopped for the first duration and running for the second.
 const SLOW_DUTY_CYCLE: [Duration; 2] = [Duration::from_millis(80), Duration::from_millis(20)];
 
 #[derive(Parser)]
@@ -25,7 +26,7 @@ struct PbftBenchArgs {
     /// The `synod` to measure. Without one nothing is measured, as under `cargo bench --workspace`.
     #[arg(long)]
     synod: Option<PathBuf>,
-    /// Where the members keep their data.
+    /// The directory for the members' data.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
@@ -112,7 +113,7 @@ async fn run_case(
     }
 }
 
-/// Does to a member what the case says, until the future is dropped.
+/// Stops or slows a member as `case` requires, until the future is dropped.
 async fn inject_fault(cluster: &BenchCluster, case: ConsensusCase) -> anyhow::Result<()> {
     let backup = (cluster.leader() + 1) % cluster.size();
     let slow = match case {
@@ -129,12 +130,12 @@ async fn inject_fault(cluster: &BenchCluster, case: ConsensusCase) -> anyhow::Re
     }
 }
 
-/// The time from the primary's death to the first commit.
+/// Measures the time from killing the primary to the first commit.
 async fn measure_failover(cluster: &BenchCluster) -> anyhow::Result<Duration> {
     let store = cluster.client().await?;
     load::put(&*store, 0).await?;
     cluster.signal(cluster.leader(), Signal::KILL)?;
     let killed = Instant::now();
-    load::put(&*store, 0).await.context("nothing commits after the primary's death")?;
+    load::put(&*store, 0).await.context("failed to commit after killing the primary")?;
     Ok(killed.elapsed())
 }

@@ -1,4 +1,4 @@
-//! The medians of all turns, beside the targets.
+//! Reports the medians of all runs and compares them with the targets.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -18,7 +18,7 @@ use crate::session::decode_results;
 use crate::text::Base64Encoded;
 use crate::{PbftClient, to_store_error};
 
-/// How long members beyond the first f + 1 have to get their signatures into a receipt.
+/// The time to wait for signatures beyond the first f + 1.
 const LINGER: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,13 +71,14 @@ impl PbftProof {
         }
         let signers = self.signers(&committee)?;
         let SignedReply { result, root, .. } = &self.replies[0].0;
-        // The keys of members that have left must not speak for what came after them.
+        // The keys of former members must not attest batches after their epoch.
         if trusted.committee_for(root.vote.sequence).epoch > committee.epoch {
-            return Err(unproven("its signers had handed over before its position"));
+            return Err(unproven("its signers' epoch ended before its position"));
         }
-        let (keyspace, key) =
-            read_key(request).ok_or_else(|| unproven("it reads no single key"))?;
-        let read = decode_range_result(result).ok_or_else(|| unproven("its result is no read"))?;
+        let (keyspace, key) = read_key(request)
+            .ok_or_else(|| unproven("its request is not a plain read of one key"))?;
+        let read = decode_range_result(result)
+            .ok_or_else(|| unproven("its result is not a read response"))?;
         let found = read.kvs.first();
         Ok(VerifiedReceipt {
             consensus: ReceiptConsensus::Pbft,
@@ -93,7 +94,7 @@ impl PbftProof {
         })
     }
 
-    /// The committee to which the handovers lead from the trusted founders.
+    /// Verifies the handovers, starting from the trusted founders, and returns the last committee.
     fn committee(&self, trusted: &EpochChain) -> Result<Committee, ReceiptError> {
         let mut epochs = EpochChain::new(trusted.first().roster.clone());
         for Base64Encoded(handover) in &self.handovers {
@@ -101,13 +102,13 @@ impl PbftProof {
                 return Err(unproven("a handover is not signed by the roster before it"));
             }
             if trusted.get(epochs.current().epoch).is_some_and(|it| it != epochs.current()) {
-                return Err(unproven("a handover names another roster than the file"));
+                return Err(unproven("a handover conflicts with the roster file"));
             }
         }
         Ok(epochs.current().clone())
     }
 
-    /// The names of the members that have replied, if all say the same and they are enough.
+    /// Checks that f + 1 members signed the same result, and returns the signers' names.
     fn signers(&self, committee: &Committee) -> Result<Vec<String>, ReceiptError> {
         let content =
             |reply: &SignedReply| (reply.request, reply.root.vote.sequence, reply.result.clone());
@@ -115,7 +116,7 @@ impl PbftProof {
             if reply.request != self.request.0.digest()
                 || content(reply) != content(&self.replies[0].0)
             {
-                return Err(unproven("its replies are not one result of its request"));
+                return Err(unproven("its replies do not match its request or each other"));
             }
             if reply.root.vote.epoch > committee.epoch || !reply.is_signed(&Ed25519, committee) {
                 return Err(unproven("a reply is not signed by a member"));
@@ -128,13 +129,13 @@ impl PbftProof {
         let (count, needed) = (signers.len(), committee.roster.weak_quorum());
         match count >= needed {
             true => Ok(signers),
-            false => Err(unproven(&format!("it needs {needed} signers and has {count}"))),
+            false => Err(unproven(&format!("the receipt needs {needed} signers and has {count}"))),
         }
     }
 }
 
-/// The key that the request reads plainly. A filter, or a read without values, would make a key look
-/// absent or empty.
+/// Returns the key if the request is a plain read of one key. A filter, or a read without values,
+/// would make a key look absent or empty.
 fn read_key(request: &SignedRequest) -> Option<(KeyspaceId, Bytes)> {
     let PbftOperation::Commands(calls) = request.operation() else { return None };
     let [call] = &calls[..] else { return None };

@@ -1,7 +1,7 @@
 //! The proof under Raft: one statement, signed by a majority of the members.
 //!
-//! Raft's members believe each other, so this shows who has said it, not that no member could have
-//! misled the others.
+//! Raft's members trust each other, so this proves which members signed, but not that they were not
+//! misled by a faulty member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::text::Base64Encoded;
 #[serde(deny_unknown_fields)]
 pub(super) struct RaftProof {
     statement: Base64Encoded<KeyStatement>,
-    /// By the members' names.
+    /// Keyed by member name.
     signatures: BTreeMap<String, Base64Encoded<Signature>>,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct AttestRequest<'a> {
 }
 
 impl AttestRequest<'_> {
-    /// The first member to answer picks the revision. Then all are asked about that one.
+    /// Collects a majority's signatures at the revision chosen by the first member to respond.
     pub(super) async fn get(&self) -> Result<(RaftProof, VerifiedReceipt), Error> {
         let first = self.collect_signatures(None, 1).await?;
         let proof = self
@@ -48,7 +48,7 @@ impl AttestRequest<'_> {
         Ok((proof, verified.map_err(|error| Error::Unreachable { reason: error.to_string() })?))
     }
 
-    /// Asks all members, until `needed` have signed the same.
+    /// Queries all members until `needed` have signed the same statement.
     async fn collect_signatures(
         &self,
         revision: Option<Revision>,
@@ -71,7 +71,8 @@ impl AttestRequest<'_> {
         }
         details.sort_unstable();
         let (needed, details) = (majority(self.roster), details.join("; "));
-        let reason = format!("fewer than {needed} have signed one statement ({details})");
+        let reason =
+            format!("fewer than {needed} members have signed the same statement ({details})");
         Err(Error::Unreachable { reason })
     }
 
@@ -85,10 +86,10 @@ impl AttestRequest<'_> {
             NativeReply::Attested(signed) if self.matches(&signed.statement, revision) => {
                 match Ed25519.verify(&signed.statement.claim(member.key, signed.signature)) {
                     true => Ok(signed),
-                    false => Err("it signs with another key than the roster lists".into()),
+                    false => Err("its signing key does not match the roster".into()),
                 }
             }
-            _ => Err("it answered what was not asked".into()),
+            _ => Err("unexpected response".into()),
         }
     }
 
@@ -101,18 +102,22 @@ impl AttestRequest<'_> {
 impl RaftProof {
     pub(super) fn verify(&self, roster: &RosterFile) -> Result<VerifiedReceipt, ReceiptError> {
         if roster.has_handovers() {
-            return Err(unproven("it is of a Raft store, and the roster of a PBFT store"));
+            return Err(unproven(
+                "it comes from a Raft store, but the roster belongs to a PBFT store",
+            ));
         }
         let statement = &self.statement.0;
         for (name, Base64Encoded(signature)) in &self.signatures {
             let member = roster.members().iter().find(|member| member.name == *name);
             if !member.is_some_and(|it| Ed25519.verify(&statement.claim(it.key, *signature))) {
-                return Err(unproven(&format!("the signature of {name:?} is no member's")));
+                return Err(unproven(&format!(
+                    "the signature of {name:?} does not match a member's key"
+                )));
             }
         }
         let (count, needed) = (self.signatures.len(), majority(roster));
         if count < needed {
-            return Err(unproven(&format!("it needs {needed} signers and has {count}")));
+            return Err(unproven(&format!("the receipt needs {needed} signers and has {count}")));
         }
         let (value, modified) = statement.found.clone().unzip();
         Ok(VerifiedReceipt {

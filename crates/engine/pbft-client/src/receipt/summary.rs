@@ -1,4 +1,4 @@
-//! The fields of a receipt that are for people.
+//! The human-readable fields of a receipt.
 
 use serde::{Deserialize, Serialize};
 use synod_base::Revision;
@@ -22,7 +22,7 @@ pub(super) struct ReceiptSummary {
     signers: Vec<String>,
 }
 
-/// Bytes as a string where they are UTF-8.
+/// Bytes, serialized as a string if they are valid UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
 enum TextOrBase64 {

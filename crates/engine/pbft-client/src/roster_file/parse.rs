@@ -1,4 +1,4 @@
-//! Reads a roster file key by key, and stops at the first mistake.
+//! Parses a roster file, stopping at the first error.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ pub(super) struct RosterParseError {
 
 struct RosterTable<'a> {
     name: &'a str,
-    /// How messages call it.
+    /// The table's name in error messages.
     title: String,
     offset: usize,
     items: &'a TomlNode,
@@ -26,7 +26,7 @@ struct RosterTable<'a> {
 pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, RosterParseError> {
     let document = TomlNode::parse(text).map_err(|error| RosterParseError {
         offset: error.span().map_or(0, |span| span.start),
-        problem: format!("this is no TOML: {}", error.message().trim()),
+        problem: format!("invalid TOML: {}", error.message().trim()),
     })?;
     let root = RosterTable { name: "", title: "the roster".into(), offset: 0, items: &document };
     root.check_known_keys(&["cluster", "handovers", "member", "client"])?;
@@ -79,7 +79,9 @@ fn check_unique_keys(tables: &[RosterTable<'_>]) -> Result<(), RosterParseError>
     let mut owners = std::collections::BTreeMap::new();
     for table in tables {
         if let Some(other) = owners.insert(table.key()?, &table.title) {
-            return Err(table.error("key", &format!("is that of {other}: give each its own")));
+            return Err(
+                table.error("key", &format!("is the same as that of {other}: give each its own"))
+            );
         }
     }
     Ok(())
@@ -120,7 +122,7 @@ impl<'a> RosterTable<'a> {
     fn key(&self) -> Result<PublicKey, RosterParseError> {
         let problem = match PublicKey::from_hex(self.required("key")?) {
             Some(key) if !is_weak(&key.0) => return Ok(key),
-            Some(_) => "is weak or no ed25519 key: make one with `synod keygen`",
+            Some(_) => "is weak or not an ed25519 key: make one with `synod keygen`",
             None => "must be 64 hexadecimal digits, as `synod keygen` prints them",
         };
         Err(self.error("key", problem))
@@ -137,7 +139,7 @@ impl<'a> RosterTable<'a> {
         }
     }
 
-    /// The tables `[kind.NAME]`, by name.
+    /// Returns the `[kind.NAME]` tables, sorted by name.
     fn tables(&self, kind: &str) -> Result<Vec<RosterTable<'a>>, RosterParseError> {
         let Some(items) = self.items.get(kind) else { return Ok(Vec::new()) };
         let not_a_table = || self.error(kind, &format!("must be tables like `[{kind}.NAME]`"));
@@ -153,7 +155,7 @@ impl<'a> RosterTable<'a> {
         let mut tables = Vec::new();
         for TomlEntry { key: name, key_span, node } in items.entries() {
             if name.is_empty() || name.contains(char::is_control) {
-                return Err(parent.error(name, "is no name: use printable characters"));
+                return Err(parent.error(name, "is not a valid name: use printable characters"));
             }
             if !node.is_table() {
                 return Err(not_a_table());

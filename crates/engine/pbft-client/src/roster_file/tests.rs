@@ -6,7 +6,7 @@ fn key(seed: u8) -> String {
     to_hex(&SigningKey::from_seed([seed; 32]).public_key())
 }
 
-/// Each member takes five lines, the first from line 3 on.
+/// Returns a roster file in which each member takes five lines, starting at line 3.
 fn text(members: u8) -> String {
     let member = |n| {
         format!("\n[member.m{n}]\nkey = \"{}\"\npeer = \"h:1{n}\"\nclient = \"h:2{n}\"\n", key(n))
@@ -39,14 +39,14 @@ fn reports_errors_with_line_numbers() {
     for (from, to, expected) in [
         (&*key(2), &*identity, "9: `key` of [member.m2] is weak"),
         (&key(2), "abc", "9: `key` of [member.m2] must be 64 hexadecimal digits"),
-        (&key(2), &key(1), "9: `key` of [member.m2] is that of [member.m1]"),
+        (&key(2), &key(1), "9: `key` of [member.m2] is the same as that of [member.m1]"),
         ("\"h:12\"", "\"http://h:12\"", "10: `peer` of [member.m2] must be HOST:PORT"),
         ("\"h:12\"", "12", "10: `peer` of [member.m2] must be one line of text"),
         ("peer = \"h:12\"", "", "8: `peer` of [member.m2] is missing"),
         ("peer = \"h:12\"", "pear = 1", "10: `pear` of [member.m2] is unknown"),
         ("\"read\"", "\"all\"", "25: `access` of [client.a \"b] must be"),
         ("\"c\"\n", "\"c\"\nhandovers = [\"AA\"]\n", "2: `handovers` of the roster is damaged"),
-        ("[member.m2]", "[member.m2", "8: this is no TOML"),
+        ("[member.m2]", "[member.m2", "8: invalid TOML"),
     ] {
         let error = parse(&text(4).replace(from, to)).unwrap_err().to_string();
         assert!(error.starts_with(&format!("r.toml:{expected}")), "{error}");

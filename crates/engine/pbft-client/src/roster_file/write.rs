@@ -4,7 +4,7 @@ use synod_pbft::{AccessLevel, Epoch, EpochChain, RosterClient, RosterMember};
 
 use crate::text::encode_base64;
 
-/// The text of a file from which [`read_roster`](super::read_roster) gets the same epochs.
+/// Serializes `epochs` in the format that [`read_roster`](super::read_roster) reads.
 #[must_use]
 pub fn write_roster(epochs: &EpochChain) -> String {
     let founders = &epochs.first().roster;
