@@ -19,26 +19,26 @@ use crate::wire::{
     push_frame,
 };
 
-/// For TLS and hello together.
+/// Covers both the TLS handshake and the hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Before the path of a unix socket, which needs no encryption.
+/// Marks an endpoint as the path of a unix socket, which needs no encryption.
 const UNIX_PREFIX: &str = "unix:";
 
-/// What bytes travel on.
+/// A TCP, TLS or unix stream.
 pub trait NativeTransport: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> NativeTransport for T {}
 
-/// A connection on which both sides know each other.
+/// A connection that has completed the handshake.
 pub struct NativeConnection {
     pub stream: Box<dyn NativeTransport>,
     pub inbox: FrameBuffer,
     pub(crate) peer: ConnectedMember,
-    /// Where it leads, unless it is a unix socket.
+    /// The remote address; `None` for a unix socket.
     pub(crate) address: Option<SocketAddr>,
 }
 
-/// Who is at the other end.
+/// The identity and capabilities of the connected member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectedMember {
     pub(crate) cluster: ClusterId,
@@ -49,7 +49,7 @@ pub(crate) struct ConnectedMember {
 /// Connects to the member at `endpoint`, which must belong to `cluster` if that is known.
 ///
 /// # Errors
-/// When it cannot be reached in time, refuses, or is no Synod.
+/// Fails if the endpoint is unreachable, rejects the client, or is not a Synod member.
 pub async fn dial(
     endpoint: &str,
     security: &RemoteSecurity,
@@ -63,7 +63,7 @@ pub async fn dial(
         return with_timeout(connected).await;
     }
     let stream = synod_dial::connect(endpoint).await?;
-    // Calls are small and somebody waits for each.
+    // Calls are small and latency-sensitive.
     stream.set_nodelay(true)?;
     let address = Some(stream.peer_addr()?);
     with_timeout(async {
@@ -78,7 +78,7 @@ async fn with_timeout(
     tokio::time::timeout(HANDSHAKE_TIMEOUT, step).await.unwrap_or_else(|_| {
         Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("no answer within {HANDSHAKE_TIMEOUT:?}"),
+            format!("no response within {HANDSHAKE_TIMEOUT:?}"),
         ))
     })
 }
@@ -107,8 +107,10 @@ async fn handshake(
     stream.flush().await?;
     let mut inbox = FrameBuffer::new(HELLO_BYTES_MAX);
     let welcome = inbox.receive(&mut stream).await.map_err(invalid)?;
-    match decode_all(&welcome).map_err(|error| invalid(format!("it is no Synod: {error}")))? {
-        HelloResponse::Rejected { reason } => Err(invalid(format!("it refused: {reason}"))),
+    match decode_all(&welcome).map_err(|error| invalid(format!("not a Synod member: {error}")))? {
+        HelloResponse::Rejected { reason } => {
+            Err(invalid(format!("the member rejected the connection: {reason}")))
+        }
         HelloResponse::Accepted { cluster: found, .. }
             if cluster.is_some_and(|known| known != found) =>
         {

@@ -1,17 +1,17 @@
-//! A remote Synod as a body of the store's port: the native client and its protocol.
+//! The native client and its protocol.
 //!
-//! [`RemoteStore`] speaks to one member at a time, over one connection on which any number of calls are
-//! under way. When the connection breaks, or its member loses the cluster, the next endpoint is tried
-//! and everything goes on there: reads are repeated, writes are sent again under the same number and
-//! done once, watches continue behind the last revision that was delivered. Only where none of that
-//! can decide does a caller hear [`Unknown`](synod_store::Error::Unknown).
+//! [`RemoteStore`] implements the `Store` trait over one multiplexed connection to one member. If
+//! the connection breaks or the member loses its cluster, the client fails over to the next
+//! endpoint: reads are retried, writes are resent with the same sequence number and applied once,
+//! and watches resume after the last delivered revision. Only if the outcome still cannot be
+//! determined does a call fail with [`Unknown`](synod_store::Error::Unknown).
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), synod_store::Error> {
-//! use synod_remote::{Options, Remote};
+//! use synod_remote::{RemoteOptions, RemoteStore};
 //! use synod_store::{Op, Put, SYNOD, Store, Txn};
 //!
-//! let store = Remote::connect(Options::new(["127.0.0.1:7979"])).await?;
+//! let store = RemoteStore::connect(RemoteOptions::new(["127.0.0.1:7979"])).await?;
 //! store.txn(Txn::new(vec![Op::Put(Put::new(SYNOD, "key", "value"))])).await?;
 //! # Ok(())
 //! # }

@@ -1,4 +1,4 @@
-//! The task that keeps a connection to some member, and has the [`Multiplexer`] use it.
+//! The task that keeps a connection to one of the members and drives the [`Multiplexer`].
 
 use std::pin::pin;
 use std::time::Duration;
@@ -14,30 +14,29 @@ use crate::multiplexer::{BadConnectionError, Multiplexer, OutgoingCall};
 use crate::wire::{FrameBuffer, FrameOutbox, ToClient};
 use crate::{RemoteOptions, RemoteSecurity};
 
-/// The first pause between rounds over all endpoints.
+/// The initial delay between rounds over all endpoints.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
-/// How often the member is asked whether it is there, and how long it may say nothing at all.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a member may know no leader before another one is tried: elections are shorter.
+/// The time a member may be without a leader before the client fails over. Longer than an election.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often those who wait are looked after while there is no connection.
+/// The interval at which call timeouts are checked while disconnected.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Words taken at a time, so that what they lead to leaves together.
+/// Maximum number of commands batched into one write.
 const DRAIN_MAX: usize = 1024;
 
-/// From the client's handles and watches. The channel has no bound of its own: each ask holds a
-/// place, and so does who says that it has gone; a flow says one thing per part that it was sent.
+/// A command from a client handle or stream. The channel can be unbounded: each call or
+/// cancellation corresponds to a permit, and a stream sends one command per received part.
 #[derive(Debug)]
 pub(crate) enum LinkCommand {
     Call(OutgoingCall),
-    /// The reader of a flow is gone, or who waited for records.
+    /// A stream's reader or a long poll was dropped.
     Dropped(u64),
-    /// The reader of a flow took a part.
+    /// A stream's reader consumed a part.
     Consumed(u64),
 }
 
@@ -48,16 +47,14 @@ pub(crate) struct ClusterLink {
     backoff_max: Duration,
     commands: UnboundedReceiver<LinkCommand>,
     multiplexer: Multiplexer,
-    /// Who is at the other end, or was last; before that, why nobody is.
+    /// The current or most recent member. Holds the connection error until the first success.
     peer: watch::Sender<Result<ConnectedMember, String>>,
-    /// What came of the last connection.
     last_error: String,
 }
 
 /// Every handle and watch of the client is gone.
 struct ClientDropped;
 
-/// Why a connection is not used any more.
 enum DisconnectReason {
     Lost(String),
     ClientDropped,
@@ -82,7 +79,7 @@ impl ClusterLink {
             commands,
             multiplexer: Multiplexer::new(options.timeout),
             peer,
-            last_error: "nobody was tried yet".into(),
+            last_error: "no endpoint was tried yet".into(),
         }
     }
 
@@ -106,12 +103,14 @@ impl ClusterLink {
         }
     }
 
-    /// The next address of a round. The addresses may have changed since the round began.
+    /// Returns the next address to try in this round. The list may have changed since the round
+    /// started.
     fn next_untried(&self, tried: &[String]) -> Option<DialTarget> {
         self.endpoints.addresses().into_iter().find(|one| !tried.contains(&one.address))
     }
 
-    /// Connects to a member and stays with it as long as that is of use. Answers whether it was.
+    /// Connects to a member and uses the connection until it fails. Returns whether connecting
+    /// succeeded.
     async fn connect_and_run(&mut self, address: &DialTarget) -> Result<bool, ClientDropped> {
         let endpoint = address.address.as_str();
         let (to, security) = (endpoint.to_owned(), self.security.clone());
@@ -138,7 +137,7 @@ impl ClusterLink {
         Ok(was_connected)
     }
 
-    /// Waits for `future` without a connection. Who asks for something waits, too, but not for ever.
+    /// Awaits `future` while disconnected, queueing new calls and expiring overdue ones.
     async fn while_disconnected<T>(
         &mut self,
         future: impl Future<Output = T>,
@@ -155,7 +154,7 @@ impl ClusterLink {
         }
     }
 
-    /// Uses a connection until it is lost, or of no more use.
+    /// Drives a connection until it is lost or must be abandoned.
     async fn run_connection(
         &mut self,
         endpoint: &str,
@@ -174,8 +173,8 @@ impl ClusterLink {
         loop {
             let (is_full, retry) = (outbox.is_full(), self.multiplexer.next_retry());
             let step = tokio::select! {
-                // Sending first, so that what the last turn brought leaves at once; then what comes
-                // in, because it frees places.
+                // Poll the writer first, so that queued frames are sent immediately. Responses come
+                // next, because they free permits.
                 biased;
                 error = &mut sending => Err(DisconnectReason::Lost(error.to_string())),
                 received = inbox.fill(&mut reader) => match received {
@@ -208,7 +207,7 @@ impl ClusterLink {
         }
     }
 
-    /// Takes all frames that are here.
+    /// Handles all complete frames in the buffer.
     fn receive(
         &mut self,
         inbox: &mut FrameBuffer,
@@ -220,7 +219,7 @@ impl ClusterLink {
                 Ok(None) => return Ok(()),
                 Ok(Some(frame)) => {
                     let message: ToClient = decode_all(frame).map_err(|error| {
-                        DisconnectReason::Lost(format!("it can't be understood: {error}"))
+                        DisconnectReason::Lost(format!("failed to decode the response: {error}"))
                     })?;
                     self.multiplexer.receive(now, message, out)?;
                 }
@@ -229,7 +228,7 @@ impl ClusterLink {
         }
     }
 
-    /// Takes what waits already, so that it leaves together.
+    /// Handles the queued commands, so that their frames share one write.
     fn drain_commands(&mut self, out: &mut Vec<u8>) {
         for _ in 0..DRAIN_MAX {
             let Ok(command) = self.commands.try_recv() else { return };
@@ -246,7 +245,7 @@ impl ClusterLink {
     }
 }
 
-/// Whether the member lives, and is part of a cluster that does.
+/// Checks that the member is responsive and has a leader.
 struct MemberKeepalive {
     endpoints: SharedEndpoints,
     last_received: Instant,
@@ -259,7 +258,7 @@ impl MemberKeepalive {
         Self { endpoints, last_received: Instant::now(), has_pinged: false, leaderless_since: None }
     }
 
-    /// Looks at what the member said since the last time, and asks it anew.
+    /// Evaluates the last ping and sends the next one.
     fn tick(
         &mut self,
         multiplexer: &mut Multiplexer,
@@ -270,14 +269,14 @@ impl MemberKeepalive {
             None if !self.has_pinged => {}
             None if now.duration_since(self.last_received) < IDLE_TIMEOUT => return Ok(()),
             None => {
-                return Err(DisconnectReason::Lost(format!("it said nothing for {IDLE_TIMEOUT:?}")));
+                return Err(DisconnectReason::Lost(format!("no response for {IDLE_TIMEOUT:?}")));
             }
             Some(pong) if pong.has_leader => self.leaderless_since = None,
             Some(_) => {
                 let since = *self.leaderless_since.get_or_insert(now);
                 let has_others = self.endpoints.addresses().len() > 1;
                 if has_others && now.duration_since(since) >= LEADERLESS_TIMEOUT {
-                    return Err(DisconnectReason::Lost("it knows no leader".into()));
+                    return Err(DisconnectReason::Lost("the member has no leader".into()));
                 }
             }
         }

@@ -1,11 +1,10 @@
-//! What a client has asked and not been told yet, as a value: what to send on a connection, what to
-//! send again on the next one, and what to tell whom.
+//! Tracks a client's in-flight calls across connections, without doing I/O.
 //!
-//! Reads are simply repeated. A write belongs to the client's session in the log and keeps its number,
-//! so that the group does it once however often it arrives. A write that was sent before and is now
-//! answered with "not done" may have been done the first time: it is asked again, until the answer
-//! speaks for all times, or patience ends and the outcome is unknown. Changes of the cluster have no
-//! session; after a lost connection their outcome is unknown at once.
+//! Reads are simply retried. A write belongs to the client's session and keeps its sequence number,
+//! so that the group applies it once however often it arrives. If a resent write fails with "not
+//! applied", an earlier attempt may still have succeeded. It is then retried until the response is
+//! definitive, or until it times out with an unknown outcome. Cluster changes have no session, so
+//! their outcome is unknown as soon as the connection is lost.
 
 mod progress;
 mod session;
@@ -27,52 +26,50 @@ use crate::wire::{
 use session::WriteSession;
 pub(crate) use stream::{IncomingStream, QUEUE_CAPACITY};
 
-/// The pause before something is asked again that the member could not do now.
+/// The delay before retrying a call that failed temporarily.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The id of the call that asks whether the member is still there.
+/// The call id reserved for pings.
 const PING_ID: u64 = 0;
-/// The id of the call that opens the session.
 const OPEN_SESSION_ID: u64 = 1;
-/// The first id for calls of others.
+/// The first id for ordinary calls.
 pub(crate) const FIRST_ID: u64 = 2;
 
-/// What a caller is told.
 pub(crate) type NativeResult = Result<NativeReply, ClusterChangeError>;
 
-/// Something for a member.
+/// A call submitted by a client handle.
 #[derive(Debug)]
 pub(crate) struct OutgoingCall {
-    /// Used for nothing else.
+    /// Unique for the lifetime of the client.
     pub(crate) id: u64,
     pub(crate) body: CallBody,
     pub(crate) result_tx: oneshot::Sender<NativeResult>,
-    /// The room that it takes up until it is answered.
+    /// Counts against the concurrency limit until the call completes.
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
-/// What is asked. Long things are encoded by who asks.
+/// A call's payload and retry policy. The caller encodes payloads that may be large.
 #[derive(Debug)]
 pub(crate) enum CallBody {
-    /// A call that may be repeated. The member may take so long to answer: it waits for something.
+    /// An idempotent call that the member may hold for up to the given duration.
     LongPoll(Vec<u8>, Duration),
     /// A call that must not be sent twice.
     AtMostOnce(Vec<u8>),
     /// A call that may be repeated.
     Idempotent(Vec<u8>),
-    /// Starts a flow of parts.
+    /// Starts a watch or snapshot stream.
     Stream(IncomingStream),
     /// A command, to be applied once.
     Write {
         command: Vec<u8>,
-        /// None until the client's own session has a number for it.
+        /// `None` until the client's session assigns a sequence number.
         origin: Option<RequestOrigin>,
         /// Whether the origin is that of the client's own session.
         is_own_session: bool,
     },
 }
 
-/// Calls, flows and the session of one client.
+/// Calls, streams and the session of one client.
 #[derive(Debug)]
 pub(crate) struct Multiplexer {
     timeout: Duration,
@@ -81,7 +78,7 @@ pub(crate) struct Multiplexer {
     session: WriteSession,
     /// Writes that wait for the session, or for room in its window.
     waiting: VecDeque<u64>,
-    /// What is to be asked again on this connection, and when.
+    /// Calls to retry on this connection, with their due times.
     retries: VecDeque<(Instant, u64)>,
     pong: Option<Pong>,
 }
@@ -91,19 +88,18 @@ struct InFlightCall {
     body: CallBody,
     result_tx: oneshot::Sender<NativeResult>,
     _permit: OwnedSemaphorePermit,
-    /// When its answer was due: at once, but for what waits.
+    /// The start of the timeout: the submission time, plus the wait of a long poll.
     since: Instant,
-    /// How often it was sent.
     attempts: u32,
 }
 
-/// The answer to a ping.
+/// The response to a ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pong {
     pub(crate) has_leader: bool,
 }
 
-/// Why a connection is of no more use, although it stands.
+/// The connection is still open but must be abandoned for the given reason.
 #[derive(Debug)]
 pub(crate) struct BadConnectionError(pub(crate) String);
 
@@ -120,7 +116,7 @@ impl Multiplexer {
         }
     }
 
-    /// Takes something to ask, and sends it if there is a connection.
+    /// Registers a call, and sends it if there is a connection.
     pub(crate) fn submit(
         &mut self,
         now: Instant,
@@ -145,9 +141,9 @@ impl Multiplexer {
         }
     }
 
-    /// There is a new connection: everything that is not answered is sent on it.
+    /// Sends all pending calls on a new connection.
     pub(crate) fn on_connected(&mut self, out: &mut Vec<u8>) {
-        // Nobody waits for these any more. Of a write that was sent they have accepted not to know.
+        // Drop cancelled calls. A caller that cancels a sent write accepts an unknown outcome.
         let is_cancelled = |pending: &InFlightCall| pending.result_tx.is_closed();
         let ids: Vec<u64> = self.calls.keys().copied().collect();
         for id in ids {
@@ -164,7 +160,7 @@ impl Multiplexer {
         self.send_waiting(out);
     }
 
-    /// The connection is gone. What can't be asked again gets its answer.
+    /// Fails the calls and streams that cannot be resumed on another connection.
     pub(crate) fn on_disconnected(&mut self, reason: &str) {
         self.retries.clear();
         self.pong = None;
@@ -182,11 +178,11 @@ impl Multiplexer {
             .filter_map(|(id, stream)| (!stream.on_disconnected()).then_some(*id))
             .collect();
         for id in broken {
-            self.streams.remove(&id).expect("just seen").fail(unknown(reason));
+            self.streams.remove(&id).expect("checked above").fail(unknown(reason));
         }
     }
 
-    /// Tells those who have waited for too long that there is no connection, and `why`.
+    /// Fails the calls that timed out while disconnected. `reason` is the last connection error.
     pub(crate) fn expire(&mut self, now: Instant, reason: &str) {
         let is_due =
             |call: &InFlightCall| now.saturating_duration_since(call.since) >= self.timeout;
@@ -202,7 +198,7 @@ impl Multiplexer {
         }
     }
 
-    /// Takes what the member says.
+    /// Handles a message from the member.
     pub(crate) fn receive(
         &mut self,
         now: Instant,
@@ -213,7 +209,7 @@ impl Multiplexer {
             ToClient::Response { id: PING_ID, result } => self.on_pong(result),
             ToClient::Response { id: OPEN_SESSION_ID, result } => self.on_session(result, out),
             ToClient::Response { id, result } => self.on_response(now, id, result, out),
-            // What comes for a flow that was closed meanwhile is late.
+            // Ignore late messages for a closed stream.
             ToClient::Events { id, events, revision } => self
                 .streams
                 .get_mut(&id)
@@ -233,31 +229,31 @@ impl Multiplexer {
         }
     }
 
-    /// Asks whether the member is there and knows a leader.
+    /// Sends a status call to check that the member is alive and has a leader.
     pub(crate) fn ping(&mut self, out: &mut Vec<u8>) {
         self.pong = None;
         push_call(PING_ID, out, |out| NativeCall::Status.encode(out));
     }
 
-    /// The answer to the last ping, if it has come.
+    /// Returns the response to the last ping, if it has arrived.
     pub(crate) fn pong(&self) -> Option<Pong> {
         self.pong
     }
 
-    /// Asks again what is due.
+    /// Resends the calls whose retry is due.
     pub(crate) fn retry(&mut self, now: Instant, out: &mut Vec<u8>) {
         while self.retries.front().is_some_and(|(due, _)| *due <= now) {
-            let (_, id) = self.retries.pop_front().expect("just seen");
+            let (_, id) = self.retries.pop_front().expect("checked above");
             self.send(id, out);
         }
     }
 
-    /// When [`retry`](Self::retry) has something to do.
+    /// Returns the time at which [`retry`](Self::retry) is next due.
     pub(crate) fn next_retry(&self) -> Option<Instant> {
         self.retries.front().map(|(due, _)| *due)
     }
 
-    /// The reader of a flow took a part.
+    /// Grants credit after a stream's reader has consumed a part.
     pub(crate) fn on_consumed(&mut self, id: u64, out: Option<&mut Vec<u8>>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let parts = stream.on_consumed();
@@ -266,7 +262,7 @@ impl Multiplexer {
         }
     }
 
-    /// The reader of a flow is gone, or who waited for an answer.
+    /// Cancels a stream or call whose receiver was dropped.
     pub(crate) fn on_dropped(&mut self, id: u64, out: Option<&mut Vec<u8>>) {
         let was_open = self.streams.remove(&id).is_some() || self.finish(id).is_some();
         if let (true, Some(out)) = (was_open, out) {
@@ -278,7 +274,7 @@ impl Multiplexer {
         matches!(self.calls[&id].body, CallBody::Write { origin: None, .. })
     }
 
-    /// Sends a call or the call of a flow, if it is still wanted.
+    /// Sends a pending call or a stream's resume call. Does nothing if `id` has finished.
     fn send(&mut self, id: u64, out: &mut Vec<u8>) {
         if let Some(stream) = self.streams.get(&id) {
             return push_call(id, out, |out| stream.call().encode(out));
@@ -300,7 +296,8 @@ impl Multiplexer {
         });
     }
 
-    /// Gives numbers to the writes that wait for one, as far as there are any.
+    /// Assigns sequence numbers to waiting writes and sends them, as far as the window allows.
+    /// Opens a session first if needed.
     fn send_waiting(&mut self, out: &mut Vec<u8>) {
         if !self.session.is_open() {
             if !self.waiting.is_empty() && !self.session.is_opening {
@@ -328,16 +325,16 @@ impl Multiplexer {
                 self.pong = Some(Pong { has_leader: status.leader.is_some() });
                 Ok(())
             }
-            // It is there, but has too much to do to say more.
+            // The member is alive but overloaded.
             Err(ClusterChangeError::Store(Error::Busy)) => {
                 self.pong = Some(Pong { has_leader: true });
                 Ok(())
             }
-            other => Err(BadConnectionError(format!("it can't say how it stands: {other:?}"))),
+            other => Err(BadConnectionError(format!("status check failed: {other:?}"))),
         }
     }
 
-    /// A session was opened, or not; then those who wait for it are told.
+    /// Handles the response to opening a session, and sends or fails the waiting writes.
     fn on_session(
         &mut self,
         result: NativeResult,
@@ -356,7 +353,7 @@ impl Multiplexer {
             Err(ClusterChangeError::Store(
                 error @ (Error::Rejected(_) | Error::Unsupported { .. }),
             )) => error,
-            // One that was opened without our knowing ends by itself.
+            // If a session was opened anyway, it expires on its own.
             _ => Error::Busy,
         };
         for id in std::mem::take(&mut self.waiting) {
@@ -403,8 +400,10 @@ impl Multiplexer {
         reply: NativeReply,
         out: &mut Vec<u8>,
     ) -> Result<(), BadConnectionError> {
-        let pending = self.calls.remove(&id).expect("it was just answered");
-        let CallBody::Stream(mut stream) = pending.body else { unreachable!("it starts a flow") };
+        let pending = self.calls.remove(&id).expect("the caller checked the id");
+        let CallBody::Stream(mut stream) = pending.body else {
+            unreachable!("the call starts a stream")
+        };
         let start = if let NativeReply::Watching(start) = reply { Some(start) } else { None };
         let parts = stream.on_started(start);
         if pending.result_tx.send(Ok(reply)).is_err() {
@@ -416,7 +415,7 @@ impl Multiplexer {
         Ok(())
     }
 
-    /// A flow that was cut goes on, or does not.
+    /// Handles the response to resuming a watch.
     fn on_resumed(
         &mut self,
         now: Instant,
@@ -424,34 +423,36 @@ impl Multiplexer {
         result: NativeResult,
         out: &mut Vec<u8>,
     ) -> Result<(), BadConnectionError> {
-        let stream = self.streams.get_mut(&id).expect("it was just answered");
+        let stream = self.streams.get_mut(&id).expect("the caller checked the id");
         match result {
             Ok(NativeReply::Watching(start)) => match stream.on_resumed(start) {
                 Some(parts) => push_message(out, &ToMember::Credit { id, parts }),
                 None => {
                     return Err(BadConnectionError(format!(
-                        "it takes up a watch as late as at {start}"
+                        "the watch resumed at revision {start}, which would skip events"
                     )));
                 }
             },
             Ok(other) => {
-                return Err(BadConnectionError(format!("it answers a watch with {other:?}")));
+                return Err(BadConnectionError(format!(
+                    "unexpected response to a watch: {other:?}"
+                )));
             }
             Err(error) if has_stopped(&error) => return Err(BadConnectionError(error.to_string())),
             Err(ClusterChangeError::Store(
                 error @ (Error::Rejected(_) | Error::Unsupported { .. }),
             )) => {
-                self.streams.remove(&id).expect("just seen").fail(error);
+                self.streams.remove(&id).expect("checked above").fail(error);
             }
             Err(_) => self.retries.push_back((now + RETRY_DELAY, id)),
         }
         Ok(())
     }
 
-    /// A write was refused, or not done this time.
+    /// Retries or fails a write whose latest attempt returned an error.
     fn on_write_failed(&mut self, now: Instant, id: u64, error: Error, out: &mut Vec<u8>) {
         let timeout = self.timeout;
-        let pending = self.calls.get_mut(&id).expect("it was just answered");
+        let pending = self.calls.get_mut(&id).expect("the caller checked the id");
         let CallBody::Write { origin, is_own_session, .. } = &mut pending.body else {
             unreachable!("it is a write")
         };
@@ -461,22 +462,22 @@ impl Multiplexer {
             Error::Rejected(Refusal::SessionExpired { client }) if *is_own_session => {
                 self.session.close(client);
                 if !was_sent_before {
-                    // Only this entry knew of it, and did nothing.
+                    // The only attempt had no effect, so the write can be retried in a new session.
                     (*origin, pending.attempts) = (None, 0);
                     self.waiting.push_back(id);
                     return self.send_waiting(out);
                 }
-                unknown("the session ended before the answer came")
+                unknown("the session expired before the response arrived")
             }
             Error::Rejected(Refusal::ResponseEvicted { .. }) if *is_own_session => {
-                unknown("it was done, but its answer is forgotten")
+                unknown("the write was applied, but its response is no longer available")
             }
             Error::Busy | Error::Unreachable { .. } if !was_sent_before => error,
             Error::Busy | Error::Unreachable { .. } | Error::Unknown { .. } if has_time_left => {
                 return self.retries.push_back((now + RETRY_DELAY, id));
             }
             Error::Busy | Error::Unreachable { .. } => {
-                unknown("the connection was lost, and the store is busy since")
+                unknown("the connection was lost, and the store has been busy since")
             }
             other => other,
         };
@@ -486,12 +487,12 @@ impl Multiplexer {
 
     fn complete(&mut self, id: u64, result: NativeResult) {
         if let Some(pending) = self.finish(id) {
-            // Who has gone away needs no answer.
+            // The caller may have cancelled.
             let _ = pending.result_tx.send(result);
         }
     }
 
-    /// Forgets a call, and frees its number.
+    /// Removes a call and releases its sequence number.
     fn finish(&mut self, id: u64) -> Option<InFlightCall> {
         let pending = self.calls.remove(&id)?;
         if let CallBody::Write { origin: Some(origin), .. } = &pending.body {
@@ -510,7 +511,8 @@ fn unknown(reason: &str) -> Error {
 }
 
 fn push_message(out: &mut Vec<u8>, message: &ToMember) {
-    push_frame_with(out, REQUEST_BYTES_MAX, |out| message.encode(out)).expect("it is short");
+    push_frame_with(out, REQUEST_BYTES_MAX, |out| message.encode(out))
+        .expect("the message fits in a frame");
 }
 
 fn push_call(id: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
@@ -518,7 +520,7 @@ fn push_call(id: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
         encode_call_header(id, out);
         write(out);
     };
-    push_frame_with(out, REQUEST_BYTES_MAX, frame).expect("its length was checked when it came");
+    push_frame_with(out, REQUEST_BYTES_MAX, frame).expect("the length was checked on submission");
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Where the store is, and how it is reached.
+//! Client configuration.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,29 +8,28 @@ use synod_dial::SharedEndpoints;
 use synod_task::Tasks;
 use tokio_rustls::rustls::ClientConfig;
 
-/// How long a call waits for a connection: longer than an election and a restart take.
+/// Longer than an election plus a restart.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Members that are all away have no need of more callers.
+/// Limits the reconnect rate while all members are down.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Where the store is, and how it is reached.
+/// The endpoints and connection settings of a remote store.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct RemoteOptions {
     /// Members as `host:port`, or `unix:PATH` for one on this machine. One at a time is used, and the next one when that fails.
     pub endpoints: SharedEndpoints,
-    /// What protects the connection.
     pub security: RemoteSecurity,
-    /// How long a call waits while no member can be reached.
+    /// The time a call waits while no member can be reached.
     pub timeout: Duration,
-    /// The longest pause before all members are tried again.
+    /// The longest delay before all members are tried again.
     pub backoff_max: Duration,
-    /// Where the connection and watches run as tasks.
+    /// The parent of the connection and watch tasks.
     pub tasks: Tasks,
 }
 
 impl RemoteOptions {
-    /// The usual patience, no encryption, and a task tree of the client's own.
+    /// Creates options with the default timeout, no encryption and a new task tree.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             endpoints: SharedEndpoints::from_addresses(endpoints),
@@ -42,12 +41,12 @@ impl RemoteOptions {
     }
 }
 
-/// What protects the connection.
+/// The transport security of the connection.
 #[derive(Clone)]
 pub enum RemoteSecurity {
-    /// Nothing: for loopback, and networks that are protected otherwise.
+    /// Plaintext, for loopback and otherwise protected networks.
     Plain,
-    /// TLS. The configuration says whom to trust, and who the client is.
+    /// TLS, with the trusted CAs and the client certificate.
     Tls(Arc<ClientConfig>),
 }
 

@@ -1,22 +1,23 @@
-//! From the connection to the reader of a flow, one part for each place that the reader has free.
+//! Forwards a stream's parts from the connection task to the reader, with backpressure.
 
 use synod_store::Error;
 use tokio::sync::mpsc;
 
 use crate::link::LinkCommand;
 
-/// Moves parts until either end is gone, and says so when it is the reader.
+/// Forwards parts until either side closes. Notifies the link of each consumed part and of a
+/// dropped reader.
 pub(crate) async fn run<T>(
     id: u64,
     mut parts: mpsc::Receiver<Result<T, Error>>,
     reader: mpsc::Sender<Result<T, Error>>,
     commands: mpsc::UnboundedSender<LinkCommand>,
 ) {
-    // When the client is gone there is nobody to tell.
+    // Sending fails only if the client has shut down.
     let notify = |command| drop(commands.send(command));
     loop {
         let part = tokio::select! {
-            // In this order, because a reader that is gone wants nothing.
+            // Check for a dropped reader first, since it needs no more parts.
             biased;
             () = reader.closed() => return notify(LinkCommand::Dropped(id)),
             part = parts.recv() => part,

@@ -1,4 +1,4 @@
-//! The client's handle: both ports, spoken to members elsewhere.
+//! The client handle, which implements [`Store`] and [`Cluster`] over the native protocol.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,25 +25,24 @@ use crate::multiplexer::{
 use crate::pump;
 use crate::wire::{NativeCall, NativeReply, REQUEST_BYTES_MAX, SIGNED_ONLY};
 
-/// Calls that may be under way. Who asks for more waits; a member takes twice as many.
+/// Maximum number of in-flight calls; further callers wait. A member accepts twice as many.
 const PERMITS: u32 = 1024;
-/// Readers that may wait for records. They have places of their own: whoever waits for long must not keep others
-/// from asking.
+/// Long polls for records have a separate limit, so that they cannot block other calls.
 const LONG_POLLS_MAX: usize = 1 << 15;
-/// A long call takes a place for each so many bytes.
+/// A large call takes one extra permit per this many bytes.
 const BYTES_PER_PERMIT: usize = 64 << 10;
-/// What a request has beside its command: id, tags and origin.
+/// The size of a request without its command: id, tags and origin.
 const HEADER_BYTES_MAX: usize = 64;
 
-/// The feature level that brings streams.
+/// The feature level that introduces streams.
 const STREAMS_LEVEL: u32 = 4;
 
 const LINK: TaskKind = TaskKind::transient("store-link").critical();
 const PUMP: TaskKind = TaskKind::transient("store-flow");
 
-/// A store elsewhere, over one connection to one of its members. Clones are the same client.
+/// A client of a remote store, connected to one member at a time. Clones share the connection.
 ///
-/// Cancel safety: as the ports say.
+/// Cancel safety: as documented on [`Store`] and [`Cluster`].
 #[derive(Clone, Debug)]
 pub struct RemoteStore {
     shared: Arc<RemoteStoreInner>,
@@ -60,14 +59,14 @@ struct RemoteStoreInner {
 }
 
 impl RemoteStore {
-    /// Connects to the first member that answers.
+    /// Connects to the first member that responds.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] when none does within the options' patience, and
-    /// [`Error::Unsupported`] when the store runs PBFT.
+    /// Fails with [`Error::Unreachable`] if none responds within the timeout, and with
+    /// [`Error::Unsupported`] if the store runs PBFT.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn connect(options: RemoteOptions) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let addresses = options.endpoints.addresses();
@@ -75,10 +74,11 @@ impl RemoteStore {
                 return Err(Error::Unreachable { reason: "no endpoint was given".into() });
             }
             let (commands, receiver) = mpsc::unbounded_channel();
-            let (found, mut peer) = watch::channel(Err("no answer yet".into()));
+            let (found, mut peer) = watch::channel(Err("no response yet".into()));
             options.tasks.spawn(LINK, ClusterLink::new(&options, receiver, found).run());
             let connected = async { peer.wait_for(Result::is_ok).await.is_ok() };
-            // Machines that are gone must not use up the time of the members that replaced them.
+            // Allow time to try every address, so that dead machines cannot use up the timeout
+            // before their replacements are tried.
             let has_learned = addresses.iter().any(|address| address.cluster.is_some());
             let round = addresses.iter().filter(|_| has_learned).map(|_| STEP_TIMEOUT).sum();
             let _ = tokio::time::timeout(options.timeout.max(round), connected).await;
@@ -98,27 +98,26 @@ impl RemoteStore {
         })
     }
 
-    /// The cluster that the store belongs to.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         self.peer().cluster
     }
 
-    /// The member that is asked, or was last.
+    /// Returns the current or most recently connected member.
     #[must_use]
     pub fn member_id(&self) -> MemberId {
         self.peer().member
     }
 
     fn peer(&self) -> ConnectedMember {
-        *self.shared.peer.borrow().as_ref().expect("it was connected once")
+        *self.shared.peer.borrow().as_ref().expect("the client has connected before")
     }
 
     fn next_id(&self) -> u64 {
         self.shared.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Asks, once there is a place, and waits for the answer.
+    /// Acquires permits, submits the call and waits for its result.
     async fn submit(&self, body: CallBody, len: usize) -> (u64, NativeResult) {
         let id = self.next_id();
         let max = REQUEST_BYTES_MAX - HEADER_BYTES_MAX;
@@ -127,7 +126,11 @@ impl RemoteStore {
         }
         let permits = u32::try_from(1 + len / BYTES_PER_PERMIT).expect("requests are bounded");
         let permits = Arc::clone(&self.shared.permits).acquire_many_owned(permits).await;
-        (id, self.submit_with_permit(id, body, permits.expect("it is never closed")).await)
+        (
+            id,
+            self.submit_with_permit(id, body, permits.expect("the semaphore is never closed"))
+                .await,
+        )
     }
 
     async fn submit_with_permit(
@@ -146,13 +149,14 @@ impl RemoteStore {
         result_rx.await.unwrap_or_else(shut_down)
     }
 
-    /// Asks for what may be long in coming. When nobody waits for it any more the member hears so.
+    /// Makes a call that the member may hold for up to `wait`. Dropping the future cancels the call
+    /// on the member.
     async fn long_poll(&self, call: NativeCall, wait: Duration) -> Result<NativeReply, Error> {
         let permit = Arc::clone(&self.shared.long_poll_permits).acquire_owned().await;
         let id = self.next_id();
         let _guard = LongPollGuard { id, commands: &self.shared.commands };
         let body = CallBody::LongPoll(encode_to_vec(&call), wait);
-        self.submit_with_permit(id, body, permit.expect("it is never closed"))
+        self.submit_with_permit(id, body, permit.expect("the semaphore is never closed"))
             .await
             .map_err(store_error)
     }
@@ -173,14 +177,14 @@ impl RemoteStore {
         self.submit(CallBody::AtMostOnce(call), len).await.1
     }
 
-    /// Keeps what a member of an earlier release can't read from it: it would close the connection, and nobody
-    /// would know what became of all else that is under way.
+    /// Fails if the member predates streams. It would close the connection on a call that it cannot
+    /// decode, leaving the outcome of all in-flight calls unknown.
     fn check_streams(&self) -> Result<(), Error> {
         if self.capabilities().streams {
             return Ok(());
         }
         let what =
-            "streams yet: the member that answers is of an earlier release; upgrade every member";
+            "streams yet: the connected member runs an earlier release; upgrade every member";
         Err(Error::Unsupported { feature: what.into() })
     }
 
@@ -202,7 +206,7 @@ impl RemoteStore {
         }
     }
 
-    /// Starts a flow, whose parts then go to the receiver.
+    /// Starts a watch or snapshot stream and returns the receiver of its parts.
     async fn start_stream<T: Send + 'static>(
         &self,
         new_stream: impl FnOnce(mpsc::Sender<Result<T, Error>>) -> IncomingStream,
@@ -217,13 +221,14 @@ impl RemoteStore {
     }
 }
 
-/// Tells the link, with what else this thread brings. Without a link nobody hears it, and who asks learns so.
+/// Sends a command to the link, batched with this thread's other commands. If the link has stopped,
+/// the command is dropped, which closes the caller's result channel.
 fn send_command(commands: &mpsc::UnboundedSender<LinkCommand>, command: LinkCommand) {
     let commands = commands.clone();
     run_or_defer(move || drop(commands.send(command)));
 }
 
-/// Somebody who waits. Dropping it says that nobody does; if the answer has come, that is no news.
+/// Cancels a long poll on drop. Has no effect once the call has completed.
 struct LongPollGuard<'a> {
     id: u64,
     commands: &'a mpsc::UnboundedSender<LinkCommand>,
@@ -235,7 +240,7 @@ impl Drop for LongPollGuard<'_> {
     }
 }
 
-/// The store's part of an error; it gives no other to the store's own calls.
+/// Extracts the store error. Store calls never return another kind.
 fn store_error(error: ClusterChangeError) -> Error {
     match error {
         ClusterChangeError::Store(error) => error,
@@ -243,12 +248,11 @@ fn store_error(error: ClusterChangeError) -> Error {
     }
 }
 
-/// The member answered something else than was asked.
 fn unexpected_reply(reply: &NativeReply) -> Error {
-    Error::Unknown { reason: format!("the member answered what was not asked: {reply:?}") }
+    Error::Unknown { reason: format!("unexpected response from the member: {reply:?}") }
 }
 
-/// The value of a reply that must be of one kind.
+/// Extracts the value of the expected reply variant.
 macro_rules! expect {
     ($kind:ident, $reply:expr) => {
         match $reply? {
@@ -373,7 +377,7 @@ impl Store for RemoteStore {
         Box::pin(async move { expect!(Leases, self.read(NativeCall::Leases).await) })
     }
 
-    /// A command without a session of its own goes with this client's.
+    /// Applies a command, using this client's session if `origin` has none.
     fn apply_once(
         &self,
         origin: RequestOrigin,

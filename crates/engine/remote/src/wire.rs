@@ -1,18 +1,19 @@
-//! The native protocol: what a client and a member say to each other.
+//! The native protocol between clients and members.
 //!
-//! A client begins with [`PREFACE`] and [`NativeHello`]; the member answers with [`HelloResponse`], or says why
-//! not and closes. After that the client sends [`ToMember`] and the member [`ToClient`]. All of them
-//! travel in frames: a `u32` length, little-endian, and so many canonical bytes.
+//! A client sends [`PREFACE`] and [`NativeHello`]. The member responds with [`HelloResponse`], and
+//! closes the connection if it rejects the client. After that the client sends [`ToMember`] and the
+//! member sends [`ToClient`]. Each message is a frame: a little-endian `u32` length followed by the
+//! canonical encoding.
 //!
-//! Each [`NativeCall`] has an id of the client's choice and one answer; answers come in any order. A watch
-//! and a snapshot go on after their answer, one part for each *credit* that the client gives, so that
-//! nobody has to keep what a slow reader does not take.
+//! Each [`NativeCall`] has a client-chosen id and one response; responses may arrive in any order.
+//! Watches and snapshots continue as streams after the response. The member sends one part per
+//! *credit* granted by the client, so neither side buffers for a slow reader.
 //!
-//! Writes name a client session and a number of their own in their [`RequestOrigin`]. A client that has lost
-//! an answer sends the same bytes again, to any member.
+//! A write carries a client session and a sequence number in its [`RequestOrigin`]. A client that
+//! has lost a response resends the same bytes to any member.
 //!
-//! A member of a PBFT store takes only the calls that [are for a party](Call::is_for_party), and says so
-//! in its welcome with [`SIGNED_ONLY`]. A member of a Raft store takes all others.
+//! A member of a PBFT store accepts only [PBFT calls](NativeCall::is_pbft), and announces that with
+//! [`SIGNED_ONLY`]. A member of a Raft store accepts all other calls.
 
 mod call;
 mod frame;
@@ -33,14 +34,14 @@ pub use report::PbftMemberReport;
 pub use statement::{KeyStatement, SignedStatement};
 pub use synod_keyspace::RequestOrigin;
 
-/// The longest frame that a member takes: more than any request may have.
+/// The largest frame that a member accepts. Exceeds the size of any valid request.
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 
-/// The longest frame that a client takes. Long watches come in parts; only a range read without a
-/// limit could be longer, and is refused then.
+/// The largest frame that a client accepts. Watch batches are split, so only an unlimited range
+/// read can exceed it, and that read is rejected.
 pub const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
-/// The longest frame before both sides know each other.
+/// The largest frame during the handshake.
 pub const HELLO_BYTES_MAX: usize = 4 << 10;
 
 #[cfg(test)]

@@ -1,25 +1,24 @@
-//! How far a watch or snapshot is, and how much more of it may come.
+//! The resume position and flow-control credit of a watch or snapshot stream.
 //!
-//! Two rules keep a watch whole over any number of connections. It goes on behind what its reader's
-//! queue has, so the position moves when a part is in the queue and not before. And the member never has
-//! credit for more parts than the queue has room: it is given the whole room once it has begun or taken
-//! up the flow, and one more for each part that is taken after that. What is taken earlier is in the room
-//! that it is given then.
+//! Two rules keep a watch free of gaps across reconnects. First, it resumes after the last part in
+//! the reader's queue, so the position advances only once a part is queued. Second, the member
+//! never has more credit than the queue has free slots. It gets credit for all free slots when it
+//! starts or resumes the stream, and one more for each part consumed afterwards. Parts consumed
+//! earlier are already included in the initial credit.
 
 use synod_base::Revision;
 
-/// Parts that may be on their way or wait for the reader.
+/// Maximum number of parts in flight or in the reader's queue.
 pub(super) const WINDOW: u32 = 4;
 
-/// How far a flow is, and how much more of it may come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct StreamProgress {
-    /// Of a watch: the first revision that is not in the queue, or the one that was asked for. None means
-    /// the newest one, as long as no member has named it.
+    /// For a watch, the first revision not yet queued; initially the requested one. `None` means
+    /// "from now", until a member reports the start revision.
     next: Option<Revision>,
     /// Parts in the reader's queue.
     unread: u32,
-    /// Whether the member at the other end runs it, and so counts credit.
+    /// Whether the connected member is serving the stream and therefore counts credit.
     is_running: bool,
 }
 
@@ -28,20 +27,20 @@ impl StreamProgress {
         Self { next: from, unread: 0, is_running: false }
     }
 
-    /// Where a member is to begin it.
+    /// Returns the revision at which to start or resume.
     pub(super) fn next(&self) -> Option<Revision> {
         self.next
     }
 
-    /// A member has begun it, and a watch at `start`. Answers the credit to give.
+    /// Records that the stream has started, a watch at `start`. Returns the credit to grant.
     pub(super) fn on_started(&mut self, start: Option<Revision>) -> u32 {
         self.next = start;
         self.is_running = true;
         WINDOW - self.unread
     }
 
-    /// Another member has taken it up at `start`. Answers the credit to give; none where it would leave
-    /// something out.
+    /// Records that a member resumed the watch at `start`. Returns the credit to grant, or `None`
+    /// if revisions would be skipped.
     pub(super) fn on_resumed(&mut self, start: Revision) -> Option<u32> {
         self.is_running = self.next.is_some_and(|next| start <= next);
         self.is_running.then_some(WINDOW - self.unread)
@@ -51,18 +50,18 @@ impl StreamProgress {
         self.is_running = false;
     }
 
-    /// Whether the member may send a part now.
+    /// Returns whether the member may send a part now.
     pub(super) fn has_capacity(&self) -> bool {
         self.is_running && self.unread < WINDOW
     }
 
-    /// A part is in the reader's queue: of a watch, everything up to `revision`.
+    /// Records a queued part. For a watch, the part covers all events up to `revision`.
     pub(super) fn on_queued(&mut self, revision: Option<Revision>) {
         self.unread += 1;
         self.next = self.next.max(revision.map(Revision::next));
     }
 
-    /// The reader took a part. Answers the credit to give.
+    /// Records that the reader consumed a part. Returns the credit to grant.
     pub(super) fn on_consumed(&mut self) -> u32 {
         self.unread -= 1;
         self.is_running.into()
@@ -75,11 +74,11 @@ mod tests {
 
     use super::*;
 
-    /// How much happens in a run. Larger numbers find nothing that these do not.
+    /// The model's bounds. Larger ones find no further bugs.
     const REVISIONS: u64 = 7;
     const DISCONNECTS: u32 = 2;
 
-    /// A watch with everything around it, as at one moment.
+    /// One state of a model with a reader, a client, a connection and a member.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     struct WatchModel {
         progress: StreamProgress,
@@ -87,7 +86,7 @@ mod tests {
         queue: VecDeque<(u64, u64)>,
         /// The last revision that the reader has seen.
         seen: u64,
-        /// The last one that there is.
+        /// The store's latest revision.
         newest: u64,
         disconnects: u32,
         to_member: VecDeque<ModelRequest>,
@@ -109,9 +108,8 @@ mod tests {
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     enum ModelMember {
-        /// Nothing was asked.
         Idle,
-        /// It has read the call and has no answer yet. What it reads meanwhile is for nobody.
+        /// The member has read the call but not responded yet. It ignores credit in this state.
         Starting(u64),
         Running {
             next: u64,
@@ -135,7 +133,7 @@ mod tests {
             }
         }
 
-        /// Whatever may happen next.
+        /// Returns all possible next states.
         fn successors(&self) -> Vec<Self> {
             let steps = [
                 Self::write,
@@ -158,11 +156,11 @@ mod tests {
             (self.newest <= REVISIONS).then_some(())
         }
 
-        /// What is on its way is lost, and the next member is asked.
+        /// Drops all messages in flight and resumes at another member.
         fn disconnect(&mut self) -> Option<()> {
             self.disconnects += 1;
             self.progress.on_disconnected();
-            let next = self.progress.next().expect("it has begun").get();
+            let next = self.progress.next().expect("the watch has started").get();
             (self.to_member, self.to_client) =
                 ([ModelRequest::Watch(next)].into(), VecDeque::new());
             self.member = ModelMember::Idle;
@@ -213,7 +211,7 @@ mod tests {
 
         fn reader_consumes(&mut self) -> Option<()> {
             let (first, last) = self.queue.pop_front()?;
-            assert_eq!(first, self.seen + 1, "nothing is left out or told twice: {self:?}");
+            assert_eq!(first, self.seen + 1, "a revision was skipped or repeated: {self:?}");
             self.seen = last;
             match self.progress.on_consumed() {
                 0 => {}
@@ -231,13 +229,13 @@ mod tests {
         while let Some(state) = waiting.pop() {
             let successors = state.successors();
             if successors.is_empty() {
-                // It rests, so everything has arrived.
+                // In a terminal state, every revision must have been delivered.
                 assert_eq!(state.seen, REVISIONS, "{state:?}");
                 ends += 1;
             }
             waiting.extend(successors.into_iter().filter(|next| known.insert(next.clone())));
         }
-        assert!(ends > 0 && known.len() > 10_000, "{} worlds, {ends} ends", known.len());
+        assert!(ends > 0 && known.len() > 10_000, "{} states, {ends} terminal", known.len());
     }
 
     #[test]

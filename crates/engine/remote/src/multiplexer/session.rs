@@ -1,17 +1,17 @@
-//! The client's session in the log: numbers for its writes.
+//! The client session, which assigns sequence numbers to writes for deduplication.
 
 use std::collections::BTreeSet;
 
 use synod_base::ClientId;
 use synod_keyspace::{RequestOrigin, SESSION_WINDOW};
 
-/// The session, if one is open, and which of its numbers are in use.
+/// The open session, if any, and its in-flight sequence numbers.
 #[derive(Debug, Default)]
 pub(super) struct WriteSession {
     client: Option<ClientId>,
     last: u64,
     in_use: BTreeSet<u64>,
-    /// Whether one was asked for.
+    /// Whether a request to open a session is in flight.
     pub(super) is_opening: bool,
 }
 
@@ -31,8 +31,8 @@ impl WriteSession {
         }
     }
 
-    /// An origin for one more write, when a session is open and the group would still remember the
-    /// oldest write that is on its way.
+    /// Allocates the origin for a write. Returns `None` if no session is open, or if the oldest
+    /// in-flight write would fall out of the group's deduplication window.
     pub(super) fn allocate(&mut self) -> Option<RequestOrigin> {
         let client = self.client?;
         let next = self.last + 1;
@@ -44,7 +44,7 @@ impl WriteSession {
         Some(RequestOrigin { client, sequence: next, signature: None })
     }
 
-    /// The write will not be asked again.
+    /// Releases the sequence number of a write that will not be resent.
     pub(super) fn release(&mut self, origin: &RequestOrigin) {
         if self.client == Some(origin.client) {
             self.in_use.remove(&origin.sequence);
@@ -65,7 +65,7 @@ mod tests {
         let others: Vec<_> = std::iter::from_fn(|| session.allocate()).collect();
         assert_eq!(others.len() as u64, SESSION_WINDOW - 1);
         others.iter().for_each(|origin| session.release(origin));
-        assert_eq!(session.allocate(), None, "the first is still on its way");
+        assert_eq!(session.allocate(), None, "the first is still in flight");
         session.release(&first);
         assert_eq!(session.allocate().map(|origin| origin.sequence), Some(SESSION_WINDOW + 1));
     }

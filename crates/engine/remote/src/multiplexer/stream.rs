@@ -1,4 +1,4 @@
-//! A watch or a snapshot under way: what comes in parts after its call was answered.
+//! The client side of a watch or snapshot stream, whose parts follow the call's response.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use super::BadConnectionError;
 use super::progress::{StreamProgress, WINDOW};
 use crate::wire::NativeCall;
 
-/// Room for the parts and one error after them.
+/// Fits a full window of parts and a final error.
 pub(crate) const QUEUE_CAPACITY: usize = WINDOW as usize + 1;
 
-/// Where the parts go.
+/// Delivers received parts to the reader's queue.
 #[derive(Debug)]
 pub(crate) struct IncomingStream {
     sink: StreamSink,
@@ -25,7 +25,7 @@ enum StreamSink {
     Snapshot(mpsc::Sender<Result<Bytes, Error>>),
     Watch {
         request: WatchRequest,
-        /// Parts of a batch whose end is yet to come.
+        /// The events of a batch that is not yet complete.
         partial: Vec<Arc<Event>>,
         batches: mpsc::Sender<Result<WatchBatch, Error>>,
     },
@@ -44,7 +44,7 @@ impl IncomingStream {
         Self { sink: StreamSink::Watch { request, partial: Vec::new(), batches }, progress }
     }
 
-    /// The call that begins it, or lets it go on where it was cut.
+    /// Returns the call that starts or resumes the stream.
     pub(super) fn call(&self) -> NativeCall {
         match &self.sink {
             StreamSink::Snapshot(_) => NativeCall::Snapshot,
@@ -54,23 +54,22 @@ impl IncomingStream {
         }
     }
 
-    /// A member has begun it, and a watch at this revision. Answers the credit to give.
+    /// See [`StreamProgress::on_started`].
     pub(super) fn on_started(&mut self, start: Option<Revision>) -> u32 {
         self.progress.on_started(start)
     }
 
-    /// Another member has taken up the watch at this revision. Answers the credit to give; none where
-    /// something would be left out.
+    /// See [`StreamProgress::on_resumed`].
     pub(super) fn on_resumed(&mut self, start: Revision) -> Option<u32> {
         self.progress.on_resumed(start)
     }
 
-    /// The reader took a part. Answers the credit to give.
+    /// See [`StreamProgress::on_consumed`].
     pub(super) fn on_consumed(&mut self) -> u32 {
         self.progress.on_consumed()
     }
 
-    /// The connection was lost. Answers whether it can go on with another one.
+    /// Handles a lost connection. Returns whether the stream can be resumed.
     pub(super) fn on_disconnected(&mut self) -> bool {
         self.progress.on_disconnected();
         match &mut self.sink {
@@ -88,7 +87,7 @@ impl IncomingStream {
         end: Option<Revision>,
     ) -> Result<(), BadConnectionError> {
         let StreamSink::Watch { partial, batches, .. } = &mut self.sink else {
-            return Err(BadConnectionError("it sent events for a snapshot".into()));
+            return Err(BadConnectionError("the member sent events for a snapshot".into()));
         };
         partial.extend(events);
         let Some(revision) = end else { return Ok(()) };
@@ -98,14 +97,14 @@ impl IncomingStream {
 
     pub(super) fn on_part(&mut self, bytes: Bytes) -> Result<(), BadConnectionError> {
         let StreamSink::Snapshot(parts) = &self.sink else {
-            return Err(BadConnectionError("it sent a snapshot for a watch".into()));
+            return Err(BadConnectionError("the member sent a snapshot for a watch".into()));
         };
         queue(&mut self.progress, parts, bytes, None)
     }
 
-    /// Tells the reader that nothing more comes, and why.
+    /// Ends the stream with an error.
     pub(super) fn fail(self, error: Error) {
-        // There is room for one error, unless the reader is gone.
+        // A slot is reserved for the error, so this fails only if the reader was dropped.
         let _ = match self.sink {
             StreamSink::Snapshot(parts) => parts.try_send(Err(error)).is_ok(),
             StreamSink::Watch { batches, .. } => batches.try_send(Err(error)).is_ok(),
@@ -113,7 +112,7 @@ impl IncomingStream {
     }
 }
 
-/// Puts a part into the reader's queue. A reader that is gone needs nothing.
+/// Puts a part into the reader's queue. A dropped reader is not an error.
 fn queue<T>(
     progress: &mut StreamProgress,
     parts: &mpsc::Sender<Result<T, Error>>,
@@ -121,7 +120,7 @@ fn queue<T>(
     revision: Option<Revision>,
 ) -> Result<(), BadConnectionError> {
     if !progress.has_capacity() || matches!(parts.try_send(Ok(part)), Err(TrySendError::Full(_))) {
-        return Err(BadConnectionError("it sent more than it was allowed to".into()));
+        return Err(BadConnectionError("the member exceeded its stream credit".into()));
     }
     progress.on_queued(revision);
     Ok(())

@@ -1,4 +1,4 @@
-//! The exchange, without a connection: bytes out, messages in.
+//! Tests the multiplexer without a connection.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl MultiplexerHarness {
         }
     }
 
-    /// One that has a session and is connected.
+    /// Creates a connected client with an open session.
     fn with_session() -> Self {
         let mut client = Self::new();
         let first = client.write();
@@ -72,7 +72,7 @@ impl MultiplexerHarness {
         self.multiplexer.on_connected(&mut self.out);
     }
 
-    /// What was sent since the last time.
+    /// Drains and decodes the sent messages.
     fn sent(&mut self) -> Vec<ToMember> {
         let (mut bytes, mut sent) = (&self.out[..], Vec::new());
         while let Some((len, rest)) = bytes.split_first_chunk() {
@@ -84,7 +84,7 @@ impl MultiplexerHarness {
         sent
     }
 
-    /// The numbers of the writes that were sent since the last time.
+    /// Drains the sent messages and returns the writes' sequence numbers.
     fn sequences(&mut self) -> Vec<u64> {
         let number = |message| match message {
             ToMember::Call { call: NativeCall::Apply(origin, _), .. } => Some(origin.sequence),
@@ -128,7 +128,7 @@ fn limits_writes_to_session_window() {
     let mut client = MultiplexerHarness::with_session();
     let mut receiver: Vec<_> = (0..=SESSION_WINDOW).map(|_| client.write()).collect();
     assert_eq!(client.sequences().len() as u64, SESSION_WINDOW);
-    // Others being done does not move the window past the first.
+    // Completing a later write does not move the window past the first.
     client.respond(4, applied());
     assert!(client.sequences().is_empty());
     client.respond(3, applied());
@@ -147,10 +147,10 @@ fn returns_busy_only_for_first_attempt() {
     client.reconnect();
     client.sent();
     client.respond(4, Err(Error::Busy.into()));
-    assert!(client.sequences().is_empty(), "it pauses");
+    assert!(client.sequences().is_empty(), "the retry is delayed");
     client.now += RETRY_DELAY;
     client.multiplexer.retry(client.now, &mut client.out);
-    assert_eq!(client.sequences(), [3], "it is asked again under its number");
+    assert_eq!(client.sequences(), [3], "the retry keeps the sequence number");
     client.now += Duration::from_secs(10);
     client.respond(4, Err(Error::Busy.into()));
     assert!(matches!(try_result(second), Some(Err(Error::Unknown { .. }))));
@@ -225,7 +225,7 @@ fn watch_resumes_after_last_complete_batch() {
     let from = Some(Revision::new(8));
     let call = NativeCall::Watch(WatchRequest { from, ..request });
     assert_eq!(client.sent(), [ToMember::Call { id: FIRST_ID, call }]);
-    // One part is still with the reader.
+    // One part has not been reported as consumed.
     client.respond(FIRST_ID, Ok(NativeReply::Watching(Revision::new(8))));
     assert_eq!(client.sent(), [ToMember::Credit { id: FIRST_ID, parts: 3 }]);
     let compacted = Refusal::Compacted { requested: Revision::new(8), compacted: Revision::new(9) };
@@ -235,7 +235,7 @@ fn watch_resumes_after_last_complete_batch() {
     assert!(watch.try_recv().is_err_and(|end| end == mpsc::error::TryRecvError::Disconnected));
 }
 
-/// A watch from revision 5 on, whose member was given its first credit.
+/// Starts a watch at revision 5 and grants the initial credit.
 fn start_watch(client: &mut MultiplexerHarness) -> mpsc::Receiver<Result<WatchBatch, Error>> {
     let request = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
     let (batches, watch) = mpsc::channel(QUEUE_CAPACITY);
@@ -259,7 +259,7 @@ fn part_consumed_before_resume_is_credited_once() {
     client.sent();
     assert!(watch.try_recv().unwrap().is_ok());
     client.multiplexer.on_consumed(FIRST_ID, Some(&mut client.out));
-    assert_eq!(client.sent(), [], "the member may have begun, or not");
+    assert_eq!(client.sent(), [], "no credit before the watch has resumed");
     client.respond(FIRST_ID, Ok(NativeReply::Watching(Revision::new(9))));
     assert_eq!(client.sent(), [ToMember::Credit { id: FIRST_ID, parts: 1 }]);
 }
@@ -274,7 +274,7 @@ fn reconnects_without_loss_if_member_exceeds_credit() {
     let [ToMember::Call { call: NativeCall::Watch(WatchRequest { from, .. }), .. }] =
         &client.sent()[..]
     else {
-        panic!("the watch goes on");
+        panic!("expected the watch to resume");
     };
     assert_eq!(*from, Some(Revision::new(9)));
 }
@@ -285,7 +285,7 @@ fn cancelled_long_poll_frees_permit_and_sends_close() {
     let records = NativeCall::Status;
     let wait = Duration::from_secs(60);
     let receiver = client.submit(CallBody::LongPoll(encode_to_vec(&records), wait));
-    // The member may take that long, also on the next connection.
+    // The long poll's wait does not count toward the timeout, even across a reconnect.
     client.now += wait;
     client.multiplexer.expire(client.now, "cut");
     client.sent();

@@ -1,4 +1,4 @@
-//! What clients say.
+//! Messages from clients to members.
 
 use std::time::Duration;
 
@@ -12,78 +12,74 @@ use synod_store::{Consistency, NewMember, RecordsRequest, WatchRequest};
 /// A message to a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToMember {
-    /// Asks for something.
+    /// Starts a call.
     Call {
-        /// The client's number for it, not in use on this connection.
+        /// Chosen by the client. Must not be in use on this connection.
         id: u64,
-        /// What is asked.
         call: NativeCall,
     },
-    /// Ends the watch or snapshot that a call began, or its waiting for an answer.
+    /// Cancels a watch, a snapshot or a long poll.
     Close {
         /// The call's id.
         id: u64,
     },
-    /// Gives room for so many more parts of a watch or snapshot.
+    /// Allows the member to send `parts` more parts of a watch or snapshot.
     Credit {
-        /// The id of the call that began it.
+        /// The id of the call that started the stream.
         id: u64,
-        /// How many.
         parts: u32,
     },
 }
 
-/// What can be asked: the calls of the two ports, [`Store`](synod_store::Store) and
-/// [`Cluster`](synod_store::Cluster), and those of a PBFT member.
+/// The operations of [`Store`](synod_store::Store) and [`Cluster`](synod_store::Cluster), and those
+/// of a PBFT member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NativeCall {
     AddMember(NewMember),
-    /// Changes the store. The same origin again does it no second time.
+    /// Applies a command at most once per origin.
     Apply(RequestOrigin, Command),
-    /// Under Raft: signs what a key holds at a revision, or at the newest.
+    /// Under Raft: signs a key's value at `revision`, or its latest value.
     Attest {
         keyspace: KeyspaceId,
         key: Bytes,
         revision: Option<Revision>,
     },
-    /// Under PBFT: answers with the keyspace's revision once that is above this one.
+    /// Under PBFT: waits until the keyspace's revision exceeds this one, and returns it.
     WaitForRevision(KeyspaceId, Revision),
-    /// Makes a token with which one new member can join.
+    /// Creates a single-use join token.
     Invite(Duration),
     /// Renews a lease.
     LeaseKeepAlive(LeaseId),
     LeaseKeys(LeaseId),
-    /// How a lease stands.
     LeaseStatus(LeaseId),
     Leases,
-    /// Who belongs to the cluster.
     Members(Consistency),
-    /// Under PBFT: has a signed request ordered.
+    /// Under PBFT: submits a signed request for ordering.
     Order(SignedRequest),
-    /// Under PBFT: how the member stands, and the handovers from this epoch on.
+    /// Under PBFT: returns the member's status and the handovers from this epoch on.
     Overview(Epoch),
-    /// Gives a learner a vote.
+    /// Promotes a learner to voter.
     PromoteMember(MemberId),
     /// Reads a range.
     Range(RangeRequest, Consistency),
     /// Reads records of streams.
     Records(RecordsRequest, Consistency),
     RemoveMember(MemberId),
-    /// Cuts a snapshot and sends it; [`ToClient::Part`](super::ToClient::Part) follow the answer.
+    /// Takes a snapshot. [`ToClient::Part`](super::ToClient::Part) messages follow the response.
     Snapshot,
-    /// How full a keyspace is.
+    /// Returns a keyspace's usage.
     Stats(KeyspaceId),
-    /// How the member stands. Also asked to hear whether it is still there.
+    /// Returns the member's status. Also used as a ping.
     Status,
-    /// Hands leadership over.
     TransferLeadership(Option<MemberId>),
-    /// Notes where a member is reached.
+    /// Sets a member's peer URLs.
     UpdateMember(MemberId, Vec<String>),
-    /// Starts a watch; [`ToClient::Events`](super::ToClient::Events) follow the answer.
+    /// Starts a watch; [`ToClient::Events`](super::ToClient::Events) follow the response.
     Watch(WatchRequest),
 }
 
-/// The tag of [`NativeCall::Apply`], for who encodes its command before its origin is known.
+/// The tag of [`NativeCall::Apply`], for callers that encode the command before its origin is
+/// known.
 pub(crate) const APPLY_TAG: u8 = 1;
 
 impl Encode for ToMember {
@@ -106,7 +102,7 @@ impl Encode for ToMember {
     }
 }
 
-/// What comes before the call in [`ToMember::Call`].
+/// Encodes the tag and id of [`ToMember::Call`].
 pub(crate) fn encode_call_header(id: u64, out: &mut Vec<u8>) {
     out.push(0);
     id.encode(out);
@@ -125,13 +121,14 @@ impl Decode for ToMember {
 }
 
 impl NativeCall {
-    /// Whether its answer may be long in coming.
+    /// Returns whether the member may hold the call for a long time.
     #[must_use]
     pub fn is_long_poll(&self) -> bool {
         self.is_pbft() || matches!(self, Self::Records(request, _) if !request.wait.is_zero())
     }
 
-    /// Whether it is signed, or tells only what anyone may know of a PBFT store.
+    /// Returns whether a PBFT member serves the call: it is signed, or reveals only public
+    /// information.
     #[must_use]
     pub fn is_pbft(&self) -> bool {
         matches!(self, Self::WaitForRevision(..) | Self::Order(_) | Self::Overview(_))

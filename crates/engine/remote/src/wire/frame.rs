@@ -1,4 +1,4 @@
-//! Frames: bytes with their length before them.
+//! Length-prefixed frames.
 
 use std::io;
 
@@ -8,20 +8,20 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 const LENGTH_BYTES: usize = 4;
 
-/// Room that a reader makes for what comes next, and keeps.
+/// The buffer capacity reserved for each read and retained between reads.
 const READ_BYTES: usize = 64 << 10;
 
-/// A message that would be too long for who gets it.
+/// A message exceeds the receiver's frame limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OversizedFrameError {
-    /// Its bytes.
+    /// The message's encoded size.
     pub len: usize,
 }
 
-/// Appends the frame of `message`, unless it has more than `len_max` bytes.
+/// Appends `message` as a frame.
 ///
 /// # Errors
-/// When it has; then `out` is as it was.
+/// Fails if the message exceeds `len_max` bytes. `out` is then unchanged.
 pub fn push_frame(
     out: &mut Vec<u8>,
     len_max: usize,
@@ -30,7 +30,7 @@ pub fn push_frame(
     push_frame_with(out, len_max, |out| message.encode(out))
 }
 
-/// The same for a message that `write` appends.
+/// Like [`push_frame`], but `write` encodes the message.
 pub(crate) fn push_frame_with(
     out: &mut Vec<u8>,
     len_max: usize,
@@ -52,28 +52,24 @@ pub(crate) fn push_frame_with(
     }
 }
 
-/// Why there is no next frame.
+/// A frame could not be read.
 #[derive(Debug, ThisError)]
 pub enum FrameError {
-    /// The other side is a web server.
+    /// The peer is an HTTP server.
     #[error(
-        "HTTP is spoken there; Synod's own clients connect where a member's `--listen-native` says"
+        "this port serves HTTP; native clients must connect to a member's `--listen-native` \
+         address"
     )]
     Http,
     /// The connection ended or failed.
     #[error("the connection was lost: {0}")]
     Lost(#[from] io::Error),
-    /// The other side announces more than it may.
+    /// The length prefix exceeds the limit.
     #[error("a frame of {len} bytes was announced; at most {max} are allowed")]
-    TooLong {
-        /// The length announced.
-        len: usize,
-        /// The length allowed.
-        max: usize,
-    },
+    TooLong { len: usize, max: usize },
 }
 
-/// What was received and not read yet.
+/// Buffers received bytes and splits them into frames.
 #[derive(Debug)]
 pub struct FrameBuffer {
     buffer: Vec<u8>,
@@ -82,21 +78,21 @@ pub struct FrameBuffer {
 }
 
 impl FrameBuffer {
-    /// An empty one for frames of up to `len_max` bytes.
+    /// Creates an empty buffer for frames of up to `len_max` bytes.
     #[must_use]
     pub fn new(len_max: usize) -> Self {
         Self { buffer: Vec::new(), start: 0, len_max }
     }
 
-    /// Takes frames of up to `len_max` bytes from now on.
+    /// Changes the frame size limit.
     pub fn set_limit(&mut self, len_max: usize) {
         self.len_max = len_max;
     }
 
-    /// Receives something. Cancel safe.
+    /// Reads more bytes into the buffer. Cancel safe.
     ///
     /// # Errors
-    /// When the connection has ended or failed.
+    /// Fails if the connection is closed or broken.
     pub async fn fill(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> Result<(), FrameError> {
         self.buffer.drain(..std::mem::take(&mut self.start));
         if self.buffer.is_empty() {
@@ -109,10 +105,10 @@ impl FrameBuffer {
         }
     }
 
-    /// The next frame's bytes, if all of them are here.
+    /// Returns the next frame if it is complete.
     ///
     /// # Errors
-    /// When it is too long.
+    /// Fails if the frame exceeds the limit or the peer speaks HTTP.
     pub fn next_frame(&mut self) -> Result<Option<&[u8]>, FrameError> {
         let received = &self.buffer[self.start..];
         let Some((length, rest)) = received.split_first_chunk::<LENGTH_BYTES>() else {
@@ -130,10 +126,10 @@ impl FrameBuffer {
         Ok(frame)
     }
 
-    /// The next frame, waited for. Cancel safe.
+    /// Waits for the next frame. Cancel safe.
     ///
     /// # Errors
-    /// When it is too long, or the connection has ended or failed.
+    /// Fails if the frame exceeds the limit, or the connection is closed or broken.
     pub async fn receive(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),

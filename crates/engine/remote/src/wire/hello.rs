@@ -1,17 +1,17 @@
-//! The first words on a connection.
+//! The connection handshake.
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader};
 use synod_store::StoreCapabilities;
 
-/// What a connection begins with. No text protocol and no TLS begins with a zero byte, so that one
-/// port can serve them all.
+/// The first bytes on a connection. Neither TLS nor any text protocol starts with a zero byte, so
+/// one port can serve them all.
 pub const PREFACE: [u8; 8] = *b"\0synod\r\n";
 
-/// The version of this protocol. It is raised when messages change; a member says so to clients of
-/// another version, and closes.
+/// The protocol version, incremented when messages change. A member rejects clients of another
+/// version.
 pub const VERSION: u32 = 1;
 
-/// What a member of a PBFT store can do for a client that does not sign: nothing.
+/// The empty capability set that a PBFT member announces, since it serves only signed requests.
 pub const SIGNED_ONLY: StoreCapabilities = StoreCapabilities {
     dense_revisions: false,
     apply_suffix: false,
@@ -24,7 +24,7 @@ pub const SIGNED_ONLY: StoreCapabilities = StoreCapabilities {
     max_ops: 0,
 };
 
-/// Who the client looks for.
+/// The client's first message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NativeHello {
     /// The version that the client speaks.
@@ -33,20 +33,18 @@ pub struct NativeHello {
     pub cluster: Option<ClusterId>,
 }
 
-/// The member's answer to [`NativeHello`].
+/// The member's response to [`NativeHello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HelloResponse {
-    /// The client may go on.
     Accepted {
         /// The cluster that the member belongs to.
         cluster: ClusterId,
         member: MemberId,
-        /// What its store can do.
         capabilities: StoreCapabilities,
     },
-    /// The connection ends.
+    /// The member closes the connection after this message.
     Rejected {
-        /// Why, for a person.
+        /// A human-readable explanation.
         reason: String,
     },
 }
@@ -59,7 +57,7 @@ impl Encode for NativeHello {
 }
 
 impl Decode for NativeHello {
-    /// Whatever another version says after its number is left alone.
+    /// Ignores all bytes after the version number if the version differs.
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let version = u32::decode(input)?;
         if version != VERSION {

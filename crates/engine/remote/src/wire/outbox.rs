@@ -1,4 +1,4 @@
-//! What waits to be sent on a connection.
+//! A connection's send buffer.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard};
@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 
-/// From here on nothing more should be put in before the other side has taken some: enough to keep
-/// a fast connection busy.
+/// The size at which producers should wait for the buffer to drain. Large enough to keep a fast
+/// connection busy.
 const HIGH_WATER_BYTES: usize = 1 << 20;
 
-/// Bytes on their way out. What is put in while a write goes on leaves with the next one.
+/// Buffers outgoing bytes. Bytes appended during a write are sent with the next one.
 #[derive(Debug, Default)]
 pub struct FrameOutbox {
     state: Mutex<FrameOutboxState>,
@@ -26,25 +26,25 @@ struct FrameOutboxState {
 }
 
 impl FrameOutbox {
-    /// Has `write` append to what is to be sent.
+    /// Calls `write` to append to the buffer.
     pub fn put<T>(&self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let result = write(&mut self.state().queued);
         self.filled.notify_one();
         result
     }
 
-    /// Whether enough waits.
+    /// Returns whether producers should wait for [`drained`](Self::drained).
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.state().queued.len() >= HIGH_WATER_BYTES
     }
 
-    /// Completes when there may be room again. Cancel safe.
+    /// Completes when the buffer may have space again. Cancel safe.
     pub async fn drained(&self) {
         self.drained.notified().await;
     }
 
-    /// Completes when everything that was put in has been sent. Cancel safe.
+    /// Completes when all buffered bytes have been sent. Cancel safe.
     pub async fn flushed(&self) {
         while {
             let state = self.state();
@@ -54,7 +54,7 @@ impl FrameOutbox {
         }
     }
 
-    /// Sends what is put in, until that fails or the other side takes nothing for `stall_max`.
+    /// Writes buffered bytes until a write fails or makes no progress for `write_timeout`.
     pub async fn run_writer(
         &self,
         mut writer: impl AsyncWrite + Unpin,
@@ -101,5 +101,5 @@ async fn send(
 }
 
 fn stalled() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "the other side takes nothing")
+    io::Error::new(io::ErrorKind::TimedOut, "write timed out: the peer is not reading")
 }

@@ -1,4 +1,4 @@
-//! What members answer.
+//! Messages from members to clients.
 
 use std::sync::Arc;
 
@@ -14,28 +14,27 @@ use super::{PbftMemberReport, SignedStatement};
 /// A message to a client.
 #[derive(Clone, Debug)]
 pub enum ToClient {
-    /// The answer to a call.
+    /// The response to a call.
     Response {
         /// The call's id.
         id: u64,
-        /// What came of it.
         result: Result<NativeReply, ClusterChangeError>,
     },
-    /// The member closes the connection. What it did not answer may be asked elsewhere.
+    /// The member is closing the connection. Pending calls may be retried at another member.
     Closing {
-        /// Why, for a person.
+        /// A human-readable explanation.
         reason: String,
     },
-    /// A watch or snapshot has ended by itself; nothing more comes of it.
+    /// The last message of a watch or snapshot that ended on the member's side.
     Ended {
-        /// The id of the call that began it.
+        /// The id of the call that started the stream.
         id: u64,
-        /// Why; none where everything was sent.
+        /// `None` if the stream is complete.
         error: Option<Error>,
     },
     /// Events of a watch. A batch may come in several parts, of which the last one uses up a credit.
     Events {
-        /// The id of the call that began the watch.
+        /// The id of the call that started the watch.
         id: u64,
         /// The events, in order.
         events: Vec<Arc<Event>>,
@@ -44,26 +43,25 @@ pub enum ToClient {
     },
     /// A part of a snapshot. It uses up a credit.
     Part {
-        /// The id of the call that began it.
+        /// The id of the call that started the snapshot.
         id: u64,
-        /// The bytes that follow those before.
+        /// The next bytes of the snapshot.
         bytes: Bytes,
     },
 }
 
-/// What a call that was done is answered with.
+/// The result of a successful call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NativeReply {
-    /// What a command did.
+    /// The outcome of a command.
     Applied(CommandOutcome),
     Attested(SignedStatement),
     /// The keyspace has reached this revision.
     RevisionReached(Revision),
-    /// The member does not take the signed request. Others may.
+    /// This member rejected the signed request. Others may accept it.
     Rejected(PbftRequestError),
-    /// Nothing to tell beyond that it was done.
+    /// Success without a value.
     Done,
-    /// How a lease stands.
     Lease(LeaseStatus),
     LeaseKeys(Vec<AttachedKey>),
     /// All leases.
@@ -72,22 +70,19 @@ pub enum NativeReply {
     Member(MemberInfo),
     /// All members.
     Members(Vec<MemberInfo>),
-    /// What came of a signed request.
+    /// The member's signed reply to a signed request.
     Ordered(Box<synod_pbft::SignedReply>),
-    /// What was read.
     Range(RangeResponse),
     /// Records of streams.
     Records(RecordsResponse),
-    /// A snapshot of so many bytes follows.
+    /// A snapshot of this many bytes follows.
     Snapshot(u64),
     Report(Box<PbftMemberReport>),
-    /// How full a keyspace is.
     Stats(KeyspaceStats),
-    /// How the member stands.
     Status(MemberStatus),
     /// A token with which a member can join.
     Token(String),
-    /// Who leads now.
+    /// The new leader.
     Transferred(MemberId),
     /// The watch is registered; this is the first revision that it can deliver.
     Watching(Revision),

@@ -1,25 +1,26 @@
-//! What a member of a PBFT store tells anyone who asks.
+//! The public status report of a PBFT member.
 
 use std::time::Duration;
 
 use synod_base::{Decode, DecodeError, Encode, Reader};
 use synod_pbft::{Epoch, EpochChain, Handover, Hash, PbftOverview, PeerOverview};
 
-/// How a member stands. Only its certificates, evidence and handovers can be checked.
+/// A member's self-reported status. Only its certificates, evidence and handovers can be verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PbftMemberReport {
     /// The digest of the founders' roster.
     pub cluster: Hash,
     pub overview: PbftOverview,
-    /// The first handovers from the epoch that was asked for.
+    /// The first handovers from the requested epoch on.
     pub handovers: Vec<Handover>,
 }
 
 impl PbftMemberReport {
-    /// Each handover holds a whole roster. A client that gets so many asks again.
+    /// The page size, since each handover contains a whole roster. A client that gets a full page
+    /// requests the next one.
     pub const HANDOVERS_MAX: usize = 16;
 
-    /// For a client that knows the epochs up to `known`.
+    /// Creates the report for a client that knows the epochs up to `known`.
     #[must_use]
     pub fn new(overview: PbftOverview, epochs: &EpochChain, known: Epoch) -> Self {
         let handovers = epochs.handovers_from(known).iter().take(Self::HANDOVERS_MAX);

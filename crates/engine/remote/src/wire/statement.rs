@@ -1,9 +1,9 @@
-//! What a member of a Raft store signs for a receipt.
+//! The statement that a Raft member signs for a receipt.
 
 use synod_base::{Bytes, ClusterId, KeyspaceId, Revision, fields};
 use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer};
 
-/// What a key held at one revision. All members of a cluster make the same statement.
+/// A key's value at one revision. All members of a cluster make the same statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyStatement {
     pub cluster: ClusterId,
@@ -26,7 +26,7 @@ impl KeyStatement {
         SignedStatement { signature: signer.sign(&self.hash()), statement: self }
     }
 
-    /// What must hold for the owner of `key` to have made this statement.
+    /// Returns the claim to verify in order to prove that the owner of `key` signed this statement.
     #[must_use]
     pub fn claim(&self, key: PublicKey, signature: Signature) -> SignatureClaim {
         SignatureClaim { key, hash: self.hash(), signature }

@@ -244,7 +244,7 @@ fn frames_are_length_prefixed_and_limited() {
     push_frame(&mut out, 4, &7_u32).expect("it fits");
     assert_eq!(out, [9, 4, 0, 0, 0, 7, 0, 0, 0]);
     assert_eq!(push_frame(&mut out, 4, &7_u64), Err(OversizedFrameError { len: 8 }));
-    assert_eq!(out.len(), 9, "nothing is left of what was too long");
+    assert_eq!(out.len(), 9, "an oversized frame leaves the buffer unchanged");
 }
 
 #[tokio::test]
@@ -253,8 +253,8 @@ async fn detects_http_response() {
     assert!(matches!(response, Err(FrameError::Http)), "{response:?}");
 }
 
-/// Changes, cuts and lengthens valid bytes. Whatever decodes must be canonical: it encodes to the
-/// very bytes that it was read from.
+/// Mutates, truncates and extends valid messages. Any input that decodes must re-encode to the same
+/// bytes.
 #[test]
 fn only_canonical_bytes_decode() {
     fn check<T: Encode + Decode>(bytes: &[u8]) -> bool {
