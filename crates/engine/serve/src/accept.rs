@@ -1,4 +1,4 @@
-//! The one loop that accepts.
+//! The accept loop of all fronts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +9,10 @@ use crate::listener::AcceptedClient;
 use crate::metrics::ConnectionCounters;
 use crate::{ConnectionLimit, Front, FrontListener};
 
-/// A pause after the system gave no connection, which is mostly for want of descriptors: a moment later
-/// there may be some.
+/// The delay after an accept error, which is usually a temporary lack of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Accepts connections for ever, each as a task of its own.
+/// Accepts connections forever, and spawns a task for each.
 pub(crate) async fn accept(
     listener: FrontListener,
     limit: ConnectionLimit,
@@ -26,13 +25,13 @@ pub(crate) async fn accept(
         let client = match listener.accept().await {
             Ok(client) => client,
             Err(error) => {
-                counters.warn("no connection can be accepted", Some(error));
+                counters.warn("failed to accept a connection", Some(error));
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
         let (permit, front) = (limit.acquire(&counters).await, front.clone());
-        // Clients keep thousands of connections, so a task holds no more than it needs to the end.
+        // There may be thousands of connections, so each task keeps only the state that it needs.
         match client {
             AcceptedClient::Plain(connection) => {
                 tasks.spawn(kind, async move {

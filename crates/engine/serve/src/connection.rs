@@ -1,4 +1,4 @@
-//! A connection, as a front gets it.
+//! The connection type that fronts serve.
 
 use std::io::{IoSlice, Result};
 use std::pin::Pin;
@@ -8,39 +8,41 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
 
-/// A client, and what is known of it.
+/// A client's stream and its metadata.
 #[derive(Debug)]
 pub struct FrontConnection {
-    /// Its bytes, decrypted.
+    /// The plaintext stream.
     pub io: ConnectionIo,
-    /// The common name of its certificate, if that was asked for and is good.
+    /// The common name of the client's verified certificate, if it presented one.
     pub common_name: Option<String>,
-    /// Whether it has agreed on HTTP/2 within TLS.
+    /// Whether ALPN negotiated HTTP/2.
     pub negotiated_http2: bool,
-    /// Whether only this machine reaches the listener: it is on loopback, or a unix socket.
+    /// Whether the listener is on loopback or a unix socket, and so reachable only from this
+    /// machine.
     pub is_local: bool,
 }
 
-/// What carries the bytes of a connection. One type for all, so that a front is compiled once.
+/// A connection's transport. It is an enum rather than a type parameter, so that each front is
+/// compiled once.
 #[derive(Debug)]
 pub enum ConnectionIo {
-    /// Within this process.
+    /// An in-process stream.
     Pipe(DuplexStream),
     Tcp(TcpStream),
-    /// In a box, since it is large.
+    /// Boxed, because it is large.
     Tls(Box<TlsStream<TcpStream>>),
     Unix(UnixStream),
 }
 
 impl FrontConnection {
-    /// A connection of which nothing is known.
+    /// Creates a connection that is neither authenticated nor marked as local.
     #[must_use]
     pub fn new(io: ConnectionIo) -> Self {
         Self { io, common_name: None, negotiated_http2: false, is_local: false }
     }
 }
 
-/// Does the same with whatever it is.
+/// Evaluates `$call` on the stream of any variant.
 macro_rules! delegate {
     ($io:expr, $stream:ident => $call:expr) => {
         match $io {

@@ -1,4 +1,4 @@
-//! Places for connections.
+//! Limits the number of concurrent connections.
 
 use std::sync::Arc;
 
@@ -6,34 +6,33 @@ use tokio::sync::Semaphore;
 
 use crate::metrics::{ConnectionCounters, ConnectionEvent};
 
-/// How many connections there may be at once. Clones have their places in common.
+/// A limit on concurrent connections. Clones share the limit.
 ///
-/// When all are taken, others wait in the kernel's queue. So what operators ask over has a room of its
-/// own: they need an answer most when clients crowd in.
+/// At the limit, new clients wait in the listen backlog. Listeners for operators therefore get a
+/// separate limit, since they are needed most under overload.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimit(Arc<Semaphore>);
 
-/// A connection's place, which is free again when this is dropped.
+/// Counts one connection against the limit until it is dropped.
 pub(crate) struct ConnectionPermit {
     limit: ConnectionLimit,
     pub(crate) counters: Arc<ConnectionCounters>,
 }
 
 impl ConnectionLimit {
-    /// A room with so many places.
     #[must_use]
     pub fn new(max_connections: usize) -> Self {
         Self(Arc::new(Semaphore::new(max_connections.min(Semaphore::MAX_PERMITS))))
     }
 
-    /// A place for a connection that is there, as soon as there is one.
+    /// Waits for a permit for an accepted connection.
     pub(crate) async fn acquire(&self, counters: &Arc<ConnectionCounters>) -> ConnectionPermit {
         let permit = match self.0.try_acquire() {
             Ok(permit) => permit,
             Err(_) => {
                 counters.record(ConnectionEvent::Delayed);
-                counters.warn("all places for connections are taken; others wait", None);
-                self.0.acquire().await.expect("it is never closed")
+                counters.warn("connection limit reached; new connections wait", None);
+                self.0.acquire().await.expect("the semaphore is never closed")
             }
         };
         permit.forget();

@@ -1,4 +1,4 @@
-//! One front of a process: an entry of its list.
+//! Runs one front on its listeners.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use synod_task::{TaskKind, Tasks};
 use crate::accept::accept;
 use crate::{ConnectionLimit, ConnectionMetrics, Front, FrontListener};
 
-/// A front, and where it listens.
+/// A front with its listeners and connection limit.
 pub struct FrontServer {
     name: &'static str,
     listeners: Vec<FrontListener>,
@@ -16,7 +16,7 @@ pub struct FrontServer {
 }
 
 impl FrontServer {
-    /// A front called `name` in logs and metrics, with as many connections as `room` has places.
+    /// Creates a server for `front`. `name` identifies it in logs and metrics.
     pub fn new(
         name: &'static str,
         listeners: impl IntoIterator<Item = FrontListener>,
@@ -27,10 +27,10 @@ impl FrontServer {
         Self { name, listeners, limit: limit.clone(), front: Arc::new(front) }
     }
 
-    /// Serves whoever connects until `tasks` are cancelled, and counts them in `metrics`.
+    /// Accepts and serves connections until `tasks` is cancelled, and counts them in `metrics`.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn start(self, metrics: &ConnectionMetrics, tasks: &Tasks) {
         let counters = metrics.counters(self.name);
         for listener in self.listeners {

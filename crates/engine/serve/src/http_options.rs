@@ -8,10 +8,10 @@ use hyper::server::conn::http2;
 use hyper_util::rt::TokioTimer;
 use synod_task::{BoxFuture, TaskKind, Tasks};
 
-/// How to serve a connection. The default is HTTP/1 only, without a timeout.
+/// Settings for serving a connection. The default is HTTP/1 only, without a timeout.
 #[derive(Clone, Default)]
 pub struct HttpOptions {
-    /// How long an HTTP/1 client may take to send a request head, idle time included.
+    /// The time that an HTTP/1 client has to send a request head, including idle time.
     pub head_timeout: Option<Duration>,
     /// Enables HTTP/2 for clients that start with its connection preface.
     pub http2: Option<Http2Options>,
@@ -27,9 +27,9 @@ pub struct Http2Options {
     pub connection_window: u32,
     /// The maximum number of concurrent streams.
     pub streams_max: u32,
-    /// How often to ping an idle client, if at all.
+    /// The interval between pings to an idle client. `None` disables pings.
     pub ping_interval: Option<Duration>,
-    /// How long the client may take to acknowledge a ping.
+    /// The time that the client has to acknowledge a ping.
     pub ping_timeout: Duration,
     /// Whether responses get a `Date` header.
     pub sends_date: bool,

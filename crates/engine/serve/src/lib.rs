@@ -1,12 +1,12 @@
-//! What every front needs before the first byte of its own protocol.
+//! Listeners, TLS, connection limits and metrics shared by all fronts.
 //!
-//! A front [serves](Front::serve) one connection at a time and knows neither sockets nor certificates.
-//! The binary lists its fronts as [entries](Entry): what each is called, where it listens, and how many
-//! connections it may have. [`FrontServer::start`] accepts them, agrees on keys, and counts.
-//! A front that speaks HTTP passes each connection to [`serve_http`].
+//! A front [serves](Front::serve) individual connections, and handles neither sockets nor
+//! certificates. A process creates a [`FrontServer`] for each front, with its name, listeners and
+//! connection limit. [`FrontServer::start`] accepts connections, performs TLS handshakes and
+//! records metrics. An HTTP front passes each connection to [`serve_http`].
 //!
-//! A front ends with its tasks. From then on nobody is accepted; connections finish what they are at and
-//! have until the deadline of [`Tasks::shutdown`](synod_task::Tasks::shutdown).
+//! Cancelling a front's tasks stops it from accepting. Open connections have until the deadline of
+//! [`Tasks::shutdown`](synod_task::Tasks::shutdown) to finish their requests.
 
 mod accept;
 mod connection;

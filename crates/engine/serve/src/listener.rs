@@ -1,4 +1,4 @@
-//! Sockets that others connect to.
+//! TCP and unix socket listeners.
 
 use std::fs;
 use std::io;
@@ -13,11 +13,11 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 use crate::{ConnectionIo, FrontConnection, ListenerTls};
 
-/// How long a client may say nothing before the system looks whether its machine is still there: most
-/// watch, and would be kept for ever.
+/// The idle time before TCP keepalive probes start. Most clients only watch, so dead ones would
+/// otherwise stay connected forever.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 
-/// A socket that is bound. Clients wait there from now on.
+/// A listening socket. Clients queue in its backlog as soon as it is created.
 #[derive(Debug)]
 pub struct FrontListener(ListenerSocket);
 
@@ -27,16 +27,16 @@ enum ListenerSocket {
     Unix(UnixListener),
 }
 
-/// Who has connected.
+/// An accepted connection, before any TLS handshake.
 pub(crate) enum AcceptedClient {
     Encrypted { socket: TcpStream, is_local: bool, tls: ListenerTls },
     Plain(FrontConnection),
 }
 
-/// Why a socket could not be made.
+/// A listener could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Others may enter the socket's directory.
+    /// Other users can access the socket's directory.
     #[error("directory {} is open to others (mode {mode:o}); make it 0700", path.display())]
     InsecureDirectory { path: PathBuf, mode: u32 },
     #[error("cannot listen on {address}")]
@@ -48,24 +48,23 @@ pub enum BindError {
 }
 
 impl FrontListener {
-    /// Listens at `address`; port 0 takes a free one.
+    /// Listens on `address`. Port 0 picks a free port.
     ///
     /// # Errors
-    /// When the system refuses, as for a port that is taken.
+    /// Fails if the address cannot be bound, for example because it is in use.
     ///
     /// # Panics
-    /// Outside a tokio runtime, as all of these.
+    /// Panics outside a tokio runtime, as do the other constructors.
     pub async fn tcp(address: SocketAddr) -> Result<Self, BindError> {
         let bound = async { Self::from_tcp(TcpListener::bind(address).await?) };
         bound.await.map_err(|source| BindError::Io { address: address.to_string(), source })
     }
 
-    /// Makes the unix socket at `path` with mode 0600, in a directory that only its owner may enter,
-    /// which is made where it is missing. A socket left there is replaced: the caller must hold the
-    /// lock of its data directory.
+    /// Creates a unix socket with mode 0600 at `path`, and its private directory if missing.
+    /// Replaces any existing socket, so the caller must hold the data directory's lock.
     ///
     /// # Errors
-    /// When the directory is open to others, or the system refuses.
+    /// Fails if other users can access the directory, or on an I/O error.
     pub fn unix(path: &Path) -> Result<Self, BindError> {
         let io_error = |source| BindError::Io { address: path.display().to_string(), source };
         if let Some(directory) = path.parent() {
@@ -82,19 +81,19 @@ impl FrontListener {
         }
         let short = ShortPath::new(path).map_err(io_error)?;
         let socket = UnixListener::bind(short.path()).map_err(io_error)?;
-        // Nobody else could enter the directory meanwhile.
+        // There is no race here, because the directory is private.
         fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(io_error)?;
         Ok(Self(ListenerSocket::Unix(socket)))
     }
 
-    /// Goes on with a socket that another process has bound and handed over.
+    /// Wraps a listening socket inherited from another process.
     ///
     /// # Errors
-    /// When it is none that listens.
+    /// Fails if the descriptor cannot be used as a listener.
     pub fn inherited(socket: OwnedFd) -> io::Result<Self> {
         let tcp = std::net::TcpListener::from(socket);
         tcp.set_nonblocking(true)?;
-        // The address of a unix socket is none of TCP's.
+        // `local_addr` fails for a unix socket.
         match tcp.local_addr() {
             Ok(_) => Self::from_tcp(TcpListener::from_std(tcp)?),
             Err(_) => {
@@ -109,7 +108,7 @@ impl FrontListener {
         Ok(Self(ListenerSocket::Tcp { socket, address, tls: None }))
     }
 
-    /// The same listener, which speaks TLS. Unix sockets do without.
+    /// Enables TLS. Has no effect on a unix socket.
     #[must_use]
     pub fn with_tls(mut self, config: ListenerTls) -> Self {
         if let ListenerSocket::Tcp { tls, .. } = &mut self.0 {
@@ -118,7 +117,7 @@ impl FrontListener {
         self
     }
 
-    /// Where it listens; `None` for a unix socket.
+    /// Returns the bound address, or `None` for a unix socket.
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         match &self.0 {
@@ -131,7 +130,7 @@ impl FrontListener {
         match &self.0 {
             ListenerSocket::Tcp { socket, address, tls } => {
                 let (socket, _) = socket.accept().await?;
-                // Answers are small and somebody waits for each.
+                // Responses are small and latency-sensitive.
                 let _ = socket.set_nodelay(true);
                 let _ = synod_sys::socket::keep_alive(&socket, KEEPALIVE_IDLE);
                 let is_local = address.ip().is_loopback();

@@ -1,18 +1,19 @@
-//! Warnings that anyone could cause a thousand times a second.
+//! Rate-limits warnings that any client can trigger.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Lets one warning pass per ten seconds and counts the others.
+/// Allows one warning every ten seconds, and counts the suppressed ones.
 #[derive(Debug, Default)]
 pub struct LogThrottle(Mutex<(Option<Instant>, u64)>);
 
 impl LogThrottle {
-    /// How many were held back since the last one that passed, if this one may.
+    /// Returns `None` if this warning must be suppressed. Otherwise returns the number suppressed
+    /// since the last one.
     pub fn allow(&self, now: Instant) -> Option<u64> {
-        let mut state = self.0.lock().expect("nobody panics with it");
+        let mut state = self.0.lock().expect("lock is not poisoned");
         let (last, suppressed) = &mut *state;
         if last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL) {
             *suppressed += 1;

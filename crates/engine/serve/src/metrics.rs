@@ -1,4 +1,4 @@
-//! What is counted of all connections.
+//! Connection metrics.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,21 +8,21 @@ use std::time::Instant;
 
 use crate::LogThrottle;
 
-/// The connections of all fronts of a process. Clones are the same.
+/// The connection counters of all fronts in a process. Clones share the counters.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionMetrics(Arc<Mutex<Vec<Arc<ConnectionCounters>>>>);
 
-/// The connections of one front so far.
+/// A snapshot of one front's connection counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionStats {
     pub front: &'static str,
-    /// Those that got a place.
+    /// Connections admitted by the connection limit.
     pub accepted: u64,
     pub open: u64,
-    /// Those that came while all places were taken, and waited.
+    /// Connections that had to wait because of the connection limit.
     pub delayed: u64,
-    /// Those that ended before the front saw them, by reason: `silent` when they did not agree on keys in
-    /// time, `tls` when they do not speak it as they must.
+    /// Connections that closed before reaching the front, by reason: `silent` if the TLS handshake
+    /// timed out, and `tls` if it failed.
     pub refused: [(&'static str, u64); 2],
 }
 
@@ -38,23 +38,23 @@ pub(crate) enum ConnectionEvent {
 #[derive(Debug)]
 pub(crate) struct ConnectionCounters {
     pub(crate) front: &'static str,
-    /// How often each event has happened.
+    /// Indexed by [`ConnectionEvent`].
     events: [AtomicU64; 5],
-    /// Of a room that is full, and of a system that hands out no connections.
+    /// Throttles warnings about the connection limit and accept errors.
     warnings: LogThrottle,
-    /// Of refused clients. They have a limit of their own, so that they cannot drown the others.
+    /// Throttled separately, so that handshake failures cannot crowd out the other warnings.
     handshake_warnings: LogThrottle,
 }
 
 impl ConnectionMetrics {
-    /// What was counted, in the order in which the fronts were opened.
+    /// Returns the statistics of each front, in the order in which the fronts were started.
     #[must_use]
     pub fn snapshot(&self) -> Vec<ConnectionStats> {
         let fronts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         fronts.iter().map(|counters| counters.snapshot()).collect()
     }
 
-    /// Where the connections of a front are counted.
+    /// Returns the counters of `front`, creating them if necessary.
     pub(crate) fn counters(&self, front: &'static str) -> Arc<ConnectionCounters> {
         let mut fronts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(existing) = fronts.iter().find(|counters| counters.front == front) {

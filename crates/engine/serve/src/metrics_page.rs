@@ -1,4 +1,4 @@
-//! The text that Prometheus reads, line by line.
+//! Renders metrics in the Prometheus text format.
 
 use std::fmt::{Display, Write};
 
@@ -14,7 +14,6 @@ pub struct MetricsPage {
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
 impl MetricsPage {
-    /// What the page is, as `Content-Type` says it.
     pub const CONTENT_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
 
     #[must_use]
@@ -22,24 +21,24 @@ impl MetricsPage {
         self.text
     }
 
-    /// A metric that has one value, which goes up and down.
+    /// Writes a gauge without labels.
     pub fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.family(name, "gauge", help);
         self.value(name, &[], value);
     }
 
-    /// A metric that has one value, which only grows.
+    /// Writes a counter without labels.
     pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.family(name, "counter", help);
         self.value(name, &[], value);
     }
 
-    /// Begins a metric of this kind, whose values follow.
+    /// Starts a metric family by writing its `HELP` and `TYPE` lines.
     pub fn family(&mut self, name: &str, kind: &str, help: &str) {
         self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}"));
     }
 
-    /// A value of the metric that was begun.
+    /// Writes one sample of the current family.
     pub fn value(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
         if labels.is_empty() {
             return self.line(format_args!("{name} {value}"));
@@ -51,8 +50,8 @@ impl MetricsPage {
         self.line(format_args!("{name}{{{}}} {value}", labels.join(",")));
     }
 
-    /// One histogram of the metric that was begun. `counts` has how many values are within each of `bounds` and not
-    /// within the one before, and then the rest.
+    /// Writes one histogram of the current family. `counts` holds a non-cumulative count for each
+    /// of `bounds`, followed by the overflow count.
     pub fn histogram(
         &mut self,
         name: &str,
@@ -71,7 +70,7 @@ impl MetricsPage {
         self.value(&format!("{name}_count"), labels, count);
     }
 
-    /// The connections of all fronts of this process.
+    /// Writes the connection metrics of all fronts.
     pub fn connections(&mut self, fronts: &[ConnectionStats]) {
         type StatGetter = fn(&ConnectionStats) -> u64;
         let counts: [(_, _, _, StatGetter); 3] = [
@@ -80,7 +79,7 @@ impl MetricsPage {
             (
                 "delayed_total",
                 "counter",
-                "Those that came when all places were taken, and waited.",
+                "Connections that waited because of the connection limit.",
                 |front| front.delayed,
             ),
         ];
@@ -92,7 +91,7 @@ impl MetricsPage {
                 .for_each(|stats| self.value(&name, &[("front", stats.front)], count(stats)));
         }
         let name = "synod_front_connections_refused_total";
-        self.family(name, "counter", "Those that never came to the front's own protocol.");
+        self.family(name, "counter", "Connections whose TLS handshake failed or timed out.");
         for (stats, (reason, count)) in
             fronts.iter().flat_map(|stats| stats.refused.map(|entry| (stats, entry)))
         {
@@ -100,29 +99,37 @@ impl MetricsPage {
         }
     }
 
-    /// What this process takes of the machine, where the system tells.
+    /// Writes this process's resource usage, as far as the OS reports it.
     pub fn process(&mut self) {
         for (name, help, value) in [
-            ("process_resident_memory_bytes", "Memory of this process.", process::resident_bytes()),
-            ("process_open_fds", "Files and sockets that it has open.", process::open_files()),
-            ("process_max_fds", "How many it may have.", process::open_files_max()),
+            (
+                "process_resident_memory_bytes",
+                "Resident memory size in bytes.",
+                process::resident_bytes(),
+            ),
+            ("process_open_fds", "Number of open file descriptors.", process::open_files()),
+            (
+                "process_max_fds",
+                "Maximum number of open file descriptors.",
+                process::open_files_max(),
+            ),
         ] {
             if let Some(value) = value {
                 self.gauge(name, help, value);
             }
         }
         if let Some(cpu) = synod_sys::usage::own_cpu() {
-            let help = "CPU time that it has used, in user and system mode.";
+            let help = "Total user and system CPU time in seconds.";
             self.counter("process_cpu_seconds_total", help, cpu.as_secs_f64());
         }
         if let Some(start) = synod_sys::usage::own_start() {
-            let help = "When it started, in seconds since the Unix epoch.";
+            let help = "Start time of the process, in seconds since the Unix epoch.";
             self.gauge("process_start_time_seconds", help, start.as_secs_f64());
         }
     }
 
     fn line(&mut self, line: impl Display) {
-        writeln!(self.text, "{line}").expect("a string takes everything");
+        writeln!(self.text, "{line}").expect("writing to a String cannot fail");
     }
 }
 

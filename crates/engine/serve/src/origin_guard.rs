@@ -1,12 +1,12 @@
-//! Keeps web pages out.
+//! Rejects cross-origin and DNS rebinding requests from web pages.
 //!
-//! A page in a browser can send requests to ports of this machine. By DNS rebinding it can do so under a
-//! name of its own, and then it may even read the answers. It can choose neither the `GreetingFront` nor the
-//! `Origin` that its browser sends, so both are looked at.
+//! A web page can send requests to this machine's ports. With DNS rebinding it can use its own
+//! domain name, and then also read the responses. It cannot forge the `Host` or `Origin` header, so
+//! both are checked.
 //!
-//! Ports of hosts are not: a page can't choose which one its browser names either, and one that is
-//! forwarded differs from ours. Over HTTP/2 a host is not looked at: browsers speak that only within TLS,
-//! where the certificate is none of the page's name.
+//! The host's port is not checked: a page cannot forge it either, and port forwarding changes it.
+//! The host is not checked for HTTP/2, which browsers use only over TLS, where the certificate
+//! would not match the page's domain.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,46 +15,46 @@ use http::header::{HOST, HeaderName, ORIGIN};
 use http::uri::Authority;
 use http::{Request, Version};
 
-/// Whose requests are served.
+/// Validates the `Host` and `Origin` of requests.
 #[derive(Clone, Debug, Default)]
 pub struct OriginGuard {
-    /// How clients elsewhere know this machine.
+    /// The names under which this machine is advertised.
     names: Arc<[String]>,
-    /// Whether pages may have any port of this machine.
+    /// Whether an origin on any port of this machine is allowed.
     is_behind_proxy: bool,
 }
 
-/// What is wrong with a request.
+/// A request may come from an untrusted web page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OriginGuardError {
-    /// A web page may have given this machine a name of its own.
-    #[error("the host must be localhost, an address, or how this machine is advertised")]
+    /// The host name is unknown, which may indicate DNS rebinding.
+    #[error("the host must be localhost, an IP address, or an advertised name of this machine")]
     Host,
-    /// It comes from a web page that is not served here.
-    #[error("pages of other origins are not served")]
+    #[error("cross-origin requests are not allowed")]
     Origin,
 }
 
 impl OriginGuard {
-    /// For a machine that clients elsewhere know by `names`.
+    /// Creates a guard for a machine that is advertised under `names`.
     #[must_use]
     pub fn new(names: &[String]) -> Self {
         let names = names.iter().map(|name| name.to_ascii_lowercase()).collect();
         Self { names, is_behind_proxy: false }
     }
 
-    /// For a unix socket. No browser connects there, but a proxy may, and its port is the page's.
+    /// Creates a guard for a unix socket. Browsers reach it only through a proxy, so the origin has
+    /// the proxy's port.
     #[must_use]
     pub fn for_unix_socket() -> Self {
         Self { is_behind_proxy: true, ..Self::default() }
     }
 
-    /// Whether a request is none that a web page has made.
+    /// Checks the request's host and origin.
     ///
     /// # Errors
-    /// When it may be one.
+    /// Fails if the request may come from an untrusted web page.
     pub fn check<B>(&self, request: &Request<B>) -> Result<(), OriginGuardError> {
-        // Probes that speak HTTP/1.0 need not name a host, and browsers always do.
+        // A missing host is allowed: HTTP/1.0 probes may omit it, but browsers never do.
         let are_hosts_safe =
             || hosts(request).all(|host| host.is_some_and(|host| self.is_safe_host(&host)));
         match request.version() == Version::HTTP_2 || are_hosts_safe() {
@@ -63,10 +63,10 @@ impl OriginGuard {
         }
     }
 
-    /// The same for a listener whose clients may call it as they like.
+    /// Checks only the origin, for a listener that accepts any host name.
     ///
     /// # Errors
-    /// When it comes from a web page that is not served here.
+    /// Fails if the request is cross-origin.
     pub fn check_origin<B>(&self, request: &Request<B>) -> Result<(), OriginGuardError> {
         let port = |host: Authority| host.port_u16().unwrap_or(80);
         let is_same_origin = |origin: Option<&str>| {
@@ -85,8 +85,7 @@ impl OriginGuard {
         }
     }
 
-    /// Whether `host` can't be the name of a web page elsewhere. An address is what it is: only names can
-    /// be bound anew.
+    /// Returns whether `host` is safe from DNS rebinding: an IP address, or a name of this machine.
     fn is_safe_host(&self, host: &Authority) -> bool {
         let address = host.host().trim_matches(['[', ']']);
         address.parse::<IpAddr>().is_ok() || self.is_this_machine(host)
@@ -100,8 +99,8 @@ impl OriginGuard {
     }
 }
 
-/// The hosts that a request names, in its header and where it has them in its target (RFC 9112 §3.2.2);
-/// `None` for what is none.
+/// Returns the hosts in the `Host` headers and the request target (RFC 9112 §3.2.2), with `None`
+/// for each invalid one.
 fn hosts<B>(request: &Request<B>) -> impl Iterator<Item = Option<Authority>> {
     let from_headers = header_values(request, &HOST).map(|host| host?.parse().ok());
     from_headers.chain(request.uri().authority().cloned().map(Some))

@@ -1,8 +1,7 @@
-//! What the system knows of this process, where it has files that tell.
+//! Reads this process's resource usage from `/proc`.
 
 use std::fs;
 
-/// Memory that it takes.
 pub(crate) fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -10,14 +9,14 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     Some(kibibytes * 1024)
 }
 
-/// Files and sockets that it has open.
+/// Returns the number of open file descriptors.
 pub(crate) fn open_files() -> Option<u64> {
     let count = fs::read_dir("/proc/self/fd").ok()?.count();
-    // One of them is the directory that was read.
+    // Exclude the descriptor used to read the directory.
     u64::try_from(count).ok()?.checked_sub(1)
 }
 
-/// How many it may have.
+/// Returns the soft limit on open file descriptors.
 pub(crate) fn open_files_max() -> Option<u64> {
     let limits = fs::read_to_string("/proc/self/limits").ok()?;
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;

@@ -1,4 +1,4 @@
-//! Agreeing on keys with a client.
+//! Server-side TLS handshakes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,26 +12,25 @@ use tokio_rustls::rustls::{self, ServerConfig};
 use crate::metrics::{ConnectionCounters, ConnectionEvent};
 use crate::{ConnectionIo, FrontConnection};
 
-/// How long a client may take to agree on keys.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How listeners speak TLS. Clones are the same.
+/// A replaceable TLS configuration for listeners. Clones share the configuration.
 #[derive(Clone, Debug)]
 pub struct ListenerTls(watch::Sender<Arc<ServerConfig>>);
 
 impl ListenerTls {
-    /// Certificate, demands on clients, and protocols to choose from.
     #[must_use]
     pub fn new(config: Arc<ServerConfig>) -> Self {
         Self(watch::Sender::new(config))
     }
 
-    /// Uses another configuration from the next handshake on.
+    /// Replaces the configuration for future handshakes.
     pub fn replace(&self, config: Arc<ServerConfig>) {
         self.0.send_replace(config);
     }
 
-    /// Agrees on keys with a client. The error is what happened, or `None` when everything ends.
+    /// Performs the handshake. The error is the event to record, or `None` if `tasks` was
+    /// cancelled.
     pub(crate) async fn handshake(
         self,
         socket: TcpStream,
@@ -47,7 +46,7 @@ impl ListenerTls {
         };
         let stream =
             result.map_err(|_| Some(ConnectionEvent::HandshakeTimeout))?.map_err(|error| {
-                // A probe of the port only closes its connection, which is no error of TLS.
+                // Log only TLS errors, since a port probe merely closes its connection.
                 if matches!(error.get_ref(), Some(cause) if cause.is::<rustls::Error>()) {
                     counters.warn_handshake_failed(client, &error);
                 }

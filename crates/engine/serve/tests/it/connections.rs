@@ -1,4 +1,4 @@
-//! Who gets a place, and what is counted.
+//! Tests connection limits, shutdown and connection metrics.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use synod_task::{BoxFuture, Tasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long something may take on a busy machine.
+/// Long enough for a busy machine.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Greets each client, waits until it leaves or everything ends, and says goodbye.
+/// Writes `hello`, waits for a disconnect or shutdown, and writes ` bye`.
 #[derive(Clone)]
 struct GreetingFront(Tasks);
 
@@ -49,7 +49,7 @@ impl TestFronts {
         tls: Option<ListenerTls>,
     ) -> SocketAddr {
         let listener = FrontListener::tcp(synod_testkit::reserved_address()).await.unwrap();
-        let address = listener.address().expect("it is none of a file");
+        let address = listener.address().expect("a TCP listener has an address");
         let listener = tls.into_iter().fold(listener, FrontListener::with_tls);
         let server = FrontServer::new(
             name,
@@ -61,7 +61,7 @@ impl TestFronts {
         address
     }
 
-    /// The connections of the first front, once they are as they should be.
+    /// Waits until the first front's statistics satisfy `condition`, and returns them.
     async fn wait_for_stats(
         &self,
         condition: impl Fn(&ConnectionStats) -> bool,
@@ -74,14 +74,16 @@ impl TestFronts {
                 }
             }
         };
-        tokio::time::timeout(TEST_TIMEOUT, stats).await.expect("it will be so")
+        tokio::time::timeout(TEST_TIMEOUT, stats)
+            .await
+            .expect("timed out waiting for the statistics")
     }
 }
 
 async fn expect_hello(client: &mut TcpStream) {
     let mut hello = [0; 5];
     let read = tokio::time::timeout(TEST_TIMEOUT, client.read_exact(&mut hello)).await;
-    read.expect("it is served").unwrap();
+    read.expect("timed out waiting for the greeting").unwrap();
     assert_eq!(&hello, b"hello");
 }
 
@@ -113,7 +115,7 @@ async fn shutdown_lets_open_connections_finish() {
     let mut rest = String::new();
     client.read_to_string(&mut rest).await.unwrap();
     assert_eq!(rest, " bye");
-    TcpStream::connect(address).await.expect_err("nobody listens any more");
+    TcpStream::connect(address).await.expect_err("the listener should be closed");
 }
 
 #[tokio::test]
@@ -131,15 +133,15 @@ async fn rejects_and_counts_plaintext_on_tls_listener() {
         let mut response = Vec::new();
         let _ = client.read_to_end(&mut response).await;
         assert!(!response.starts_with(b"hello"), "{response:?}");
-        // Its place is free for the next one.
+        // The connection's permit is released.
         let stats =
             fronts.wait_for_stats(|stats| stats.open == 0 && stats.accepted == refused).await;
         assert_eq!(stats.refused, [("silent", 0), ("tls", refused)]);
     }
-    // One that says nothing keeps nobody from leaving.
+    // A stalled handshake must not block shutdown.
     let _silent = TcpStream::connect(address).await.unwrap();
     fronts.wait_for_stats(|stats| stats.open == 1).await;
-    // Less than it may take to agree on keys.
+    // Shorter than the handshake timeout.
     let aborted = fronts.tasks.shutdown(Duration::from_secs(5)).await;
     assert_eq!(aborted.0, Vec::<&str>::new());
 }

@@ -1,4 +1,4 @@
-//! Listeners and the loop behind them, as clients see them.
+//! Tests listeners and the accept loop from the client's side.
 
 mod connections;
 mod sockets;
