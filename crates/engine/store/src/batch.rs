@@ -1,23 +1,25 @@
-//! Several requests at a time.
+//! Batches the requests of one thread.
 //!
-//! A member sees to a request in the thread that brings it. One that brings several would have the
-//! first written to disk, and sent to others, alone. Within [`batch_requests`] it waits until all are there.
-//! A thread that serves many clients [gathers] what all of them bring, and [sends] it before it rests.
+//! A member processes a request on the thread that submits it, so the first of several requests
+//! would be written and replicated alone. Within [`batch_requests`], processing is deferred until
+//! all are submitted. A thread that serves many clients can instead [enable] batching permanently,
+//! and [flush] before it parks.
 //!
-//! [gathers]: gather
-//! [sends]: send_gathered
+//! [enable]: enable_batching
+//! [flush]: flush_batch
 
 use std::cell::RefCell;
 
 use crate::sync::thread_local;
 
-/// So much is brought before a thread that gathers sends it though it has more to do: the disk works meanwhile.
+/// A batching thread flushes at this size even if it is still busy, so that the disk works in
+/// parallel.
 const BATCH_MAX: usize = 64;
 
 type DeferredWork = Box<dyn FnOnce()>;
 
 thread_local! {
-    /// What waits for the end of [`batch_requests`], while that runs, or for the thread's rest.
+    /// This thread's current batch, if batching is active.
     static BATCH: RefCell<Option<WorkBatch>> = const { RefCell::new(None) };
 }
 
@@ -32,27 +34,28 @@ impl WorkBatch {
     }
 }
 
-/// Runs `bring`, which makes requests, and then has them seen to.
+/// Runs `submit`, then processes its requests as one batch.
 pub fn batch_requests<T>(submit: impl FnOnce() -> T) -> T {
-    // Also when `bring` panics: others may wait for what it has brought.
+    // Flush even if `submit` panics, because other callers may wait for its requests.
     let _guard = BatchGuard(BATCH.with(|batch| batch.replace(Some(WorkBatch::new(usize::MAX)))));
     submit()
 }
 
-/// From now on this thread's requests wait until it [sends them](send_gathered), or until there are many. For a
-/// runtime that calls that whenever its only thread has nothing else to do.
+/// Defers this thread's requests until [`flush_batch`], or until the batch is full. Intended for a
+/// single-threaded runtime that flushes whenever it is idle.
 pub fn enable_batching() {
     BATCH.with(|batch| batch.replace(Some(WorkBatch::new(BATCH_MAX))));
 }
 
-/// Has the requests seen to that this thread has gathered.
+/// Processes this thread's deferred requests.
 pub fn flush_batch() {
     let take = |batch: &mut WorkBatch| std::mem::take(&mut batch.deferred);
     let deferred = BATCH.with(|batch| batch.borrow_mut().as_mut().map(take));
     deferred.into_iter().flatten().for_each(|work| work());
 }
 
-/// Does `work` at the end of [`batch_requests`], or at once outside of it. For bodies of the port.
+/// Defers `work` to the end of the current batch, or runs it immediately if there is none. For
+/// `Store` implementations.
 pub fn run_or_defer(work: impl FnOnce() + 'static) {
     let (immediate, is_full) = BATCH.with(|batch| match &mut *batch.borrow_mut() {
         Some(batch) => {
@@ -69,7 +72,7 @@ pub fn run_or_defer(work: impl FnOnce() + 'static) {
     }
 }
 
-/// Holds what waits for an outer end.
+/// Restores the enclosing batch and flushes the current one on drop.
 struct BatchGuard(Option<WorkBatch>);
 
 impl Drop for BatchGuard {

@@ -1,6 +1,6 @@
-//! Canonical bytes of the port's own words, for whoever carries the port over a wire.
+//! Canonical wire encoding of this crate's types, for remote implementations.
 //!
-//! Tags are fixed for good; a new variant takes a new one.
+//! Tags never change; a new variant gets a new tag.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,7 +126,7 @@ impl Decode for ClusterChangeError {
             9 => Self::TransferTimedOut(decode_duration(input)?),
             10 => Self::TooManyLearners(decode_size(input)?),
             11 => Self::InvalidUrl { url: Decode::decode(input)?, reason: Decode::decode(input)? },
-            _ => return Err(start.error("the tag of a refused change (0 to 11)")),
+            _ => return Err(start.error("a cluster change error's tag (0 to 11)")),
         })
     }
 }
@@ -250,7 +250,7 @@ impl Decode for RecordsRequest {
                 stream: Decode::decode(input)?,
                 after: Decode::decode(input)?,
             },
-            _ => return Err(start.error("what to pick (0 to 3)")),
+            _ => return Err(start.error("a record selector's tag (0 to 3)")),
         };
         Ok(Self {
             keyspace,
@@ -261,7 +261,7 @@ impl Decode for RecordsRequest {
     }
 }
 
-/// Each record has the bytes that it has in its file.
+/// Records use their on-disk encoding.
 impl Encode for RecordsResponse {
     fn encode(&self, out: &mut Vec<u8>) {
         self.next.encode(out);
@@ -357,7 +357,7 @@ impl Decode for NewMember {
     }
 }
 
-/// Nanoseconds in 64 bits, which last for the longest lease there is.
+/// Encodes nanoseconds as a `u64`, which fits the longest lease.
 fn encode_duration(duration: Duration, out: &mut Vec<u8>) {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX).encode(out);
 }

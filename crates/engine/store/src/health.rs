@@ -1,65 +1,64 @@
-//! What members say of their own health when one of them asks.
+//! The health reports that members exchange.
 
 use synod_base::{Decode, DecodeError, Encode, MemberId, Reader};
 
 use crate::MemberStatus;
 
-/// What came of asking one member.
+/// The result of requesting one member's health report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HealthCheckResult {
-    /// It answered. Its clock is so many milliseconds ahead of the asker's.
+    /// The member responded. Its clock is `clock_offset_ms` ahead of the requester's.
     Responded {
         health: Box<MemberHealth>,
         clock_offset_ms: i64,
     },
-    /// It is up, and runs a release that does not know the question.
+    /// The member is up, but its release does not support health checks.
     Unsupported,
     NoResponse,
 }
 
-/// A member's own word on how it stands.
+/// A member's report of its own health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberHealth {
     pub status: MemberStatus,
-    /// The release that it runs.
+    /// The member's release.
     pub version: String,
-    /// Its clock, in milliseconds since the Unix epoch.
+    /// The member's clock, in milliseconds since the Unix epoch.
     pub clock_ms: u64,
-    /// The members that it cannot connect to.
+    /// Peers that the member cannot connect to.
     pub unreachable: Vec<MemberId>,
-    /// The members as which two processes have called lately.
+    /// Member ids with which two different processes connected recently.
     pub duplicates: Vec<MemberId>,
-    /// The voters that it waits for, because its directory is a copy.
+    /// Voters that the member waits for, because its directory is a copy.
     pub awaited: Vec<MemberId>,
-    /// The members at whose addresses another cluster answers.
+    /// Peers whose addresses now belong to another cluster.
     pub displaced: Vec<MemberId>,
-    /// The hosts from which members of other clusters have called lately.
+    /// Hosts from which members of other clusters connected recently.
     pub foreign_hosts: Vec<String>,
-    /// `None` where the file system does not tell.
+    /// `None` if the file system does not report its usage.
     pub disk: Option<DiskSpace>,
-    /// The certificates that it shows or trusts.
+    /// The certificates that the member presents or trusts.
     pub certificates: Vec<CertificateExpiry>,
-    /// Whether it can sign certificates for new members; `None` where the cluster makes none.
+    /// Whether the member can sign certificates for new members; `None` if the cluster issues none.
     pub has_authority: Option<bool>,
-    /// The members that it refused because their directories are old copies or were emptied.
+    /// Peers that were rejected because their directories are old copies or were emptied.
     pub rejected: Vec<MemberId>,
-    /// The members that reported to it that they diverged and stopped.
+    /// Peers that reported that they diverged and stopped.
     pub diverged: Vec<MemberId>,
 }
 
-/// The file system of a data directory, in bytes.
+/// Usage of a data directory's file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     pub free: u64,
     pub size: u64,
-    /// What the next segment of the log and the next snapshot take.
+    /// Space needed for the next log segment and the next snapshot.
     pub needed: u64,
 }
 
-/// When a certificate stops being valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateExpiry {
-    /// What it is for, such as `client CA`.
+    /// The certificate's role, such as `client CA`.
     pub purpose: String,
     /// In seconds since the Unix epoch.
     pub expires_at: u64,

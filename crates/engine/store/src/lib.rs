@@ -1,8 +1,8 @@
-//! The store's port: the trait that services and fronts speak.
+//! The [`Store`] trait, which services and fronts use.
 //!
-//! What the port promises on every body: revisions strictly increase per keyspace; a transaction
-//! compares and writes atomically; watches are ordered and complete; leases end; `Compacted` may
-//! come at any time. [`StoreCapabilities`] declares the rest.
+//! Every implementation guarantees that revisions strictly increase per keyspace, transactions
+//! compare and write atomically, watches are ordered and complete, and leases expire. `Compacted`
+//! may occur at any time. [`StoreCapabilities`] lists the optional features.
 
 mod batch;
 mod cluster;
@@ -35,5 +35,5 @@ pub use synod_keyspace::{
     TxnResponse, ValueChange,
 };
 
-/// The keyspace of jobs, instances and registry. Every group is born with it.
+/// The keyspace of jobs, instances and registry. Every group starts with it.
 pub const SYNOD: KeyspaceId = KeyspaceId::new(1);

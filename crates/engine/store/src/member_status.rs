@@ -6,18 +6,17 @@ use synod_base::{ClusterId, Digest, LogIndex, MemberId, Term};
 pub struct MemberStatus {
     pub cluster: ClusterId,
     pub id: MemberId,
-    /// Whom it takes for the leader.
+    /// The leader, as far as this member knows.
     pub leader: Option<MemberId>,
     pub term: Term,
-    /// The last entry that it knows to be committed.
+    /// The last entry known to be committed.
     pub committed: LogIndex,
     /// The last entry applied.
     pub applied: LogIndex,
-    /// The digest of its state there: equal on all members that have applied the same.
+    /// The state's digest at `applied`. Equal on all members at the same index.
     pub digest: Digest,
-    /// Whether it has no vote.
     pub is_learner: bool,
-    /// The cluster's feature level, as far as this member has applied: what it may be asked for. It
-    /// rises by itself once every voter runs a release that understands more.
+    /// The cluster's feature level as of `applied`, which determines the available commands. It
+    /// rises automatically once every voter supports a higher level.
     pub feature_level: u32,
 }

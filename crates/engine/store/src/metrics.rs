@@ -1,64 +1,60 @@
-//! What a member has measured of itself, for those who watch over it.
+//! A member's metrics, for monitoring.
 
 use std::time::Duration;
 
 use synod_base::{KeyspaceId, MemberId};
 use synod_keyspace::KeyRange;
 
-/// What a member has measured since it started.
+/// A member's metrics since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberMetrics {
-    /// How long the syncs of its log took.
+    /// Latency of log syncs.
     pub log_syncs: DurationHistogram,
-    /// What it sent to other members, by their ids.
+    /// Outgoing traffic, ordered by member id.
     pub peers: Vec<PeerTraffic>,
-    /// The newest slow writes that it was asked for, the oldest first.
+    /// Recent slow writes submitted to this member, oldest first.
     pub slow_writes: Vec<SlowWrite>,
 }
 
-/// Keys that are watched on a member.
+/// A key range that is watched on a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchedRange {
     pub keyspace: KeyspaceId,
     pub range: KeyRange,
-    /// By how many watchers.
     pub watchers: usize,
-    /// How many of these have not read what they were sent, and have no room for more.
+    /// Number of watchers whose buffers are full.
     pub slow: usize,
 }
 
-/// A write that took long, and how long it waited for what.
+/// The latency breakdown of a slow write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlowWrite {
-    /// When it was answered, since 1970. No two of a member have the same.
+    /// The completion time since the Unix epoch. Unique per member.
     pub finished_at: Duration,
-    /// Its turn: the member was busy, or the disk with earlier writes.
+    /// Time spent waiting for the member, or for earlier disk writes.
     pub queued: Duration,
     pub disk: Duration,
-    /// The other members, and that the write was applied.
+    /// Time spent waiting for other members and for the write to apply.
     pub replication: Duration,
 }
 
-/// How it goes with one member.
+/// Statistics of the connection to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerTraffic {
     pub member: MemberId,
-    /// Bytes that left for it.
     pub sent_bytes: u64,
-    /// Messages that were dropped instead: they are sent anew, later or otherwise.
+    /// Number of dropped messages. The protocol resends or replaces them.
     pub dropped: u64,
     pub is_connected: bool,
-    /// Two processes have called as this member within the last ten minutes.
+    /// Whether two processes connected as this member within the last ten minutes.
     pub is_seen_twice: bool,
 }
 
-/// Durations, counted by size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DurationHistogram {
-    /// How many were no longer than each of [`BOUNDS`](Self::BOUNDS) and longer than the one before;
-    /// the last place is for longer ones.
+    /// Non-cumulative bucket counts, with [`BOUNDS`](Self::BOUNDS) as inclusive upper bounds. The
+    /// last bucket is unbounded.
     pub counts: [u64; Self::BOUNDS.len() + 1],
-    /// All of them together.
     pub sum: Duration,
 }
 
@@ -74,7 +70,7 @@ impl DurationHistogram {
         bounds
     };
 
-    /// Where in [`counts`](Self::counts) a duration belongs.
+    /// Returns the index in [`counts`](Self::counts) for a duration.
     #[must_use]
     pub fn bucket_index(duration: Duration) -> usize {
         Self::BOUNDS.partition_point(|bound| *bound < duration)

@@ -1,4 +1,4 @@
-//! The trait, and the values that cross it.
+//! The [`Store`] trait, and its request and response types.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -21,17 +21,17 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// Cancel safety: dropping a future of a write leaves its outcome unknown; dropping that of a read
 /// or watch has no effect.
 pub trait Store: Send + Sync + 'static {
-    /// What this body can do beyond the promise.
+    /// Returns the optional features of this implementation.
     fn capabilities(&self) -> StoreCapabilities;
 
-    /// Makes the keyspace `name` unless it exists, and returns its id.
+    /// Creates the keyspace `name` unless it exists, and returns its id.
     fn create_keyspace<'a>(
         &'a self,
         name: &'a str,
         quota_bytes: u64,
     ) -> BoxFuture<'a, Result<KeyspaceId, Error>>;
 
-    /// Applies `txn`. When it answers, the effect is durable on a quorum.
+    /// Applies `txn`. On success, its effect is durable on a quorum.
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>>;
 
     fn range(
@@ -43,14 +43,14 @@ pub trait Store: Send + Sync + 'static {
     /// Starts a watch. It is registered when this returns.
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>>;
 
-    /// How full a keyspace is, as far as the body that is asked knows.
+    /// Returns a keyspace's usage statistics, which may be stale.
     fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>>;
 
     /// Drops the history below `revision`.
     fn compact(&self, keyspace: KeyspaceId, revision: Revision)
     -> BoxFuture<'_, Result<(), Error>>;
 
-    /// Makes a lease; `id` is the caller's choice or `None`.
+    /// Creates a lease. If `id` is `None`, the store picks one.
     fn lease_grant(
         &self,
         id: Option<LeaseId>,
@@ -60,14 +60,14 @@ pub trait Store: Send + Sync + 'static {
     /// Renews a lease to its full time to live.
     fn lease_keep_alive(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>>;
 
-    /// The keys attached to a lease, by keyspace and key.
+    /// Returns the keys attached to a lease, ordered by keyspace and key.
     fn lease_keys(&self, id: LeaseId) -> BoxFuture<'_, Result<Vec<AttachedKey>, Error>>;
 
     fn lease_revoke(&self, id: LeaseId) -> BoxFuture<'_, Result<(), Error>>;
 
     fn lease_status(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>>;
 
-    /// Every lease, by id.
+    /// Returns all lease ids, in order.
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>>;
 
     fn records(
@@ -78,9 +78,9 @@ pub trait Store: Send + Sync + 'static {
         Box::pin(async { Err(Error::Unsupported { feature: "streams".into() }) })
     }
 
-    /// Does what `command` says for the client session that `origin` names: once, however often it
-    /// is asked with the same origin, and answered each time as it was. For fronts whose clients
-    /// ask again when an answer is lost.
+    /// Applies a command at most once per origin, which is a session and a sequence number.
+    /// Duplicates get the original response. Used by fronts whose clients retry after a lost
+    /// response.
     fn apply_once(
         &self,
         _: RequestOrigin,
@@ -90,38 +90,38 @@ pub trait Store: Send + Sync + 'static {
     }
 }
 
-/// How fresh a read must be. The names are the same in every front.
+/// The freshness that a read requires. The names are the same in every front.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// Answered only when the last quorum contact is younger than this.
+    /// Served only if the last contact with a quorum is more recent than this.
     Bounded(Duration),
     /// Sees every write acknowledged before the read began.
     #[default]
     Linearizable,
-    /// Always answered, from this member's state.
+    /// Always served from this member's state, which may be stale.
     Serializable,
 }
 
-/// What a body can do beyond the port's promise.
+/// The optional features of a [`Store`] implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreCapabilities {
     /// Revisions advance by exactly one per changing transaction.
     pub dense_revisions: bool,
-    /// Puts may take a suffix made at apply.
+    /// Puts support key suffixes.
     pub apply_suffix: bool,
     /// Streams can be appended to.
     pub streams: bool,
-    /// The body compacts its history by its own budget.
+    /// The store compacts its history automatically.
     pub own_compaction: bool,
     /// `Consistency::Bounded` is honoured.
     pub bounded_reads: bool,
     /// Clients may have sessions: see [`Store::apply_once`].
     pub sessions: bool,
-    /// Keyspaces beside [`SYNOD`](crate::SYNOD) can be made, and tell how full they are.
+    /// Keyspaces other than [`SYNOD`](crate::SYNOD) can be created, and report statistics.
     pub keyspaces: bool,
-    /// The end of a lease can leave its keys.
+    /// An expiring lease can detach its keys instead of deleting them.
     pub detaching_leases: bool,
-    /// The most operations per list of a transaction.
+    /// Maximum number of operations per list of a transaction.
     pub max_ops: usize,
 }
 
@@ -129,9 +129,8 @@ pub struct StoreCapabilities {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseStatus {
     pub id: LeaseId,
-    /// Its full time to live, as granted.
+    /// The granted time to live.
     pub ttl: Duration,
-    /// What is left of it.
     pub remaining: Duration,
 }
 
@@ -139,22 +138,24 @@ pub struct LeaseStatus {
 pub struct RecordsRequest {
     pub keyspace: KeyspaceId,
     pub selector: RecordSelector,
-    /// About how many bytes of them; there is at least one record, if there is any.
+    /// Approximate size limit of the response. At least one record is returned, if any exists.
     pub bytes_max: usize,
-    /// How long to wait for one that comes [`After`](RecordSelector::After) the position, when there is none yet. Where positions
-    /// were left out behind it, the answer says at once where to go on.
+    /// Maximum time to wait for a record [`After`](RecordSelector::After) the position. If a gap
+    /// follows the position, the response immediately gives the position to continue from.
     pub wait: Duration,
 }
 
-/// Some of the records asked for.
+/// A page of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordsResponse {
     pub records: Vec<Arc<StoredRecord>>,
-    /// Where to go on in the same way: [`After`](RecordSelector::After) it, or [`Back`](RecordSelector::BackwardFrom) from it. Zero when there is
-    /// nothing further back. A [`Stream`](RecordSelector::Stream) goes on after the revision of its last record, and this is the
-    /// position up to which it is known: to its end, that is the keyspace's last.
+    /// The position to continue from, with [`After`](RecordSelector::After) or
+    /// [`BackwardFrom`](RecordSelector::BackwardFrom). Zero if a backward read has reached the
+    /// start. A [`Stream`](RecordSelector::Stream) read continues by revision instead. For it, this
+    /// is the position read up to, which at the stream's end is the keyspace's last.
     pub next: Position,
-    /// The revision of the stream that was named, also when its records are kept no longer; zero when none was.
+    /// The selected stream's revision, even if its records were dropped. Zero if no stream was
+    /// selected.
     pub revision: Revision,
 }
 
@@ -175,7 +176,7 @@ pub struct WatchBatch {
     pub revision: Revision,
 }
 
-/// A running watch; dropping it ends it.
+/// An open watch. Dropping it cancels the watch.
 #[derive(Debug)]
 pub struct Watch {
     batches: mpsc::Receiver<Result<WatchBatch, Error>>,
@@ -183,25 +184,25 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// A watch fed by `batches`, whose first possible event is at `start`.
+    /// Creates a watch fed by `batches`, whose first possible event is at `start`.
     #[must_use]
     pub fn new(batches: mpsc::Receiver<Result<WatchBatch, Error>>, start: Revision) -> Self {
         Self { batches, start }
     }
 
-    /// The first revision that the watch can deliver.
+    /// Returns the first revision that the watch can deliver.
     #[must_use]
     pub fn start(&self) -> Revision {
         self.start
     }
 
-    /// The next batch. After an error the watch has ended; the usual one is
-    /// `Refused(Compacted)`: read the range again and watch from there.
+    /// Waits for the next batch. An error ends the watch. After the usual one,
+    /// `Rejected(Compacted)`, read the range again and watch from there.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
     ///
     /// # Errors
-    /// When the watch was overtaken by compaction or the store stopped.
+    /// Fails if the watch's next events were compacted, or the store stopped.
     pub async fn next(&mut self) -> Result<WatchBatch, Error> {
         match self.batches.recv().await {
             Some(batch) => batch,

@@ -1,3 +1,3 @@
-//! What threads keep. The tests of interleavings put a model of the same in its place.
+//! Re-exports `thread_local`, so that concurrency tests can substitute a model.
 
 pub(crate) use std::thread_local;

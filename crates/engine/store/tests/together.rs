@@ -1,4 +1,4 @@
-//! Work that waits for the end of its scope.
+//! Tests of request batching.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -33,7 +33,7 @@ fn flushes_on_demand_and_when_full() {
     submit();
     assert_eq!(*done.borrow(), 0);
     batch_requests(submit);
-    assert_eq!(*done.borrow(), 1, "the scope's own only");
+    assert_eq!(*done.borrow(), 1, "only the inner batch ran");
     flush_batch();
     assert_eq!(*done.borrow(), 2);
     (0..1000).for_each(|_| submit());

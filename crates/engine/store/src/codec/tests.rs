@@ -7,17 +7,17 @@ use synod_base::{
 use super::*;
 use crate::KeyRange;
 
-/// Asserts that `value` has exactly these bytes, that they read back as it, and that no prefix of
-/// them decodes.
+/// Asserts that `value` has exactly these bytes, that it round-trips, and that no prefix of them
+/// decodes.
 fn assert_golden<T: Encode + Decode + Debug>(value: &T, hex: &str) {
     let bytes = encode_to_vec(value);
     let actual: String = synod_base::hex(&bytes);
     let expected: String = hex.split_whitespace().collect();
-    assert_eq!(actual, expected, "the bytes of {value:?}");
+    assert_eq!(actual, expected, "encoding of {value:?}");
     let decoded = decode_all::<T>(&bytes).expect("canonical bytes decode");
     assert_eq!(format!("{decoded:?}"), format!("{value:?}"));
     for len in 0..bytes.len() {
-        assert!(decode_all::<T>(&bytes[..len]).is_err(), "cut at {len} decodes");
+        assert!(decode_all::<T>(&bytes[..len]).is_err(), "prefix of {len} bytes must not decode");
     }
 }
 
