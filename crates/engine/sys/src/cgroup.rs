@@ -1,8 +1,8 @@
-//! Control groups: ending all of a process's descendants at once, wherever they went.
+//! Control groups, for killing all descendants of a process at once.
 //!
-//! Version 2 has `cgroup.kill`. Where only version 1 can be written, the freezer does it: freeze
-//! the group so that nothing in it can fork, send KILL to all, thaw. Where neither can be written
-//! there is no group, and callers fall back to process groups.
+//! Version 2 has `cgroup.kill`. If only version 1 is writable, the freezer is used: freeze the
+//! group so that nothing can fork, send KILL to all, and thaw. If neither is writable, callers fall
+//! back to process groups.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use crate::process::Process;
 use crate::signal::Signal;
 
-/// How far this machine lets us end whole trees of processes.
+/// The mechanism available for killing a process tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Containment {
-    /// Control groups of version 1, by the freezer.
+    /// The cgroup v1 freezer.
     CgroupV1,
-    /// Control groups of version 2.
+    /// The `cgroup.kill` file of cgroup v2.
     CgroupV2,
-    /// Process groups and what can be found of the rest.
+    /// Process groups, and a best-effort search for processes that left them.
     ProcessGroup,
 }
 
@@ -34,18 +34,18 @@ impl fmt::Display for Containment {
     }
 }
 
-/// A control group of our own. It outlives this value: [`Cgroup::remove`] ends it.
+/// A cgroup that Synod created. It is removed by [`Cgroup::remove`], not on drop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cgroup {
     directory: PathBuf,
 }
 
-/// How long a freeze may take before the processes are killed as they are.
+/// The longest wait for a freeze, after which the processes are killed anyway.
 const FREEZE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Cgroup {
-    /// Makes a group with this name below the one of this process, in the best hierarchy that lets
-    /// us, or returns `None` where none does.
+    /// Creates a child of this process's cgroup in the best usable hierarchy. Returns `None` if
+    /// there is none.
     #[must_use]
     pub fn create(name: &str) -> Option<Self> {
         parents().into_iter().find_map(|parent| {
@@ -55,8 +55,8 @@ impl Cgroup {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(_) => return None,
             }
-            // A hierarchy may let us make groups and not fill or kill them. Version 2 asks for the
-            // right to write where a process comes from, too.
+            // A hierarchy may allow creating a group but not joining or killing it. Version 2 also
+            // requires write access to the group that the process leaves.
             let can_join =
                 group.open_procs().is_ok() && Self::from_path(parent).open_procs().is_ok();
             if can_join && group.containment() != Containment::ProcessGroup {
@@ -67,7 +67,7 @@ impl Cgroup {
         })
     }
 
-    /// The group at this path, as [`Cgroup::path`] gave it.
+    /// Refers to an existing group by its [`Cgroup::path`].
     #[must_use]
     pub fn from_path(directory: PathBuf) -> Self {
         Self { directory }
@@ -78,7 +78,7 @@ impl Cgroup {
         &self.directory
     }
 
-    /// How the group kills.
+    /// Returns the kill mechanism that this group supports.
     #[must_use]
     pub fn containment(&self) -> Containment {
         let writable =
@@ -92,18 +92,18 @@ impl Cgroup {
         }
     }
 
-    /// The file by which a process joins: the one that writes `0` to it.
+    /// Opens `cgroup.procs`. A process joins the group by writing `0` to it.
     ///
     /// # Errors
-    /// When the group is gone or not ours.
+    /// Fails if the group is gone or not writable.
     pub fn open_procs(&self) -> io::Result<File> {
         OpenOptions::new().write(true).open(self.directory.join("cgroup.procs"))
     }
 
-    /// The processes in it.
+    /// Returns the processes in the group, or none if the group is gone.
     ///
     /// # Errors
-    /// When it can't be read. A group that is gone holds none.
+    /// Fails if the group cannot be read.
     pub fn pids(&self) -> io::Result<Vec<u32>> {
         match fs::read_to_string(self.directory.join("cgroup.procs")) {
             Ok(text) => Ok(text.lines().filter_map(|line| line.parse().ok()).collect()),
@@ -112,11 +112,11 @@ impl Cgroup {
         }
     }
 
-    /// Sends KILL to every process in it, leaving none a chance to start another. They may take a
-    /// moment to be gone.
+    /// Sends KILL to every process in the group, without letting any fork. They may take a moment
+    /// to exit. Does nothing if the group is gone.
     ///
     /// # Errors
-    /// When the group can't be written. One that is gone has nothing to kill.
+    /// Fails if the group is not writable.
     pub fn kill(&self) -> io::Result<()> {
         let result = match self.containment() {
             Containment::CgroupV2 => fs::write(self.directory.join("cgroup.kill"), "1"),
@@ -132,7 +132,7 @@ impl Cgroup {
     /// Removes the empty group.
     ///
     /// # Errors
-    /// `ResourceBusy` while a process is in it, also one that ended and was not waited for.
+    /// Fails with `ResourceBusy` if the group still contains a process, even a zombie.
     pub fn remove(&self) -> io::Result<()> {
         match fs::remove_dir(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -140,11 +140,11 @@ impl Cgroup {
         }
     }
 
-    /// As [`Cgroup::remove`], but gives the kernel up to `patience` to let go of processes that have
-    /// ended. Blocks.
+    /// Like [`Cgroup::remove`], but blocks for up to `timeout` while the kernel releases exited
+    /// processes.
     ///
     /// # Errors
-    /// As [`Cgroup::remove`], after that time.
+    /// Fails if the group still cannot be removed after `timeout`.
     pub fn remove_within(&self, timeout: Duration) -> io::Result<()> {
         let started = Instant::now();
         loop {
@@ -157,7 +157,7 @@ impl Cgroup {
         }
     }
 
-    /// How many of its processes the kernel killed for want of memory, where it counts them.
+    /// Returns the number of OOM kills in the group, if the kernel counts them.
     #[must_use]
     pub fn out_of_memory_kills(&self) -> Option<u64> {
         let text = fs::read_to_string(self.directory.join("memory.events")).ok()?;
@@ -169,8 +169,8 @@ impl Cgroup {
         let state = self.directory.join("freezer.state");
         fs::write(&state, "FROZEN")?;
         let started = Instant::now();
-        // Freezing is asynchronous; reading the state drives it on. One stuck in the kernel may
-        // never freeze, and is killed all the same.
+        // Freezing is asynchronous, and reading the state advances it. A process stuck in the
+        // kernel may never freeze, and is killed anyway.
         while fs::read_to_string(&state)?.trim() != "FROZEN" && started.elapsed() < FREEZE_TIMEOUT {
             std::thread::yield_now();
         }
@@ -189,7 +189,7 @@ impl Cgroup {
     }
 }
 
-/// What this machine lets us do, by trying.
+/// Detects the available mechanism by creating a temporary cgroup.
 #[must_use]
 pub fn containment() -> Containment {
     let Ok(name) = crate::random::hex(8) else {
@@ -206,11 +206,11 @@ pub fn containment() -> Containment {
 }
 
 fn is_gone(error: &io::Error) -> bool {
-    // A group removed while its file is open answers "no such device".
+    // `ENODEV` means that the group was removed while its file was open.
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ENODEV)
 }
 
-/// This process's own groups, best hierarchy first.
+/// Returns this process's cgroups, best hierarchy first.
 fn parents() -> Vec<PathBuf> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
@@ -296,7 +296,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
             assert!(group.pids().unwrap().contains(&pid));
 
             group.kill().unwrap();
-            // The pipe ends when the last process that holds it is gone.
+            // The pipe reaches end of file once all the processes are gone.
             io::copy(&mut output, &mut io::sink()).unwrap();
             let raw = crate::process::to_pid(pid).unwrap();
             rustix::process::waitpid(Some(raw), rustix::process::WaitOptions::empty()).unwrap();

@@ -1,4 +1,4 @@
-//! Descriptors that another process gets: beside the bytes of a unix socket.
+//! Passes file descriptors over Unix sockets.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -9,13 +9,14 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-/// The most descriptors that come with one read.
+/// The maximum number of descriptors received per read.
 const RECEIVED_MAX: usize = 16;
 
-/// Sends some of `bytes`, and with the first of them `passed`; returns how many went.
+/// Sends `bytes`, with the descriptor `passed` attached to the first byte. Returns the number of
+/// bytes sent.
 ///
 /// # Errors
-/// When the socket takes nothing.
+/// Fails if nothing can be sent.
 pub fn send(socket: impl AsFd, bytes: &[u8], passed: Option<BorrowedFd<'_>>) -> io::Result<usize> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -27,17 +28,18 @@ pub fn send(socket: impl AsFd, bytes: &[u8], passed: Option<BorrowedFd<'_>>) -> 
     Ok(sent?)
 }
 
-/// Receives bytes into `buffer` and the descriptors that came with them behind `found`; returns how
-/// many bytes, where 0 is the end. A descriptor is there before the last byte that it was sent with.
+/// Receives bytes into `buffer` and appends any attached descriptors to `descriptors`. Returns the
+/// number of bytes, or 0 at end of file. A descriptor arrives no later than the bytes it was sent
+/// with.
 ///
 /// # Errors
-/// When the socket has nothing, or fails.
+/// Fails if the read would block or the socket fails.
 pub fn receive(
     socket: impl AsFd,
     buffer: &mut [u8],
     descriptors: &mut impl Extend<OwnedFd>,
 ) -> io::Result<usize> {
-    // Else one that is started at this moment would keep them open.
+    // Keep a concurrently spawned child from inheriting the descriptors.
     let flags = RecvFlags::CMSG_CLOEXEC;
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(RECEIVED_MAX))];
     let mut control = RecvAncillaryBuffer::new(&mut space);

@@ -1,32 +1,31 @@
-//! Being told when something in a directory changes.
+//! Watches directories with inotify.
 
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::time::Duration;
 
-/// Changes in watched directories. It tells *that* something changed, not what: whoever waits
-/// looks for itself.
+/// Signals that a watched directory has changed. It gives no details, so callers rescan.
 #[derive(Debug)]
 pub struct DirectoryWatch {
     inotify: std::os::fd::OwnedFd,
 }
 
 impl DirectoryWatch {
-    /// A watch over nothing yet.
+    /// Creates an empty watch.
     ///
     /// # Errors
-    /// When the user's number of watches or descriptors is used up.
+    /// Fails if the user is out of inotify instances or file descriptors.
     pub fn new() -> io::Result<Self> {
         use rustix::fs::inotify::{CreateFlags, init};
         Ok(Self { inotify: init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)? })
     }
 
-    /// Also watches `directory`: names made, moved or removed in it, and files written. Watching a
-    /// directory again is harmless.
+    /// Watches `directory` for created, moved, removed and modified files. Adding a directory twice
+    /// is harmless.
     ///
     /// # Errors
-    /// When it does not exist, or the user's number of watches is used up.
+    /// Fails if the directory does not exist or the user is out of watches.
     pub fn add(&self, directory: &Path) -> io::Result<()> {
         use rustix::fs::inotify::{WatchFlags, add_watch};
         let changes = WatchFlags::CREATE
@@ -38,11 +37,11 @@ impl DirectoryWatch {
         Ok(())
     }
 
-    /// Waits until something changed, until `until` is readable or closed, or for `timeout`; and
-    /// takes all changes so far.
+    /// Waits for a change, for `cancel` to become readable or closed, or for `timeout`. Then
+    /// discards all pending events.
     ///
     /// # Errors
-    /// When the system refuses to wait.
+    /// Fails if polling or reading the events fails.
     pub fn wait(&self, cancel: BorrowedFd<'_>, timeout: Option<Duration>) -> io::Result<()> {
         use std::os::fd::AsFd;
 

@@ -1,8 +1,8 @@
-//! Directories that one owner at a time has.
+//! Exclusive locks on directories.
 //!
-//! The lock is one of `flock(2)` on the directory itself, so nothing is written into it, and each of
-//! its names means the same lock: links and bind mounts, too. Whoever inherits the descriptor holds
-//! the lock as well. It is free when the last of them has closed it or has gone, in whatever way.
+//! The lock is an `flock(2)` on the directory itself. So it creates no files, and it covers every
+//! path to the directory, including symlinks and bind mounts. Processes that inherit the descriptor
+//! share the lock, which is released when the last of them closes it or exits.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -12,19 +12,19 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-/// Programs that inherit the descriptor find it from here on: scripts use small numbers themselves.
+/// The lowest number for the inherited descriptor, because scripts use the low numbers themselves.
 const INHERITED_FD_MIN: RawFd = 200;
 
-/// A directory that this process owns, alone or with those that it handed the descriptor on to.
+/// A directory lock, shared with the processes that inherit its descriptor.
 #[derive(Debug)]
 #[must_use]
 pub struct DirectoryLock(File);
 
 impl DirectoryLock {
-    /// Owns the directory from now on. `None` when another process does.
+    /// Locks the directory. Returns `None` if another process holds the lock.
     ///
     /// # Errors
-    /// When it is no directory, may not be read, or is on a file system without such locks.
+    /// Fails if `path` is not a readable directory, or if its file system does not support `flock`.
     pub fn acquire(path: &Path) -> io::Result<Option<Self>> {
         let directory = OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(path)?;
         match flock(&directory, FlockOperation::NonBlockingLockExclusive) {
@@ -34,16 +34,16 @@ impl DirectoryLock {
         }
     }
 
-    /// The directory that this process was handed, if the descriptor is one of a directory.
+    /// Wraps an inherited lock. Returns `None` if the descriptor is not a directory.
     ///
     /// # Errors
-    /// When the system tells nothing of the descriptor.
+    /// Fails if the descriptor's metadata cannot be read.
     pub fn inherited(descriptor: OwnedFd) -> io::Result<Option<Self>> {
         let directory = File::from(descriptor);
         if !directory.metadata()?.is_dir() {
             return Ok(None);
         }
-        // Where so high a number is not allowed, any will do.
+        // Keep the original number if the descriptor limit is too low.
         let moved = rustix::io::fcntl_dupfd_cloexec(&directory, INHERITED_FD_MIN);
         Ok(Some(Self(moved.map_or(directory, File::from))))
     }
@@ -59,7 +59,7 @@ impl From<DirectoryLock> for OwnedFd {
     }
 }
 
-/// The processes that own the directory, as far as this user may know them.
+/// Returns the processes that hold the lock and are visible to this user.
 #[must_use]
 pub fn lock_holders(path: &Path) -> Vec<u32> {
     crate::process::with_lock(path)
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(lock_holders(&link), [std::process::id()]);
         let lock = DirectoryLock::inherited(lock.into()).unwrap().unwrap();
 
-        // The heir is a child of what was started, and outlives it.
+        // A grandchild inherits the lock and outlives its parent.
         let (read, write) = pipe().unwrap();
         let (hold, release) = (dir.path().join("hold"), "while [ -e hold ]; do sleep 0.01; done");
         std::fs::write(&hold, "").unwrap();
@@ -105,7 +105,7 @@ mod tests {
         File::from(read).read_to_string(&mut text).unwrap();
         drop(lock);
         assert!(DirectoryLock::acquire(&path).unwrap().is_none());
-        // Who is just being started by the heir, or by another test, owns it for a moment, too.
+        // Children being forked by the script or by another test also hold the lock briefly.
         assert!(!lock_holders(&path).is_empty());
         std::fs::remove_file(&hold).unwrap();
         while DirectoryLock::acquire(&path).unwrap().is_none() {

@@ -1,4 +1,4 @@
-//! Files that are there whole or not at all.
+//! Atomic file replacement, preallocation and disk checks.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -7,22 +7,22 @@ use std::path::Path;
 
 use rustix::io::retry_on_intr;
 
-/// Whether a replaced file must outlive a power cut.
+/// Whether a replaced file must survive a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Written through to the disk before this returns.
+    /// The file is synced to disk before the call returns.
     Durable,
-    /// Left to the kernel; whole all the same for every reader.
+    /// The file is not synced. Readers still see the replacement atomically.
     Volatile,
 }
 
-/// Puts `bytes` at `path`, readable by this user only: a reader finds the old file or the new one.
+/// Atomically replaces the file at `path`. Only this user can read the new file.
 ///
 /// # Errors
-/// When the disk is full or the directory is missing; the old file stays then.
+/// Fails if the disk is full or the directory is missing. The old file is then unchanged.
 pub fn replace(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_string_lossy();
-    // The process id keeps two writers of one name apart.
+    // The process id keeps concurrent writers from sharing a temporary file.
     let temporary = path.with_file_name(format!(".{name}.{}", std::process::id()));
     let written = write(&temporary, bytes, durability).and_then(|()| fs::rename(&temporary, path));
     if written.is_err() {
@@ -35,22 +35,21 @@ pub fn replace(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<
     }
 }
 
-/// Makes the names in `directory` outlive a power cut.
+/// Makes the entries of `directory` durable.
 ///
 /// # Errors
-/// When the directory is missing or the disk fails.
+/// Fails if the directory is missing or the disk fails.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
     File::open(directory)?.sync_all()
 }
 
-/// Reserves the first `len` bytes of a file on disk, so that writing them later neither runs out of
-/// space nor grows the file. They read as zeros. File systems that can't reserve only set the
-/// length.
+/// Allocates the first `len` bytes of a file, so that later writes neither run out of space nor
+/// grow the file. They read as zeros. Without `fallocate` support, only sets the length.
 ///
 /// # Errors
-/// When the disk is full, or the file would be larger than this process may write. The file is empty
-/// then: what ext4 and XFS have reserved until there was no more, others may need.
+/// Fails if the disk is full or `len` exceeds the file size limit. The file is then truncated to
+/// zero, because ext4 and XFS would keep the partial allocation.
 pub fn preallocate(file: &File, len: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
@@ -61,7 +60,7 @@ pub fn preallocate(file: &File, len: u64) -> io::Result<()> {
     match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, len)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(len),
         Err(error) => {
-            // The first error says more than another one here.
+            // Report the original error even if truncating fails.
             let _ = file.set_len(0);
             Err(error.into())
         }
@@ -69,43 +68,43 @@ pub fn preallocate(file: &File, len: u64) -> io::Result<()> {
     }
 }
 
-/// Whether the file system below `path` has room for so many more bytes, as far as it tells.
+/// Returns whether the file system of `path` has `len` bytes free, or `true` if that is unknown.
 #[must_use]
 pub fn has_free_space(path: &Path, len: u64) -> bool {
     disk_space(path).is_none_or(|space| space.free >= len)
 }
 
-/// The bytes of a file system.
+/// The capacity of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileSystemSpace {
-    /// How many can still be written by this user.
+    /// The bytes available to this user.
     pub free: u64,
-    /// How many there are.
+    /// The total size in bytes.
     pub size: u64,
 }
 
-/// How much room the file system of `path` has. `None` where it does not tell, as some have no idea of their size.
+/// Returns the capacity of the file system of `path`, or `None` if it reports no size.
 #[must_use]
 pub fn disk_space(path: &Path) -> Option<FileSystemSpace> {
     let stats =
         retry_on_intr(|| rustix::fs::statvfs(path)).ok().filter(|stats| stats.f_blocks > 0)?;
-    // The rest is kept back for root.
+    // Some blocks are reserved for root.
     let free = if rustix::process::geteuid().is_root() { stats.f_bfree } else { stats.f_bavail };
     let [free, size] = [free, stats.f_blocks].map(|blocks| blocks.saturating_mul(stats.f_frsize));
     Some(FileSystemSpace { free, size })
 }
 
-/// How reads past the kernel's cache are to be aligned: what the largest sectors ask for.
+/// The alignment of `O_DIRECT` reads, which suits the largest sector size.
 const DIRECT_ALIGNMENT: usize = 4096;
 
-/// Bytes read past the cache at a time.
+/// The size of one `O_DIRECT` read.
 const DIRECT_CHUNK_BYTES: usize = 1 << 20;
 
-/// Whether the disk has these bytes at `offset` of the file, as it says itself: the kernel's cache also
-/// holds what it once failed to write. `None` where the file system can't tell.
+/// Returns whether the disk has `bytes` at `offset` of the file. Bypasses the page cache, which may
+/// hold data whose writeback failed. Returns `None` if direct I/O is unsupported.
 ///
 /// # Errors
-/// When the disk can't read them, or the kernel can't write what is still to be written.
+/// Fails if the read fails, or if pending writes cannot be flushed.
 pub fn is_on_disk(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<Option<bool>> {
     let Some(file) = open_direct(path)? else { return Ok(None) };
     let mut buffer = vec![0; DIRECT_CHUNK_BYTES + DIRECT_ALIGNMENT];
@@ -115,14 +114,14 @@ pub fn is_on_disk(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<Option<b
     let mut chunk_start = offset / DIRECT_ALIGNMENT as u64 * DIRECT_ALIGNMENT as u64;
     while chunk_start < end {
         let len = match file.read_at(buffer, chunk_start) {
-            // The file system opened the file so, and can't read it so.
+            // Some file systems accept `O_DIRECT` on open but not on read.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             read => read?,
         };
         let (start, stop) = (chunk_start.max(offset), end.min(chunk_start + len as u64));
         let index = |position: u64, from: u64| {
-            usize::try_from(position - from).expect("within what is in memory")
+            usize::try_from(position - from).expect("the index is within a buffer")
         };
         if start > stop
             || buffer[index(start, chunk_start)..index(stop, chunk_start)]
@@ -130,7 +129,7 @@ pub fn is_on_disk(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<Option<b
         {
             return Ok(Some(false));
         }
-        // A short read ends where the file does.
+        // A short read means end of file.
         if len < DIRECT_CHUNK_BYTES && stop < end {
             return Ok(Some(false));
         }
@@ -147,18 +146,18 @@ fn open_direct(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Has ext4 forget what it has cached of the blocks from `offset` to `len`, and reserve them anew: they
-/// read as zeros. Where it once failed to write such a block, it would otherwise take the block for written
-/// for ever, and lose what is written there later. Other file systems are not known to need it, and could
-/// run out of room meanwhile: their files are left alone.
+/// On ext4, drops the cached blocks from `offset` to `len` and reallocates them as zeros. After a
+/// failed write, ext4 would otherwise treat such a block as written forever, and lose later writes
+/// to it. Does nothing on other file systems, which are not known to need this and could run out of
+/// space during it.
 ///
 /// # Errors
-/// When the disk fails.
+/// Fails if the disk fails.
 pub fn reallocate_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate, fstatfs};
     use rustix::io::Errno;
 
-    /// Also that of ext2 and ext3, which reserve nothing.
+    /// ext2 and ext3 share this magic number, but do not support `fallocate`.
     const EXT4: rustix::fs::FsWord = 0xef53;
 
     if offset >= len || retry_on_intr(|| fstatfs(file))?.f_type != EXT4 {
@@ -170,13 +169,13 @@ pub fn reallocate_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
     }
 }
 
-/// Whether an error of reading says that the disk or the file system has lost the bytes: others of the
-/// file may be well. Everything else says nothing about what is there.
+/// Returns whether a read error means that the requested bytes are lost. The rest of the file may
+/// be intact. Other errors imply nothing about the data.
 #[must_use]
 pub fn is_corruption(error: &io::Error) -> bool {
     use rustix::io::Errno;
 
-    // The last three: a checksum of the file system's own is wrong.
+    // The last three report a failed file system checksum.
     let codes = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ, Errno::UCLEAN];
     Errno::from_io_error(error).is_some_and(|errno| codes.contains(&errno))
 }
@@ -212,7 +211,7 @@ mod tests {
 
     #[test]
     fn compares_bytes_with_direct_io() {
-        // The folder of the build: temporary ones may lie in memory, which has no disk.
+        // Use the source directory, because the temp directory may be a tmpfs.
         let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         let path = dir.path().join("segment");
         let bytes: Vec<u8> = (0..3_000_000_u32).map(|position| (position / 7) as u8).collect();
@@ -220,13 +219,13 @@ mod tests {
         for (start, end) in [(0, 0), (0, 10), (5000, 5001), (4095, 2_100_000), (0, bytes.len())] {
             let is_on_disk = |bytes: &[u8]| is_on_disk(&path, start as u64, bytes).unwrap();
             let mut other = bytes[start..end].to_vec();
-            // Not every file system can tell.
+            // Not every file system supports direct I/O.
             assert_ne!(is_on_disk(&other), Some(false), "{start} to {end}");
             if let Some(last) = other.last_mut() {
                 *last ^= 1;
                 assert_ne!(is_on_disk(&other), Some(true), "{start} to {end}");
                 other.extend_from_slice(&bytes);
-                assert_ne!(is_on_disk(&other), Some(true), "behind the end");
+                assert_ne!(is_on_disk(&other), Some(true), "past the end");
             }
         }
     }

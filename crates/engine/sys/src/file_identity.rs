@@ -1,10 +1,11 @@
-//! What tells a file from its copies.
+//! Distinguishes a file from its copies.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 
-/// A rename keeps both numbers. A copy may get the same inode, but not the same time.
+/// A file's inode and creation time. A rename keeps both. A copy may get the same inode, but not
+/// the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileIdentity {
     pub inode: u64,
@@ -14,12 +15,13 @@ pub struct FileIdentity {
 
 impl FileIdentity {
     /// # Errors
-    /// When the file system does not answer.
+    /// Fails if the file's metadata cannot be read.
     pub fn from_file(file: &File) -> io::Result<Self> {
         Ok(Self { inode: file.metadata()?.ino(), time_ns: time_ns(file) })
     }
 
-    /// Whether both may be of one file. A time that only one of them has says nothing.
+    /// Returns whether both may identify the same file. The times are compared only if both are
+    /// known.
     #[must_use]
     pub fn matches(self, other: Self) -> bool {
         let times = self.time_ns.zip(other.time_ns);
@@ -27,7 +29,8 @@ impl FileIdentity {
     }
 }
 
-/// The standard library does not ask for it under musl.
+/// Returns the creation time. Calls `statx` directly, because the standard library does not under
+/// musl.
 fn time_ns(file: &File) -> Option<u64> {
     use rustix::fs::{AtFlags, StatxFlags, statx};
 

@@ -1,4 +1,4 @@
-//! The system's allocator with a meter, for tools that watch what their subject asks for.
+//! A wrapper around the system allocator that measures peak memory use, for test tools.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
-/// To be put in place by a program: `#[global_allocator] static HEAP: Metered = Metered;`.
+/// Install with `#[global_allocator] static HEAP: MeteredAllocator = MeteredAllocator;`.
 #[derive(Clone, Copy, Debug)]
 pub struct MeteredAllocator;
 
 impl MeteredAllocator {
-    /// Bytes that are allocated now. From here on the peak is taken anew.
+    /// Resets the peak to the number of bytes allocated now, and returns that number.
     #[must_use]
     pub fn reset_peak(self) -> usize {
         let allocated = ALLOCATED.load(Relaxed);
@@ -19,7 +19,7 @@ impl MeteredAllocator {
         allocated
     }
 
-    /// The most that was allocated at one time since the last [`restart`](Self::reset_peak).
+    /// Returns the peak number of allocated bytes since the last [`reset_peak`](Self::reset_peak).
     #[must_use]
     pub fn peak(self) -> usize {
         PEAK.load(Relaxed)
@@ -31,11 +31,11 @@ fn count(bytes: usize) {
     PEAK.fetch_max(allocated, Relaxed);
 }
 
-// SAFETY: every call is handed on to the system's allocator as it is.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for MeteredAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: the caller keeps to the contract, which is the same.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 

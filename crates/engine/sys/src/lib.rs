@@ -1,8 +1,8 @@
-//! System calls: the only crate with unsafe code.
+//! Safe wrappers around Linux system calls. This is the only crate with unsafe code.
 //!
-//! Small safe functions, each doing one thing that the standard library leaves out: starting and
-//! ending processes so that nothing is left over, signals as bytes on a pipe, locks with a
-//! holder's name, waiting on descriptors and directories. Nothing here decides; callers do.
+//! It covers gaps in the standard library: spawning and killing process trees, receiving signals on
+//! a pipe, lock files that name their holder, and waiting on descriptors and directories. Policy is
+//! left to the callers.
 
 #[cfg(not(target_os = "linux"))]
 compile_error!(

@@ -5,14 +5,14 @@ use std::sync::OnceLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// How many files this process might open before it raised that number.
+/// The open file limit before this process raised it.
 static INITIAL_OPEN_FILES: OnceLock<u64> = OnceLock::new();
 
-/// Raises the number of files this process may open as far as it may without privilege, and
-/// returns it. Never lowers it. What [`crate::spawn`] starts is given the number that this process was given.
+/// Raises the soft open file limit to the hard limit and returns it. Never lowers it. Children
+/// started by [`crate::spawn`] get the initial limit.
 ///
 /// # Errors
-/// When the system refuses.
+/// Fails if `setrlimit` fails.
 pub fn raise_open_files() -> io::Result<u64> {
     let limit = getrlimit(Resource::Nofile);
     let desired = limit.maximum.unwrap_or(1 << 20);
@@ -25,20 +25,21 @@ pub fn raise_open_files() -> io::Result<u64> {
     Ok(desired)
 }
 
-/// How many files this process may open.
+/// Returns the soft open file limit.
 #[must_use]
 pub fn open_files() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// How many files a process may open that is none of our own: as many as this one was given. Programs that
-/// close every number up to the limit take long with a high one.
+/// Returns the open file limit that this process started with, for use by other programs. A high
+/// limit slows down programs that close every descriptor up to it.
 #[must_use]
 pub fn initial_open_files() -> u64 {
     INITIAL_OPEN_FILES.get().copied().unwrap_or_else(open_files)
 }
 
-/// Sets the number of files that this process may open, as far as it may. Makes system calls only.
+/// Sets the soft open file limit, capped at the hard limit. Makes only system calls, so it is safe
+/// between fork and exec.
 pub(crate) fn set_open_files(desired: u64) -> io::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let current =
@@ -46,21 +47,21 @@ pub(crate) fn set_open_files(desired: u64) -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, Rlimit { current, maximum })?)
 }
 
-/// Limits how large a file this process and those it starts may write; `None` lifts the soft limit
-/// as far as the hard one allows. A write beyond it fails with `EFBIG` where `SIGXFSZ` is ignored.
+/// Sets the soft file size limit of this process and its future children. `None` raises it to the
+/// hard limit. Writes beyond it fail with `EFBIG` if `SIGXFSZ` is ignored.
 ///
 /// # Errors
-/// When the limit lies above the hard one.
+/// Fails if `bytes` exceeds the hard limit.
 pub fn limit_file_size(bytes: Option<u64>) -> io::Result<()> {
     let limit = getrlimit(Resource::Fsize);
     let current = bytes.or(limit.maximum);
     Ok(setrlimit(Resource::Fsize, Rlimit { current, maximum: limit.maximum })?)
 }
 
-/// As [`limit_file_size`], for another process of the same user.
+/// Like [`limit_file_size`], for another process of the same user.
 ///
 /// # Errors
-/// When the process is gone or belongs to someone else.
+/// Fails if the process is gone or belongs to another user.
 pub fn limit_file_size_of(pid: u32, bytes: Option<u64>) -> io::Result<()> {
     let pid = crate::process::to_pid(pid)?;
     let maximum = getrlimit(Resource::Fsize).maximum;
@@ -69,7 +70,7 @@ pub fn limit_file_size_of(pid: u32, bytes: Option<u64>) -> io::Result<()> {
     Ok(())
 }
 
-/// The permissions that this process withholds from new files, where the system tells them.
+/// Returns this process's umask, if `/proc` reports it.
 #[must_use]
 pub fn umask() -> Option<u32> {
     // The system call can only read it by changing it, for all threads.

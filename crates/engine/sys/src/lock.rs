@@ -1,6 +1,6 @@
-//! A file that one process at a time holds, and that names its holder.
+//! An exclusive lock file that records its holder's process id.
 //!
-//! An NFS server may take the lock away without telling its holder.
+//! An NFS server may revoke the lock without notifying the holder.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -10,22 +10,22 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 use thiserror::Error;
 
-/// A held lock. Dropping it, or dying in any way, frees it; the file stays.
+/// A held lock. It is released on drop or when the process dies. The file is not removed.
 #[derive(Debug)]
 #[must_use]
 pub struct LockFile {
     file: File,
 }
 
-/// Why a lock was not taken.
+/// An error acquiring a lock.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Another process holds it.
+    /// Another process holds the lock.
     #[error("{path} is held by {holder}", path = .path.display())]
     Held { path: PathBuf, holder: LockHolder },
     /// The file could not be opened or locked.
-    #[error("{path} cannot be locked", path = .path.display())]
+    #[error("failed to lock {path}", path = .path.display())]
     Io {
         path: PathBuf,
         #[source]
@@ -36,7 +36,7 @@ pub enum Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockHolder {
     Process(u32),
-    /// One that has not written its id yet.
+    /// The holder has not written its id yet.
     Unknown,
 }
 
@@ -50,10 +50,11 @@ impl std::fmt::Display for LockHolder {
 }
 
 impl LockFile {
-    /// Takes the lock at `path` without waiting and writes this process's id into the file.
+    /// Acquires the lock without blocking, and writes this process's id into the file.
     ///
     /// # Errors
-    /// [`Error::Held`] when another process holds it; [`Error::Io`] when the file can't be made.
+    /// Fails with [`Error::Held`] if another process holds the lock, or with [`Error::Io`] if the
+    /// file cannot be created.
     pub fn acquire(path: &Path) -> Result<Self, Error> {
         let io = |source| Error::Io { path: path.to_owned(), source };
         let mut file = open(path).map_err(io)?;
@@ -66,10 +67,10 @@ impl LockFile {
         }
     }
 
-    /// Takes the lock at `path`, waiting for as long as another process holds it.
+    /// Acquires the lock, blocking while another process holds it.
     ///
     /// # Errors
-    /// [`Error::Io`] when the file can't be made.
+    /// Fails with [`Error::Io`] if the file cannot be created.
     pub fn acquire_blocking(path: &Path) -> Result<Self, Error> {
         let io = |source| Error::Io { path: path.to_owned(), source };
         let file = open(path).map_err(io)?;
@@ -77,8 +78,7 @@ impl LockFile {
         Ok(Self::from_locked(file))
     }
 
-    /// Writes the holder's id into a file that is locked, if there is room for it: on a full disk the
-    /// holder is unknown.
+    /// Writes this process's id into the locked file. On a full disk, the holder stays unknown.
     fn from_locked(mut file: File) -> Self {
         let write = |file: &mut File| {
             file.set_len(0)?;
@@ -89,10 +89,10 @@ impl LockFile {
         Self { file }
     }
 
-    /// Who holds the lock at `path`, if anyone does.
+    /// Returns the holder of the lock at `path`, if any.
     ///
     /// # Errors
-    /// When the file exists but can't be opened or asked.
+    /// Fails if the file exists but cannot be opened or tested for a lock.
     pub fn holder(path: &Path) -> io::Result<Option<LockHolder>> {
         let mut file = match File::open(path) {
             Ok(file) => file,
@@ -112,15 +112,15 @@ impl LockFile {
 
 impl Drop for LockFile {
     fn drop(&mut self) {
-        // An empty file tells a reader that the last holder left in order. Failing to empty it
-        // harms nothing: the kernel's lock decides.
+        // An empty file shows that the last holder exited cleanly. A failure is harmless, because
+        // only the kernel's lock counts.
         let _ = self.file.set_len(0);
         unlock(&self.file);
     }
 }
 
-/// Closing the file would do the same, but for a child that is being started at this moment: until it runs its
-/// program it has the file open, too.
+/// Unlocks explicitly. Closing the file is not enough, because a concurrently forked child shares
+/// it until it execs.
 fn unlock(file: &File) {
     let _ = flock(file, FlockOperation::Unlock);
 }
@@ -154,7 +154,7 @@ mod tests {
 
         let held = LockFile::acquire(&path).unwrap();
         let Err(Error::Held { holder, .. }) = LockFile::acquire(&path) else {
-            panic!("taken twice");
+            panic!("the lock was acquired twice");
         };
         assert_eq!(holder, LockHolder::Process(std::process::id()));
         assert_eq!(LockFile::holder(&path).unwrap(), Some(holder));

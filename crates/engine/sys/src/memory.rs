@@ -1,13 +1,12 @@
-//! The allocator.
+//! Allocator tuning.
 
-/// Has all threads allocate from one heap, where the C library would give several their own.
+/// Limits glibc to one malloc arena for all threads. Does nothing under musl.
 ///
-/// For processes that keep much of what they allocate: the further heaps of glibc grow by a page at a
-/// time, with a system call each. To be called before there are other threads. With musl it does
-/// nothing.
+/// This helps processes that retain much of their memory, because glibc grows additional arenas one
+/// page and one system call at a time. Call it before starting other threads.
 pub fn use_single_arena() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: it takes two numbers, and an allocator that does not know the first ignores them.
+    // SAFETY: `mallopt` takes two integers and ignores unknown parameters.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 1);
     }

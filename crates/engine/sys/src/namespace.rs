@@ -28,11 +28,11 @@ pub enum NetworkMode {
 pub struct Namespaces(PhantomData<*const ()>);
 
 impl Namespaces {
-    /// Moves this process, which must have one thread, into new namespaces. A user other than
-    /// root also gets a user namespace, and keeps the same user and group ids in it.
+    /// Moves this process, which must have one thread, into new namespaces. A user other than root
+    /// also gets a user namespace, and keeps the same user and group ids in it.
     ///
     /// # Errors
-    /// When the kernel or a security policy refuses. The process may then be in a user
+    /// Fails if the kernel or a security policy denies it. The process may then be in a user
     /// namespace that it can neither use nor leave, so try this in a child process first.
     pub fn enter(network: NetworkMode) -> io::Result<Self> {
         let (user, group) = (geteuid().as_raw(), getegid().as_raw());
@@ -58,7 +58,7 @@ impl Namespaces {
     /// Mounts the directory `source` over `target`.
     ///
     /// # Errors
-    /// When either is not a directory.
+    /// Fails if either is not a directory.
     pub fn bind(&self, source: &Path, target: &Path) -> io::Result<()> {
         Ok(mount::mount_bind(source, target)?)
     }
@@ -66,7 +66,7 @@ impl Namespaces {
     /// Mounts an empty, read-only directory over `target`.
     ///
     /// # Errors
-    /// When `target` is not a directory.
+    /// Fails if `target` is not a directory.
     pub fn hide(&self, target: &Path) -> io::Result<()> {
         Ok(mount::mount("synod", target, "tmpfs", MountFlags::RDONLY, c"mode=755")?)
     }
@@ -74,7 +74,7 @@ impl Namespaces {
     /// Mounts an empty directory that every user may write over `target`.
     ///
     /// # Errors
-    /// When `target` is not a directory.
+    /// Fails if `target` is not a directory.
     pub fn scratch(&self, target: &Path) -> io::Result<()> {
         Ok(mount::mount("synod", target, "tmpfs", MountFlags::NOSUID, c"mode=1777")?)
     }
@@ -82,7 +82,7 @@ impl Namespaces {
     /// Removes the topmost mount from `target`, even if it is in use.
     ///
     /// # Errors
-    /// When nothing is mounted there.
+    /// Fails if nothing is mounted there.
     pub fn unmount(&self, target: &Path) -> io::Result<()> {
         Ok(mount::unmount(target, UnmountFlags::DETACH)?)
     }

@@ -1,4 +1,4 @@
-//! Waiting on several descriptors, for programs of one thread.
+//! A wrapper around `poll(2)` for single-threaded programs.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 
-/// A descriptor and what to wait for.
+/// A descriptor and the events to wait for.
 #[derive(Clone, Copy, Debug)]
 pub struct PollInterest<'a> {
     fd: BorrowedFd<'a>,
@@ -14,39 +14,38 @@ pub struct PollInterest<'a> {
 }
 
 impl<'a> PollInterest<'a> {
-    /// Until there is something to read, or the other end is gone.
+    /// Waits for data or a hangup.
     #[must_use]
     pub fn read(fd: BorrowedFd<'a>) -> Self {
         Self { fd, interest: PollFlags::IN }
     }
 
-    /// Until the other end is gone, which counts as readable.
+    /// Waits only for a hangup, which is reported as readable.
     #[must_use]
     pub fn hangup(fd: BorrowedFd<'a>) -> Self {
         Self { fd, interest: PollFlags::empty() }
     }
 
-    /// As [`PollInterest::read`], and also until there is room to write.
+    /// Like [`PollInterest::read`], but also waits for the descriptor to become writable.
     #[must_use]
     pub fn read_write(fd: BorrowedFd<'a>) -> Self {
         Self { fd, interest: PollFlags::IN | PollFlags::OUT }
     }
 }
 
-/// What a wait ended with.
+/// The events that occurred on a descriptor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PollReadiness {
-    /// There is something to read, or the other end is gone.
+    /// Data is available, or the peer has hung up.
     pub readable: bool,
-    /// There is room to write.
     pub writable: bool,
 }
 
-/// Waits until one of `waits` is ready or `timeout` is over, and says which are, in their order. A
-/// signal ends the wait with none ready.
+/// Waits until a descriptor is ready or `timeout` expires, and returns the readiness of each in
+/// order. If a signal interrupts the wait, none is ready.
 ///
 /// # Errors
-/// When the system refuses, which it does only for lack of memory.
+/// Fails only if the kernel is out of memory.
 pub fn wait(
     interests: &[PollInterest<'_>],
     timeout: Option<Duration>,
@@ -69,10 +68,10 @@ pub fn wait(
     Ok(fds.iter().map(readiness).collect())
 }
 
-/// Lets reads and writes of `fd` fail with `WouldBlock` instead of waiting.
+/// Puts `fd` in non-blocking mode.
 ///
 /// # Errors
-/// When `fd` is no open descriptor.
+/// Fails if `fd` is not open.
 pub fn set_nonblocking(fd: &impl AsFd) -> io::Result<()> {
     Ok(rustix::io::ioctl_fionbio(fd, true)?)
 }

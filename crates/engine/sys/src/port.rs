@@ -7,34 +7,34 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use crate::process;
 
-/// A loopback port that is free now. The system hands them out so that one given is not given
-/// again soon, but nothing reserves it.
+/// Returns a loopback port that is free now. The port is not reserved, but the kernel is unlikely
+/// to reuse it soon.
 ///
 /// # Errors
-/// When every port is taken.
+/// Fails if all ports are in use.
 pub fn free() -> io::Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     Ok(listener.local_addr()?.port())
 }
 
-/// Asks whether a server could listen on `port` of the loopback address now.
+/// Checks that a server could listen on the loopback `port` now.
 ///
 /// # Errors
-/// `AddrInUse` when someone listens there; `PermissionDenied` below the first unprivileged port.
+/// Fails with `AddrInUse` if the port is in use, or with `PermissionDenied` if it is privileged.
 pub fn check(port: u16) -> io::Result<()> {
-    // The standard library sets SO_REUSEADDR, as servers do: connections that linger from a
-    // server before do not count as taken.
+    // The standard library sets `SO_REUSEADDR`, as servers do, so lingering connections do not
+    // block the port.
     TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).map(drop)
 }
 
-/// The process of this user that listens on `port` on any local address, where the system tells.
+/// Returns the id of this user's process that listens on `port` at any local address, if known.
 #[must_use]
 pub fn listener(port: u16) -> Option<u32> {
     let (_, inode) = listening_sockets().into_iter().find(|(number, _)| *number == port)?;
     process::with_socket(inode)
 }
 
-/// The ports on which a process or one below it listens, where the system tells.
+/// Returns the ports on which a process or its descendants are known to listen.
 #[must_use]
 pub fn listening_ports(pid: u32) -> BTreeSet<u16> {
     let descendants = process::descendants(pid).into_iter().map(|child| child.process.pid);
@@ -43,7 +43,7 @@ pub fn listening_ports(pid: u32) -> BTreeSet<u16> {
     listening.map(|(port, _)| port).collect()
 }
 
-/// Each port on which somebody listens, with the inode of the socket.
+/// Returns the port and inode of every listening socket.
 fn listening_sockets() -> Vec<(u16, u64)> {
     const LISTEN: &str = "0A";
     let entry = |line: &str| {
@@ -76,7 +76,7 @@ mod tests {
         // A child that another test has just forked holds the socket until it executes.
         let deadline = Instant::now() + Duration::from_secs(20);
         while check(port).is_err() {
-            assert!(Instant::now() < deadline, "port {port} stays taken");
+            assert!(Instant::now() < deadline, "port {port} is still in use");
             std::thread::yield_now();
         }
     }

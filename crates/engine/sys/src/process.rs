@@ -1,4 +1,4 @@
-//! Processes by id and start time, so that a reused id is not mistaken for the process it had.
+//! Inspects and signals processes, safely against pid reuse.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,40 +11,39 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open, pidfd_send_signal};
 
 use crate::signal::Signal;
 
-/// A process that is told from a later one with the same id.
+/// A process, identified by its pid and start time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process {
-    /// Its id.
     pub pid: u32,
-    /// When it started, in the system's own unit; unique per id.
+    /// The start time in clock ticks since boot, which distinguishes processes with the same pid.
     pub start: u64,
 }
 
 impl Process {
-    /// The process that has this id now, if there is one and it has not ended.
+    /// Returns the running process with this pid, if any.
     #[must_use]
     pub fn find(pid: u32) -> Option<Self> {
         stat(pid).filter(|stat| !has_exited(stat)).map(|stat| Self { pid, start: stat.start })
     }
 
-    /// This process.
+    /// Returns the current process.
     ///
     /// # Errors
-    /// When `/proc` is not mounted.
+    /// Fails if `/proc` is not mounted.
     pub fn current() -> io::Result<Self> {
         Self::find(std::process::id()).ok_or_else(|| io::Error::other("/proc is not mounted"))
     }
 
-    /// Whether it still runs. One that ended and only waits for its parent does not.
+    /// Returns whether the process is still running. A zombie is not.
     #[must_use]
     pub fn is_running(&self) -> bool {
         Self::find(self.pid) == Some(*self)
     }
 
-    /// Sends it a signal. Returns whether it was there to receive it.
+    /// Sends a signal. Returns `false` if the process is gone.
     ///
     /// # Errors
-    /// `PermissionDenied` when it belongs to someone else.
+    /// Fails with `PermissionDenied` if the process belongs to another user.
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
         let watch = match ExitWatch::open(*self) {
             Ok(watch) => watch,
@@ -55,7 +54,7 @@ impl Process {
     }
 }
 
-/// A process below another one.
+/// A process in the tree returned by [`descendants`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Descendant {
     pub process: Process,
@@ -65,17 +64,17 @@ pub struct Descendant {
     pub group: u32,
 }
 
-/// A running process held by a descriptor, which becomes readable when the process ends.
+/// A pidfd, which becomes readable when its process exits.
 #[derive(Debug)]
 pub struct ExitWatch {
     descriptor: OwnedFd,
 }
 
 impl ExitWatch {
-    /// Holds `process`.
+    /// Opens a pidfd for `process`.
     ///
     /// # Errors
-    /// `NotFound` when it no longer runs.
+    /// Fails with `NotFound` if the process has exited.
     pub fn open(process: Process) -> io::Result<Self> {
         let to_error = |errno| match errno {
             rustix::io::Errno::SRCH => io::ErrorKind::NotFound.into(),
@@ -89,10 +88,10 @@ impl ExitWatch {
         Ok(Self { descriptor })
     }
 
-    /// Sends it a signal. Returns whether it was there to receive it.
+    /// Sends a signal. Returns `false` if the process is gone.
     ///
     /// # Errors
-    /// `PermissionDenied` when it belongs to someone else.
+    /// Fails with `PermissionDenied` if the process belongs to another user.
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
         match pidfd_send_signal(&self.descriptor, to_rustix(signal)) {
             Ok(()) => Ok(true),
@@ -108,10 +107,11 @@ impl AsFd for ExitWatch {
     }
 }
 
-/// Sends a signal to every process of a group. Returns whether there was any.
+/// Signals a process group. Returns `false` if the group is empty.
 ///
 /// # Errors
-/// `InvalidInput` for an id that is none; `PermissionDenied` when all belong to someone else.
+/// Fails with `InvalidInput` if the id is invalid, or with `PermissionDenied` if all members belong
+/// to another user.
 pub fn signal_group(group: u32, signal: Signal) -> io::Result<bool> {
     match rustix::process::kill_process_group(to_pid(group)?, to_rustix(signal)) {
         Ok(()) => Ok(true),
@@ -120,7 +120,7 @@ pub fn signal_group(group: u32, signal: Signal) -> io::Result<bool> {
     }
 }
 
-/// Every process below `pid`: its children, then theirs, and so on.
+/// Returns the descendants of `pid` in breadth-first order.
 #[must_use]
 pub fn descendants(pid: u32) -> Vec<Descendant> {
     let mut children: BTreeMap<u32, Vec<Descendant>> = BTreeMap::new();
@@ -140,7 +140,7 @@ pub fn descendants(pid: u32) -> Vec<Descendant> {
     found
 }
 
-/// Whether a process has a handler of its own for a signal.
+/// Returns whether a process has installed a handler for `signal`.
 #[must_use]
 pub fn has_handler(pid: u32, signal: Signal) -> bool {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
@@ -149,8 +149,8 @@ pub fn has_handler(pid: u32, signal: Signal) -> bool {
     caught.is_some_and(|set| set >> (signal.get() - 1) & 1 == 1)
 }
 
-/// How often the threads of a process have run so far, while none of them runs or wants to. Whoever says the same
-/// twice has done nothing in between.
+/// Returns a process's total context switches, or `None` if any of its threads is busy. Two equal
+/// results mean that the process did not run in between.
 #[must_use]
 pub fn context_switches_if_idle(pid: u32) -> Option<u64> {
     let mut total = 0;
@@ -159,7 +159,7 @@ pub fn context_switches_if_idle(pid: u32) -> Option<u64> {
         let field = |name| {
             text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
         };
-        // `D` waits for a disk, which may be what is slow.
+        // `D` counts as busy, because the thread may be waiting for a slow disk.
         if field("State")?.starts_with(['R', 'D']) {
             return None;
         }
@@ -170,24 +170,25 @@ pub fn context_switches_if_idle(pid: u32) -> Option<u64> {
     Some(total)
 }
 
-/// What a process calls itself; at first the name that it was started by, up to 15 bytes.
+/// Returns a process's `comm`, which defaults to the first 15 bytes of its program name.
 #[must_use]
 pub fn name(pid: u32) -> Option<String> {
     Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim().to_owned())
 }
 
-/// The name of the file that a process executes, for a script that of its interpreter. Only
-/// for whoever may look into the process.
+/// Returns the file name of a process's executable, which for a script is the interpreter. Requires
+/// permission to inspect the process.
 #[must_use]
 pub fn program(pid: u32) -> Option<String> {
     let file = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
     Some(file.file_name()?.to_string_lossy().into_owned())
 }
 
-/// The files that a process has open for writing. Only for whoever may look into the process.
+/// Returns the files that a process has open for writing. Requires permission to inspect the
+/// process.
 #[must_use]
 pub fn written_files(pid: u32) -> Vec<PathBuf> {
-    /// The part of a descriptor's flags that says whether one may write; 0 is to read only.
+    /// The mask of the access mode in a descriptor's flags. Mode 0 is read-only.
     const O_ACCMODE: u32 = 3;
     let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     let written = open.filter_map(|entry| {
@@ -197,22 +198,22 @@ pub fn written_files(pid: u32) -> Vec<PathBuf> {
         let flags = u32::from_str_radix(flags.trim(), 8).ok()?;
         let is_file = fs::metadata(entry.path()).is_ok_and(|file| file.is_file());
         let path = fs::read_link(entry.path()).ok()?;
-        // One that was deleted has no place any more.
+        // Skip deleted files.
         (is_file && flags & O_ACCMODE != 0 && path.exists()).then_some(path)
     });
     written.collect()
 }
 
-/// Which start of this machine this is, where it tells: process ids begin anew with each.
+/// Returns the machine's boot id, if available. Process ids repeat across boots.
 #[must_use]
 pub fn boot_id() -> Option<String> {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(id.trim().to_owned())
 }
 
-/// Every running process of this user whose environment was given `entry`, such as `KEY=value`,
-/// at its start. What a process started hands its environment on, so this finds those that left
-/// their group and parent behind.
+/// Returns this user's processes whose initial environment contains `entry`, such as `KEY=value`.
+/// Children inherit the environment, so this also finds descendants that left their group and lost
+/// their parent.
 #[must_use]
 pub fn with_environment(entry: &str) -> Vec<Process> {
     let has_entry = |pid: &u32| {
@@ -222,7 +223,7 @@ pub fn with_environment(entry: &str) -> Vec<Process> {
     pids().filter(has_entry).filter_map(Process::find).collect()
 }
 
-/// A variable of the environment that a process was given at its start, if this user may read it.
+/// Returns a variable from a process's initial environment, if this user can read it.
 #[must_use]
 pub fn env_var(pid: u32, name: &str) -> Option<String> {
     let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
@@ -231,7 +232,7 @@ pub fn env_var(pid: u32, name: &str) -> Option<String> {
     Some(String::from_utf8_lossy(value?).into_owned())
 }
 
-/// How many processes the kernel has killed for want of memory since boot, where it tells.
+/// Returns the number of OOM kills since boot, if available.
 #[must_use]
 pub fn out_of_memory_kills() -> Option<u64> {
     let text = fs::read_to_string("/proc/vmstat").ok()?;
@@ -243,7 +244,7 @@ pub(crate) fn with_socket(inode: u64) -> Option<u32> {
     pids().find(|pid| sockets(*pid).contains(&inode))
 }
 
-/// The sockets that a process has open, by their inodes.
+/// Returns the inodes of a process's open sockets.
 pub(crate) fn sockets(pid: u32) -> Vec<u64> {
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     let inode = |target: PathBuf| {
@@ -252,7 +253,7 @@ pub(crate) fn sockets(pid: u32) -> Vec<u64> {
     descriptors.filter_map(|entry| fs::read_link(entry.path()).ok().and_then(inode)).collect()
 }
 
-/// The processes that hold a `flock` on the file, not those that only have it open.
+/// Returns the processes that hold an `flock` on the file. Having it open is not enough.
 pub(crate) fn with_lock(path: &Path) -> Vec<u32> {
     let Ok(file) = fs::metadata(path) else { return Vec::new() };
     let holds = |pid: &u32| {
@@ -278,12 +279,12 @@ pub(crate) fn to_pid(pid: u32) -> io::Result<Pid> {
 }
 
 fn to_rustix(signal: Signal) -> rustix::process::Signal {
-    // SAFETY: `Signal` is only made of numbers from 1 to 64, which libc's own range contains; the
-    // few that libc keeps for itself are only ever sent, never handled, here.
+    // SAFETY: a `Signal` is always in 1..=64, which is within libc's range. The few signals that
+    // libc reserves are only sent here, never handled.
     unsafe { rustix::process::Signal::from_raw_unchecked(signal.get()) }
 }
 
-/// What `/proc/<pid>/stat` says of a process.
+/// Fields of `/proc/<pid>/stat`.
 struct ProcessStat {
     state: u8,
     parent: u32,
@@ -293,7 +294,7 @@ struct ProcessStat {
 
 fn stat(pid: u32) -> Option<ProcessStat> {
     let text = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may hold anything, also parentheses and spaces.
+    // The parenthesized name may itself contain parentheses and spaces.
     let after_name = text.iter().rposition(|&byte| byte == b')')? + 1;
     let rest = std::str::from_utf8(&text[after_name..]).ok()?;
     let mut fields = rest.split_ascii_whitespace();

@@ -2,20 +2,20 @@
 
 use std::io;
 
-/// `N` unpredictable bytes.
+/// Returns `N` cryptographically random bytes.
 ///
 /// # Errors
-/// When the kernel has no randomness to give, which a booted system always has.
+/// Fails if `getrandom` fails, which it does not on a booted system.
 pub fn bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     fill(&mut bytes)?;
     Ok(bytes)
 }
 
-/// `bytes` of randomness as lower-case hexadecimal, twice as many characters.
+/// Returns `bytes` random bytes as lowercase hex.
 ///
 /// # Errors
-/// As [`bytes`].
+/// See [`bytes`].
 pub fn hex(bytes: usize) -> io::Result<String> {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut raw = vec![0; bytes];

@@ -1,4 +1,4 @@
-//! Children that ended.
+//! Reaps exited children.
 
 use std::io;
 
@@ -6,27 +6,27 @@ use rustix::process::{WaitOptions, wait};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChildExit {
-    /// It exited with this code.
+    /// The child exited with this code.
     Code(i32),
-    /// It died of this signal.
+    /// This signal killed the child.
     Signal(i32),
 }
 
-/// What a look for ended children found.
+/// The result of [`any`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReapOutcome {
-    /// This child ended; it is gone now.
+    /// The child with this pid exited and was reaped.
     Child(u32, ChildExit),
     NoChildren,
-    /// There are children, none of which ended.
+    /// There are children, but none has exited.
     StillRunning,
 }
 
-/// Takes one ended child of this process, whichever it is, without waiting. Only for programs that
-/// start all their children themselves: it also takes those that `std::process::Child` waits for.
+/// Reaps any one exited child without blocking. Use this only in programs that manage all their
+/// children, because it also reaps those that a `std::process::Child` waits for.
 ///
 /// # Errors
-/// Never in practice.
+/// Does not fail in practice.
 pub fn any() -> io::Result<ReapOutcome> {
     loop {
         return match wait(WaitOptions::NOHANG) {
@@ -35,7 +35,7 @@ pub fn any() -> io::Result<ReapOutcome> {
                 let exit = match (status.exit_status(), status.terminating_signal()) {
                     (Some(code), _) => ChildExit::Code(code),
                     (None, Some(signal)) => ChildExit::Signal(signal),
-                    // Stops and continuations are not asked for.
+                    // Stop and continue events were not requested.
                     (None, None) => continue,
                 };
                 Ok(ReapOutcome::Child(pid.as_raw_nonzero().get().unsigned_abs(), exit))

@@ -1,4 +1,4 @@
-//! Signals: their names, and their arrival as bytes on a pipe.
+//! Signal names, and signal delivery through a self-pipe.
 
 use std::fmt;
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Signal(i32);
 
-/// The signals that programs are asked to do things with, by name without `SIG`.
+/// Common signals, by name without the `SIG` prefix.
 const NAMES: [(&str, i32); 17] = [
     ("ABRT", libc::SIGABRT),
     ("ALRM", libc::SIGALRM),
@@ -34,20 +34,20 @@ impl Signal {
     pub const CHLD: Self = Self(libc::SIGCHLD);
     /// The terminal's interrupt.
     pub const INT: Self = Self(libc::SIGINT);
-    /// Ends a process at once.
+    /// Kills a process at once.
     pub const KILL: Self = Self(libc::SIGKILL);
     /// The terminal's request for a core dump.
     pub const QUIT: Self = Self(libc::SIGQUIT);
-    /// Asks a process to end.
+    /// Requests termination.
     pub const TERM: Self = Self(libc::SIGTERM);
 
-    /// A signal by its number, if there is one with it.
+    /// Returns the signal with this number, if it is valid.
     #[must_use]
     pub fn new(number: i32) -> Option<Self> {
         (1..=64).contains(&number).then_some(Self(number))
     }
 
-    /// A signal by its name, with or without `SIG`, in any case.
+    /// Parses a signal name, with or without `SIG`, ignoring case.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let upper = name.to_ascii_uppercase();
@@ -70,8 +70,8 @@ impl fmt::Display for Signal {
     }
 }
 
-/// Lets writes beyond a limit and to a closed pipe fail with an error instead of a signal. What
-/// [`crate::spawn`] starts has the defaults again.
+/// Ignores `SIGPIPE` and `SIGXFSZ`, so that such writes return an error instead. Children started
+/// by [`crate::spawn`] get the default actions.
 pub fn ignore_write_signals() {
     for number in [libc::SIGPIPE, libc::SIGXFSZ] {
         // SAFETY: ignoring a signal installs no handler, so nothing of ours runs on one.
@@ -79,8 +79,8 @@ pub fn ignore_write_signals() {
     }
 }
 
-/// Signals of this process, readable as bytes on a pipe: the number of each, in order of arrival.
-/// Arrivals may be merged when the pipe is full, as signals are.
+/// A pipe that receives the number of each caught signal as one byte, in order. Signals may be
+/// coalesced when the pipe is full.
 #[derive(Debug)]
 pub struct SignalPipe {
     read: OwnedFd,
@@ -89,10 +89,10 @@ pub struct SignalPipe {
 static WRITE_END: AtomicI32 = AtomicI32::new(-1);
 
 impl SignalPipe {
-    /// Catches `signals` from now on. At most once per process: there is one table of handlers.
+    /// Installs handlers for `signals`. Handlers are global, so this works only once per process.
     ///
     /// # Errors
-    /// `AlreadyExists` the second time; or when the system is out of descriptors.
+    /// Fails with `AlreadyExists` on a second call, or if the process is out of file descriptors.
     pub fn install(signals: &[Signal]) -> io::Result<Self> {
         let (read, write) = io::pipe()?;
         let (read, write) = (OwnedFd::from(read), OwnedFd::from(write));
@@ -103,7 +103,7 @@ impl SignalPipe {
         if free.is_err() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        // The handlers use it until the process ends.
+        // The handlers use the write end until the process exits.
         std::mem::forget(write);
         for signal in signals {
             install_handler(*signal)?;
@@ -111,10 +111,10 @@ impl SignalPipe {
         Ok(Self { read })
     }
 
-    /// The signals that arrived since the last call; empty when none did.
+    /// Returns the signals received since the last call.
     ///
     /// # Errors
-    /// Never in practice: the pipe lives as long as the process.
+    /// Does not fail in practice, because the pipe lives as long as the process.
     pub fn drain(&self) -> io::Result<Vec<Signal>> {
         let mut signals = Vec::new();
         let mut buffer = [0; 64];

@@ -1,7 +1,8 @@
-//! What sockets need that the standard library leaves out.
+//! Socket helpers that the standard library lacks.
 //!
-//! Unix sockets have paths that may be too long. An address holds about 100 bytes of path, and data directories of tests and of deep homes are
-//! longer. A descriptor of the directory gives a short name for it.
+//! A Unix socket address holds a path of about 100 bytes, which data directories in tests and deep
+//! home directories exceed. [`ShortPath`] reaches such a socket through a descriptor of its
+//! directory.
 
 use std::fs::File;
 use std::io;
@@ -13,7 +14,7 @@ use std::time::Duration;
 /// Paths up to this length fit in an address.
 const ADDRESS_BYTES: usize = 100;
 
-/// A path that fits an address and leads to the socket it was made for, as long as it lives.
+/// An alias for a socket path that fits in an address. It is valid until dropped.
 #[derive(Debug)]
 pub struct ShortPath {
     path: PathBuf,
@@ -21,10 +22,11 @@ pub struct ShortPath {
 }
 
 impl ShortPath {
-    /// A short path to `path`, whose directory must exist.
+    /// Creates an alias for `path`, whose directory must exist.
     ///
     /// # Errors
-    /// When the directory can't be opened, or the path is too long on a system without `/proc`.
+    /// Fails if the directory cannot be opened, or if the path is too long on a system without
+    /// `/proc`.
     pub fn new(path: &Path) -> io::Result<Self> {
         if path.as_os_str().len() <= ADDRESS_BYTES {
             return Ok(Self { path: path.to_owned(), _directory: None });
@@ -37,18 +39,18 @@ impl ShortPath {
         Ok(Self { path, _directory: Some(directory) })
     }
 
-    /// The path to bind or connect to.
+    /// Returns the path to bind or connect to.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// Sends at once what is written to a TCP connection, and ends the connection when the other side
-/// has acknowledged nothing for `silence_max`, whether there was something to say or not.
+/// Disables Nagle's algorithm, and closes the TCP connection if the peer acknowledges nothing for
+/// `timeout`, even when idle.
 ///
 /// # Errors
-/// When the connection has ended.
+/// Fails if the connection is closed.
 pub fn set_nodelay_and_timeout(connection: impl AsFd, timeout: Duration) -> io::Result<()> {
     use rustix::net::sockopt;
     let connection = connection.as_fd();
@@ -59,11 +61,11 @@ pub fn set_nodelay_and_timeout(connection: impl AsFd, timeout: Duration) -> io::
     Ok(())
 }
 
-/// Has the system ask the other side of a TCP connection for a sign of life after `idle` without a word,
-/// and end the connection when none comes for several times that. Who is there but slow is left alone.
+/// Enables TCP keepalive probes after `idle`. The connection closes if the peer acknowledges none
+/// for several times that long. A slow but live peer is not affected.
 ///
 /// # Errors
-/// When the connection has ended.
+/// Fails if the connection is closed.
 pub fn keep_alive(connection: impl AsFd, idle: Duration) -> io::Result<()> {
     use rustix::net::sockopt;
     let connection = connection.as_fd();
@@ -73,10 +75,10 @@ pub fn keep_alive(connection: impl AsFd, idle: Duration) -> io::Result<()> {
     sockopt::set_tcp_keepintvl(connection, (idle / 3).max(second)).map_err(io::Error::from)
 }
 
-/// The address of a unix socket that has a name and no file.
+/// Returns a Unix socket address in the abstract namespace.
 ///
 /// # Errors
-/// When the name is too long.
+/// Fails if the name is too long.
 pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
     <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)
 }

@@ -1,4 +1,4 @@
-//! Starting processes so that they inherit only what they should and end when they should.
+//! Spawns processes with control over their inherited state and lifetime.
 
 use std::ffi::{CString, OsString};
 use std::fs::{File, OpenOptions};
@@ -14,43 +14,43 @@ use crate::directory_lock::DirectoryLock;
 use crate::limit::{initial_open_files, set_open_files, set_umask};
 use crate::user::UserCredentials;
 
-/// A process to start: in a process group of its own, with default signals, and with no descriptor
-/// but the three standard ones and that of the directory that it owns.
+/// A process to spawn. It gets its own process group and default signal actions, and inherits only
+/// the standard streams and its directory lock.
 #[derive(Clone, Debug)]
 pub struct SpawnOptions {
     pub program: PathBuf,
-    /// Its arguments, its own name first.
+    /// The arguments, including `argv[0]`.
     pub args: Vec<OsString>,
-    /// Its whole environment.
+    /// The full environment.
     pub environment: Vec<(OsString, OsString)>,
     pub directory: PathBuf,
-    /// The control group that it joins before it runs, if the system lets it.
+    /// The cgroup to join before exec, if permitted.
     pub cgroup: Option<Cgroup>,
-    /// Whether the kernel kills it when the thread that started it ends.
+    /// Whether the kernel kills the process when the spawning thread exits.
     pub dies_with_parent: bool,
-    /// In whose name it runs; `None` for this process's own user.
+    /// The user to run as; `None` for the current user.
     pub credentials: Option<UserCredentials>,
-    /// How many files it may open, as far as this process may set that; `None` for what this process may.
+    /// The open file limit, capped at the hard limit; `None` to inherit it.
     pub open_files: Option<u64>,
-    /// `None` for that of this process.
+    /// `None` inherits the umask.
     pub umask: Option<u32>,
 }
 
-/// What a process reads and prints to.
+/// The standard streams of a child.
 #[derive(Debug)]
 pub struct ChildStdio {
-    /// Its standard input; `None` for one that has ended already.
+    /// `None` means `/dev/null`.
     pub stdin: Option<OwnedFd>,
     pub stdout: OwnedFd,
     pub stderr: OwnedFd,
 }
 
 impl SpawnOptions {
-    /// Starts it and returns its id, which is also its group's. The caller reaps it. It and all that
-    /// it starts also own `data`.
+    /// Spawns the process and returns its pid, which is also its process group id. The caller must
+    /// reap it. The process and its descendants inherit the `data` lock.
     ///
     /// # Errors
-    /// When the program or directory is missing or not allowed, or the control group is gone.
+    /// Fails if the program or directory is missing or inaccessible, or if the cgroup is gone.
     pub fn start(&self, streams: ChildStdio, data: Option<&DirectoryLock>) -> io::Result<u32> {
         let (name, args) = self.args.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let cgroup = self.cgroup.as_ref().map(Cgroup::open_procs).transpose()?;
@@ -73,11 +73,11 @@ impl SpawnOptions {
             open_files.map_or(Ok(()), set_open_files)?;
             umask.into_iter().for_each(set_umask);
             if let Some(procs) = &cgroup {
-                // A process that can't be put there runs all the same; it is contained less well.
+                // If joining fails, the process still runs, with weaker containment.
                 join_cgroup(procs.as_raw_fd());
             }
             context.apply()?;
-            // The kernel forgets this when the user changes.
+            // This must follow the user switch, which clears the parent-death signal.
             parent.map_or(Ok(()), die_with_parent)?;
             close_on_exec();
             data.into_iter().for_each(keep_on_exec);
@@ -91,12 +91,11 @@ impl SpawnOptions {
     }
 }
 
-/// Has what `command` starts work in `directory`, which it enters in the name of `credentials` or, without
-/// any, of this process's own user. It gets default signals, and may open as many files as this process might at
-/// its start.
+/// Makes `command` switch to `credentials`, if given, and then enter `directory`. The child gets
+/// default signal actions and this process's initial open file limit.
 ///
 /// # Errors
-/// When `directory` can't be a name.
+/// Fails if `directory` contains a NUL byte.
 pub fn configure_child<'a>(
     command: &'a mut Command,
     directory: &Path,
@@ -113,8 +112,8 @@ pub fn configure_child<'a>(
     Ok(unsafe { command.pre_exec(prepare) })
 }
 
-/// Makes what `command` starts a session of its own with default signals and no inherited
-/// descriptors but the standard ones, so that it outlives the terminal and the caller.
+/// Makes `command` run in a new session, so that it outlives the terminal and the caller. The child
+/// gets default signal actions and inherits only the standard streams.
 pub fn detach(command: &mut Command) -> &mut Command {
     let prepare = || {
         // Fails only for a group leader, which a child just forked is not.
@@ -127,11 +126,11 @@ pub fn detach(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(prepare) }
 }
 
-/// Has what `command` starts write its process id, as a line, to `heir` before it does anything else. So there is no
-/// moment in which it runs and `heir` has not heard of it, whenever this process ends.
+/// Makes the child write its pid, as a line, to `watchdog` before exec. So the watchdog knows of
+/// the child whenever this process dies.
 pub fn report_pid(command: &mut Command, watchdog: OwnedFd) -> &mut Command {
     let prepare = move || {
-        // No line is longer, and nothing may be allocated here.
+        // Ten digits and a newline fit any pid. Allocating is not allowed here.
         let mut line = [b'\n'; 11];
         let mut start = line.len() - 1;
         let mut remaining = std::process::id();
@@ -140,7 +139,7 @@ pub fn report_pid(command: &mut Command, watchdog: OwnedFd) -> &mut Command {
             line[start] = b'0' + (remaining % 10) as u8;
             remaining /= 10;
         }
-        // It runs all the same when `heir` is gone: no signal, and no error, keeps it from that.
+        // Run the child even if the watchdog is gone: ignore both `SIGPIPE` and the error.
         set_sigpipe_action(libc::SIG_IGN);
         let _ = rustix::io::write(&watchdog, &line[start..]);
         set_sigpipe_action(libc::SIG_DFL);
@@ -150,29 +149,29 @@ pub fn report_pid(command: &mut Command, watchdog: OwnedFd) -> &mut Command {
     unsafe { command.pre_exec(prepare) }
 }
 
-/// Makes this process the leader of a session of its own, away from any terminal.
+/// Makes this process the leader of a new session without a terminal.
 ///
 /// # Errors
-/// When it leads a group already.
+/// Fails if it is already a process group leader.
 pub fn new_session() -> io::Result<()> {
     rustix::process::setsid()?;
     Ok(())
 }
 
-/// Makes this process the parent of descendants whose own parent ended.
+/// Makes this process the subreaper of its orphaned descendants.
 ///
 /// # Errors
-/// Never in practice.
+/// Does not fail in practice.
 pub fn adopt_orphans() -> io::Result<()> {
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     Ok(())
 }
 
-/// Gives what was inherited by accident back: every descriptor above the standard ones is closed
-/// when this process executes another program.
+/// Sets close-on-exec on every descriptor above stderr, so that accidentally inherited ones do not
+/// leak further.
 pub fn close_on_exec() {
     const FIRST: RawFd = 3;
-    // SAFETY: only sets a flag on descriptors; nobody's memory is involved.
+    // SAFETY: only sets a flag on descriptors, and accesses no memory.
     let done = unsafe {
         libc::syscall(
             libc::SYS_close_range,
@@ -184,43 +183,43 @@ pub fn close_on_exec() {
     if done == 0 {
         return;
     }
-    // Before Linux 5.11: one by one, as many as a shell may have passed on.
+    // Before Linux 5.11, set the flag on each descriptor that a shell is likely to pass.
     for descriptor in FIRST..4096 {
-        // SAFETY: only sets a flag; a number that is no descriptor is refused.
+        // SAFETY: only sets a flag, and fails harmlessly for an invalid descriptor.
         unsafe { libc::fcntl(descriptor, libc::F_SETFD, libc::FD_CLOEXEC) };
     }
 }
 
-/// Takes what this process was given as standard output, and leaves `/dev/null` there.
+/// Returns the stdout descriptor and replaces it with `/dev/null`.
 ///
 /// # Errors
-/// When there is no standard output, or no `/dev/null`.
+/// Fails if stdout is closed or `/dev/null` is missing.
 pub fn take_stdout() -> io::Result<OwnedFd> {
     let original = io::stdout().as_fd().try_clone_to_owned()?;
     rustix::stdio::dup2_stdout(OpenOptions::new().write(true).open("/dev/null")?)?;
     Ok(original)
 }
 
-/// Takes what this process was given as standard input, and leaves `/dev/null` there, so that
-/// dropping what was taken closes it.
+/// Returns the stdin descriptor and replaces it with `/dev/null`, so that dropping the result
+/// closes the stream.
 ///
 /// # Errors
-/// When there is no standard input, or no `/dev/null`.
+/// Fails if stdin is closed or `/dev/null` is missing.
 pub fn take_stdin() -> io::Result<OwnedFd> {
     let original = io::stdin().as_fd().try_clone_to_owned()?;
     rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
     Ok(original)
 }
 
-/// A pipe: the end to read and the end to write. Neither is inherited.
+/// Creates a close-on-exec pipe, and returns its read and write ends.
 ///
 /// # Errors
-/// When descriptors are used up.
+/// Fails if the process is out of file descriptors.
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     Ok(rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?)
 }
 
-/// Where a process works, and in whose name: all that a child needs between fork and exec.
+/// A child's working directory and user, prepared for use between fork and exec.
 struct ChildContext {
     directory: CString,
     credentials: Option<UserCredentials>,
@@ -231,26 +230,27 @@ impl ChildContext {
         Ok(Self { directory: CString::new(directory.as_os_str().as_bytes())?, credentials })
     }
 
-    /// Makes system calls only.
+    /// Switches user and directory. Makes only system calls.
     fn apply(&self) -> io::Result<()> {
         if let Some(credentials) = &self.credentials {
             become_user(credentials)?;
         }
-        // In the new name: what the old one may enter says nothing.
+        // Enter the directory after the switch, so that the new user's permissions apply.
         Ok(rustix::process::chdir(self.directory.as_c_str())?)
     }
 }
 
-/// Gives up the rights of this process, which must have a single thread, for those of a user. One that has
-/// them already keeps them.
+/// Switches this process, which must be single-threaded, to `credentials`. Does nothing if it
+/// already runs as that non-root user.
 fn become_user(credentials: &UserCredentials) -> io::Result<()> {
     let UserCredentials { user, group, groups } = credentials;
     let check = |result| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
     if *user == crate::user::id() && *user != 0 {
         return Ok(());
     }
-    // The user goes last: without root's rights the others can't be changed.
-    // SAFETY: reads as many numbers as the list has; the other two take numbers only.
+    // Set the user last, because changing groups requires root.
+    //
+    // SAFETY: `setgroups` reads exactly `groups.len()` ids, and the other calls take only integers.
     unsafe {
         check(libc::setgroups(groups.len() as _, groups.as_ptr()))?;
         check(libc::setgid(*group))?;
@@ -258,11 +258,11 @@ fn become_user(credentials: &UserCredentials) -> io::Result<()> {
     }
 }
 
-/// Has the kernel kill this process when its parent ends.
+/// Makes the kernel kill this process when its parent exits.
 fn die_with_parent(parent: u32) -> io::Result<()> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    // A parent that ended before the line above sends nothing any more.
+    // No signal is sent if the parent exited before the call above.
     let current_parent = getppid().map_or(0, |pid| pid.as_raw_nonzero().get().unsigned_abs());
     if current_parent != parent {
         return Err(io::Error::from_raw_os_error(libc::ESRCH));
@@ -280,20 +280,22 @@ fn join_cgroup(procs: RawFd) {
     unsafe { libc::write(procs, b"0".as_ptr().cast(), 1) };
 }
 
-/// `action` is the default one or none.
+/// `action` must be `SIG_DFL` or `SIG_IGN`.
 fn set_sigpipe_action(action: libc::sighandler_t) {
     // SAFETY: neither action installs a handler, so nothing of ours runs on the signal.
     unsafe { libc::signal(libc::SIGPIPE, action) };
 }
 
-/// Gives every signal its default action and blocks none: ignored ones would be inherited.
+/// Resets all signal actions and clears the signal mask. Ignored signals would otherwise survive
+/// exec.
 fn reset_signals() {
     for number in 1..=64 {
-        // SAFETY: the default action is valid for every signal; KILL, STOP and numbers that the
-        // system does not have are refused.
+        // SAFETY: the default action is valid for every signal. The call fails harmlessly for KILL,
+        // STOP and unknown numbers.
         unsafe { libc::signal(number, libc::SIG_DFL) };
     }
-    // SAFETY: zero is a valid set for sigemptyset to fill; the old mask is not asked for.
+    // SAFETY: a zeroed set is valid input for `sigemptyset`, and the pointer for the old mask may
+    // be null.
     unsafe {
         let mut none: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut none);
@@ -351,7 +353,7 @@ mod tests {
         assert!(!text.contains("3\n"), "{text}");
         let (_, ignored) = text.split_once("SigIgn:").unwrap();
         let ignored = ignored.split_whitespace().next().unwrap();
-        // Signals 32 and 33 belong to the C library, which lets nobody change them.
+        // The C library reserves signals 32 and 33 and does not allow changing them.
         let ignored = u64::from_str_radix(ignored, 16).unwrap() & !0x1_8000_0000;
         assert_eq!(ignored, 0, "{text}");
         assert!(text.contains("leads"), "{text}");
@@ -381,7 +383,7 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
 
         if crate::user::id() != 0 {
-            // Not by a macro, whose words are kept back when a test passes.
+            // Bypass `eprintln!`, whose output is captured when a test passes.
             let skipped = b"\nSKIPPED: only root can run a process as another user\n\n";
             return io::stderr().write_all(skipped).unwrap();
         }

@@ -1,13 +1,13 @@
-//! What the terminal on stderr looks like.
+//! The size of the terminal on stderr.
 
-/// Its columns, where stderr is a terminal that tells.
+/// Returns the number of columns, if stderr is a terminal that reports it.
 #[must_use]
 pub fn width() -> Option<u16> {
     let size = rustix::termios::tcgetwinsize(rustix::stdio::stderr()).ok()?;
     Some(size.ws_col).filter(|columns| *columns > 0)
 }
 
-/// Its rows, where stderr is a terminal that tells.
+/// Returns the number of rows, if stderr is a terminal that reports it.
 #[must_use]
 pub fn height() -> Option<u16> {
     let size = rustix::termios::tcgetwinsize(rustix::stdio::stderr()).ok()?;

@@ -1,23 +1,23 @@
-//! What processes take of the machine, as `/proc` tells. Nothing is known elsewhere.
+//! Reads the resource usage of processes from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-/// What the processes below one take together.
+/// The combined resource usage of a process's descendants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResourceUsage {
-    /// CPU time, also of those that have ended.
+    /// CPU time, including that of exited processes.
     pub cpu: Duration,
-    /// Resident memory. What several of them share counts for each.
+    /// Resident memory. Shared pages count once per process.
     pub memory_bytes: u64,
-    /// Files and sockets that they have open; `None` when one of them can't be looked into.
+    /// Open files and sockets; `None` if a process cannot be inspected.
     pub open_files: Option<u64>,
 }
 
-/// What the processes below each of `parents` take, without the parent itself. All processes of the machine
-/// are looked at once. A parent has to wait for whoever loses its own, as shims do, or some are missed.
+/// Returns the usage of each parent's descendants, excluding the parent itself, from one scan of
+/// `/proc`. A parent must be a subreaper, as shims are, or its orphaned descendants are missed.
 #[must_use]
 pub fn descendant_usage(parents: &[u32]) -> Vec<ResourceUsage> {
     let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
@@ -56,13 +56,13 @@ fn sum(
     }
 }
 
-/// The CPU time that this process has used, without its children's.
+/// Returns this process's CPU time, excluding its children.
 #[must_use]
 pub fn own_cpu() -> Option<Duration> {
     Some(ticks_to_duration(UsageStat::read(std::process::id())?.own_ticks))
 }
 
-/// When this process started, as the time since the Unix epoch.
+/// Returns this process's start time since the Unix epoch.
 #[must_use]
 pub fn own_start() -> Option<Duration> {
     let system = fs::read_to_string("/proc/stat").ok()?;
@@ -78,14 +78,14 @@ fn ticks_to_duration(ticks: u64) -> Duration {
     Duration::from_micros(ticks.saturating_mul(1_000_000) / per_second)
 }
 
-/// What `/proc/<pid>/stat` says of a process.
+/// Fields of `/proc/<pid>/stat`.
 struct UsageStat {
     parent: u32,
     /// CPU time.
     own_ticks: u64,
-    /// The same of its children that have ended.
+    /// The CPU time of reaped children.
     reaped_ticks: u64,
-    /// How long after the boot it started.
+    /// The start time since boot.
     start_ticks: u64,
     resident_pages: u64,
 }
@@ -93,11 +93,11 @@ struct UsageStat {
 impl UsageStat {
     fn read(pid: u32) -> Option<Self> {
         let text = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        // The name in parentheses may hold anything, also parentheses and spaces.
+        // The parenthesized name may itself contain parentheses and spaces.
         let after_name = text.iter().rposition(|&byte| byte == b')')? + 1;
         let rest = std::str::from_utf8(&text[after_name..]).ok()?;
         let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-        // By the numbers of proc_pid_stat(5), where the name is the second.
+        // Fields are numbered as in proc_pid_stat(5), where the name is field 2.
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         Some(Self {
             parent: u32::try_from(field(4)?).ok()?,
@@ -112,7 +112,7 @@ impl UsageStat {
 fn open_files(pid: u32) -> Option<u64> {
     match fs::read_dir(format!("/proc/{pid}/fd")) {
         Ok(files) => u64::try_from(files.count()).ok(),
-        // It has ended.
+        // The process has exited.
         Err(error) if error.kind() == ErrorKind::NotFound => Some(0),
         Err(_) => None,
     }
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn counts_descendants_but_not_parent() {
         let busy = "i=0; while [ $i -lt 300000 ]; do i=$((i+1)); done";
-        // One that works and ends, and one below another.
+        // One grandchild uses CPU and exits, and a second keeps running.
         let script = format!("sh -c '{busy}'; sh -c 'exec 7</dev/null; echo; read _'; :");
         let mut child = Command::new("sh")
             .args(["-c", &script])
@@ -144,7 +144,7 @@ mod tests {
         };
         assert!(below_child.cpu > Duration::ZERO, "{below_child:?}");
         assert!(below_child.memory_bytes > 0);
-        // It may have inherited more.
+        // The process may have inherited more descriptors.
         assert!(below_child.open_files >= Some(4), "{below_child:?}");
         assert!(below_me.memory_bytes > below_child.memory_bytes, "{below_me:?}");
         drop(child.stdin.take());

@@ -1,4 +1,4 @@
-//! Users of this machine, and what they may enter.
+//! User lookup and directory permission checks.
 
 use std::ffi::{CStr, CString, OsStr};
 use std::io;
@@ -8,25 +8,25 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::ptr;
 
-/// No entry of a user needs more.
+/// The maximum buffer size for a passwd entry.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// The kernel lets nobody be in more groups.
+/// The kernel's limit on supplementary groups.
 const GROUPS_MAX: usize = 65536;
 
-/// The number of the user in whose name this process acts. Root has 0.
+/// Returns the effective user id.
 #[must_use]
 pub fn id() -> u32 {
     rustix::process::geteuid().as_raw()
 }
 
-/// In whose name a process acts.
+/// The user and group ids of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserCredentials {
-    /// The user's number.
+    /// The user id.
     pub user: u32,
-    /// The number of the group that files it makes belong to.
+    /// The primary group id.
     pub group: u32,
-    /// All groups that it is in.
+    /// All group ids, including the supplementary ones.
     pub groups: Vec<u32>,
 }
 
@@ -34,19 +34,18 @@ pub struct UserCredentials {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SystemUser {
     pub name: String,
-    /// What its processes may do.
     pub credentials: UserCredentials,
     /// The home directory, which need not exist.
     pub home: PathBuf,
-    /// The program that a login starts.
+    /// The login shell.
     pub shell: PathBuf,
 }
 
 impl SystemUser {
-    /// The user of this name, if there is one.
+    /// Looks up a user by name.
     ///
     /// # Errors
-    /// When the machine's list of users can't be read.
+    /// Fails if the user database cannot be read.
     pub fn find(name: &str) -> io::Result<Option<Self>> {
         let Ok(c_name) = CString::new(name) else { return Ok(None) };
         let mut buffer = vec![0; 4096];
@@ -70,12 +69,13 @@ impl SystemUser {
                 libc::ERANGE if buffer.len() < ENTRY_BYTES_MAX => {
                     buffer.resize(buffer.len() * 2, 0)
                 }
-                // What some systems say of a name that they do not know.
+                // Some systems report an unknown name with these errors.
                 libc::ENOENT | libc::ESRCH => return Ok(None),
                 error => return Err(io::Error::from_raw_os_error(error)),
             }
         }
-        // SAFETY: the call above filled the entry in; its texts lie in `buffer`, which lives on.
+        // SAFETY: the call above initialized the entry. Its strings point into `buffer`, which is
+        // still alive.
         let (user, group, home, shell) = unsafe {
             let entry = entry.assume_init();
             (entry.pw_uid, entry.pw_gid, path(entry.pw_dir), path(entry.pw_shell))
@@ -86,8 +86,8 @@ impl SystemUser {
 }
 
 impl UserCredentials {
-    /// The first directory on the way to `path`, itself included, that the user may not enter, as far
-    /// as the permission bits tell.
+    /// Returns the outermost ancestor of `path`, or `path` itself, whose permission bits keep the
+    /// user from entering it.
     #[must_use]
     pub fn first_inaccessible(&self, path: &Path) -> Option<PathBuf> {
         let mut ancestors: Vec<&Path> = path.ancestors().collect();
@@ -98,13 +98,14 @@ impl UserCredentials {
             .map(Path::to_owned)
     }
 
-    /// Whether the user may change what is in a directory, as far as the permission bits tell.
+    /// Returns whether the permission bits let the user modify the directory.
     #[must_use]
     pub fn may_write(&self, directory: &Path) -> bool {
         self.has_permission(directory, 0o3)
     }
 
-    /// What can't be looked at, or has a list of rights of its own, is left to the kernel's judgement.
+    /// Checks the permission bits. If the directory has an ACL or cannot be inspected, returns
+    /// `true` and leaves the decision to the kernel.
     fn has_permission(&self, directory: &Path, bits: u32) -> bool {
         let Ok(metadata) = directory.metadata() else { return true };
         let in_group = metadata.gid() == self.group || self.groups.contains(&metadata.gid());
@@ -119,7 +120,6 @@ impl UserCredentials {
     }
 }
 
-/// Whether more than the permission bits decides who may do what here.
 fn has_acl(path: &Path) -> bool {
     let mut none: [u8; 0] = [];
     ["system.posix_acl_access", "system.nfs4_acl"]
@@ -133,7 +133,7 @@ unsafe fn path(text: *const libc::c_char) -> PathBuf {
     if text.is_null() {
         return PathBuf::new();
     }
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     let text = unsafe { CStr::from_ptr(text) };
     OsStr::from_bytes(text.to_bytes()).into()
 }
@@ -141,8 +141,9 @@ unsafe fn path(text: *const libc::c_char) -> PathBuf {
 fn groups(name: &CStr, group: u32) -> io::Result<Vec<u32>> {
     let mut groups: Vec<u32> = vec![0; 64];
     loop {
-        let mut count = libc::c_int::try_from(groups.len()).expect("bounded below");
-        // SAFETY: the count is the number of places, each of which takes a number of a group.
+        let mut count =
+            libc::c_int::try_from(groups.len()).expect("the length is at most GROUPS_MAX");
+        // SAFETY: `count` is the length of `groups`, whose elements have the size of a group id.
         let fits = unsafe {
             libc::getgrouplist(name.as_ptr(), group, groups.as_mut_ptr().cast(), &raw mut count)
         };
@@ -151,7 +152,7 @@ fn groups(name: &CStr, group: u32) -> io::Result<Vec<u32>> {
             return Ok(groups);
         }
         if groups.len() >= GROUPS_MAX {
-            return Err(io::Error::other("it is in more groups than the system allows"));
+            return Err(io::Error::other("the user is in more groups than the system allows"));
         }
         groups.resize(groups.len() * 2, 0);
     }

@@ -1,11 +1,11 @@
-//! Reaping takes every child of the process, so this test has a process of its own.
+//! Reaping affects every child of the process, so this test has its own binary.
 
 use std::process::{Command, Stdio};
 
 use synod_sys::reap::{ChildExit, ReapOutcome, any};
 
 #[test]
-#[expect(clippy::zombie_processes, reason = "reaping it is what is tested")]
+#[expect(clippy::zombie_processes, reason = "the code under test reaps the child")]
 fn reaps_child_in_any_process_group() {
     use std::os::unix::process::CommandExt;
     assert_eq!(any().unwrap(), ReapOutcome::NoChildren);
