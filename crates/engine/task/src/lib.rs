@@ -1,14 +1,12 @@
 //! Named tasks, cancellation and ordered shutdown.
 //!
-//! All tasks of the product start through [`Tasks`], so that each has a name, a stated reaction to
-//! cancellation and a stated consequence of failure, and so that nobody leaves without being
-//! waited for. [`Tasks`] is a tree: cancelling a node reaches every task below it and nothing
-//! beside it.
+//! All of Synod's tasks are spawned through [`Tasks`], so that each has a name, a cancellation
+//! policy and a failure policy, and is awaited at shutdown. [`Tasks`] is a tree: cancelling a node
+//! cancels its descendants, but not its parent or siblings.
 //!
-//! Futures come from whoever spawns; this crate decides nothing about what they do. It catches
-//! panics, because a panic that nobody awaits would otherwise vanish without a trace. And it notices
-//! a [lasting](TaskKind::lasting) task that is over too early: one that followed, accepted or renewed
-//! something and is gone leaves a process that looks well and does nothing.
+//! The crate catches panics, which would go unnoticed in a detached task. It also detects a
+//! [long-running](TaskKind::long_running) task that exits early. Losing a watch, accept or renewal
+//! loop would leave a process that looks healthy but does nothing.
 
 mod kind;
 mod runtime;

@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 /// copy of the current-thread scheduler's loop, at the calling crate's optimisation level.
 ///
 /// # Panics
-/// If the future panics, or if called from asynchronous code.
+/// Panics if the future panics, or if called from asynchronous code.
 pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
     // Boxed first, because the block below would otherwise reserve space for it twice.
     let future = Box::pin(future);

@@ -17,16 +17,17 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{BoxFuture, OnCancel, OnFailure, TaskKind, TaskLifetime, TaskOutput};
 
-/// A node of the task tree. Clones are the same node.
+/// A node of the task tree. Clones refer to the same node.
 #[derive(Clone, Debug)]
 pub struct Tasks {
     root: Arc<TaskRegistry>,
-    /// The ids from the root to this node; a task belongs to every node whose path begins its own.
+    /// The IDs from the root to this node. A task belongs to every node whose path is a prefix of
+    /// its own.
     path: Arc<[u64]>,
     token: CancellationToken,
 }
 
-/// What all nodes of a tree share.
+/// State shared by all nodes of a tree.
 #[derive(Debug)]
 struct TaskRegistry {
     next_id: AtomicU64,
@@ -44,11 +45,11 @@ struct RunningTask {
     abort: Option<AbortHandle>,
 }
 
-/// Why the node must stop.
+/// A fatal task failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskFailure {
     pub task: &'static str,
-    /// Its error, or the panic's message.
+    /// The error or panic message.
     pub reason: String,
 }
 
@@ -70,7 +71,7 @@ impl Default for Tasks {
 }
 
 impl Tasks {
-    /// The root of a new tree.
+    /// Creates the root of a new tree.
     #[must_use]
     pub fn new() -> Self {
         let root = TaskRegistry {
@@ -82,18 +83,18 @@ impl Tasks {
         Self { root: Arc::new(root), path: Arc::from([]), token: CancellationToken::new() }
     }
 
-    /// A new node below this one. Cancelling it leaves its parent alone.
+    /// Creates a child node. Cancelling it does not affect its parent.
     #[must_use]
     pub fn child(&self) -> Self {
         let path = self.path.iter().copied().chain([self.root.new_id()]).collect();
         Self { root: self.root.clone(), path, token: self.token.child_token() }
     }
 
-    /// Starts `future` as a task of this node. On a cancelled node an
-    /// [`Abort`](OnCancel::Abort) task is dropped unpolled.
+    /// Starts `future` as a task of this node. On a cancelled node an [`Abort`](OnCancel::Abort)
+    /// task is dropped unpolled.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn spawn<F>(&self, kind: TaskKind, future: F)
     where
         F: Future + Send + 'static,
@@ -105,7 +106,7 @@ impl Tasks {
     /// Like [`spawn`](Self::spawn), but the calling crate compiles no code that polls the task.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn spawn_boxed(&self, kind: TaskKind, future: BoxFuture<'static, ()>) {
         self.spawn(kind, future);
     }
@@ -115,7 +116,8 @@ impl Tasks {
         let id = self.root.new_id();
         let running = RunningTask { name: kind.name, path: self.path.clone(), abort: None };
         self.root.running().insert(id, running);
-        // Made here and not in the future, so that a task dropped before its first poll is removed.
+        // Created outside the future, so that a task dropped before its first poll is still
+        // deregistered.
         let registration = TaskRegistration { root: self.root.clone(), id };
         let token = self.token.clone();
         let handle = tokio::spawn(async move {
@@ -144,31 +146,30 @@ impl Tasks {
         self.token.cancelled().await;
     }
 
-    /// Completes with the first failure, anywhere in the tree, of a task that stops the node.
-    /// Cancel safe.
+    /// Waits for the first fatal task failure anywhere in the tree. Cancel safe.
     pub async fn failed(&self) -> TaskFailure {
         let mut failure = self.root.failure.subscribe();
         let failure = failure.wait_for(Option::is_some).await;
-        let failure = failure.expect("self keeps the sender");
-        failure.clone().expect("waited for it to be there")
+        let failure = failure.expect("self owns the sender");
+        failure.clone().expect("wait_for returned a failure")
     }
 
-    /// The names of the running tasks of this node and below, oldest first.
+    /// Returns the names of the running tasks in this subtree, oldest first.
     #[must_use]
     pub fn running(&self) -> Vec<&'static str> {
         self.root.subtree(&self.path).names()
     }
 
-    /// Cancels this node and everything below it, and waits until all its tasks have ended. Those
-    /// that still run after `deadline` are aborted without further waiting, and named.
+    /// Cancels this subtree and waits for its tasks to exit. After `deadline`, aborts the remaining
+    /// tasks without waiting, and returns their names.
     ///
-    /// A task must not shut down a node that it belongs to: it would wait for itself.
+    /// A task must not shut down a node that it belongs to, because it would wait for itself.
     pub async fn shutdown(&self, deadline: Duration) -> AbortedTasks {
         self.cancel();
         let mut task_exited = self.root.task_exited.subscribe();
         let joined = async {
             while !self.root.subtree(&self.path).is_empty() {
-                task_exited.changed().await.expect("self keeps the sender");
+                task_exited.changed().await.expect("self owns the sender");
             }
         };
         if tokio::time::timeout(deadline, joined).await.is_ok() {
@@ -202,7 +203,8 @@ impl TaskRegistry {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// No code that may panic runs under this lock, so poison cannot mean a torn map.
+    /// Locks the task map. Poisoning is harmless, because no code that can panic runs under the
+    /// lock.
     fn running(&self) -> MutexGuard<'_, BTreeMap<u64, RunningTask>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -233,7 +235,7 @@ impl TaskRegistry {
     }
 }
 
-/// Keeps a task in the list of running ones; its future drops it however it ends.
+/// Deregisters a task when its future is dropped.
 struct TaskRegistration {
     root: Arc<TaskRegistry>,
     id: u64,
@@ -258,7 +260,7 @@ impl<F: Future<Output: TaskOutput> + Send> TaskFuture for F {
     }
 }
 
-/// Runs `future` as its kind asks, and returns its failure if it is one.
+/// Runs `future` under the policies of `kind`, and returns its failure message, if any.
 async fn drive(
     kind: TaskKind,
     token: &CancellationToken,
@@ -277,7 +279,7 @@ async fn drive(
     match result {
         Ok(failure) => failure.or_else(|| {
             let is_early = kind.lifetime == TaskLifetime::LongRunning && !token.is_cancelled();
-            is_early.then(|| "ended before its time".to_owned())
+            is_early.then(|| "exited unexpectedly".to_owned())
         }),
         Err(panic) => Some(format!("panicked: {}", panic_message(&*panic))),
     }
@@ -286,7 +288,7 @@ async fn drive(
 async fn catch_panic(
     mut future: Pin<Box<dyn TaskFuture>>,
 ) -> Result<Option<String>, Box<dyn Any + Send>> {
-    // The future is never polled again after a panic, so nobody sees what it left half done.
+    // This is unwind safe, because the future is never polled again after a panic.
     poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll_task(cx))) {
         Ok(Poll::Pending) => Poll::Pending,
         Ok(Poll::Ready(output)) => Poll::Ready(Ok(output)),

@@ -7,7 +7,7 @@ use super::*;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 const KIND: TaskKind = TaskKind::transient("subject");
 
-/// Answers when it is dropped.
+/// Returns a guard, and a receiver that completes when the guard is dropped.
 fn drop_signal() -> (impl Send + 'static, oneshot::Receiver<()>) {
     oneshot::channel::<()>()
 }
@@ -38,7 +38,7 @@ async fn shutdown_waits_for_graceful_tasks() {
     tasks.spawn(KIND.graceful(), async move {
         handle.cancelled().await;
         tokio::task::yield_now().await;
-        done.send("flushed").expect("the test listens");
+        done.send("flushed").expect("the receiver is alive");
     });
     assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
     assert_eq!(was_done.await, Ok("flushed"));
@@ -102,7 +102,7 @@ async fn cancelled_node_never_polls_abort_task() {
     let tasks = Tasks::new();
     tasks.cancel();
     let (started, was_started) = oneshot::channel::<()>();
-    tasks.spawn(KIND, async move { started.send(()).expect("the test listens") });
+    tasks.spawn(KIND, async move { started.send(()).expect("the receiver is alive") });
     assert!(was_started.await.is_err());
 }
 
@@ -111,7 +111,7 @@ async fn early_exit_of_long_running_task_is_fatal() {
     let tasks = Tasks::new();
     tasks.spawn(TaskKind::long_running("follower"), async {});
     let failure = tasks.failed().await;
-    assert_eq!(failure.to_string(), "task follower failed: ended before its time");
+    assert_eq!(failure.to_string(), "task follower failed: exited unexpectedly");
 }
 
 #[tokio::test]
