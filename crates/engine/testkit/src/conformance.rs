@@ -1,11 +1,11 @@
-//! The conformance suite of the port: what every body must do, as cases that any body's tests run.
+//! The conformance suite that every `Store` implementation must pass.
 //!
-//! The core part asserts the promise that services lean on. The part per capability asserts the
-//! behaviour where a body declares it, and the exact refusal where it does not, so that a fallback
-//! written against one body works on all.
+//! The core cases check the guarantees that services rely on. The capability cases check the
+//! behaviour if an implementation declares the capability, and the exact error if it does not, so
+//! that a fallback works with all implementations.
 //!
-//! A case gets a store of its own, fresh and empty, panics when the promise is broken, and never
-//! sleeps: what takes time is waited for on a watch, under a deadline.
+//! Each case gets a new, empty store, and panics on a violation. Cases wait on watches with a
+//! deadline instead of sleeping.
 
 mod capabilities;
 mod fixture;
@@ -23,40 +23,38 @@ use synod_store::{BoxFuture, Store};
 
 use fixture::StoreFixture;
 
-/// The longest a case may take, on a slow machine and under load.
+/// The time limit of a case, long enough for a slow machine under load.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// One claim about a store.
 pub struct ConformanceCase {
-    /// The claim.
     pub name: &'static str,
     check: fn(StoreFixture) -> BoxFuture<'static, ()>,
 }
 
 impl ConformanceCase {
-    /// Checks the claim on a fresh store.
+    /// Runs the case on an empty store.
     ///
     /// # Panics
-    /// When the claim does not hold, naming it.
+    /// Panics if the case fails or times out.
     pub async fn check(&self, store: Arc<dyn Store>) {
         let check = (self.check)(StoreFixture::new(store));
         if tokio::time::timeout(DEADLINE, check).await.is_err() {
-            panic!("{}: not done after {DEADLINE:?}", self.name);
+            panic!("{}: timed out after {DEADLINE:?}", self.name);
         }
     }
 }
 
-/// Checks every case, each on a store of its own.
+/// Runs every case, each on a new store.
 ///
 /// # Panics
-/// When a claim does not hold.
+/// Panics if a case fails.
 pub async fn run<F, S>(mut make_store: F)
 where
     F: FnMut() -> S,
     S: Future<Output = Arc<dyn Store>>,
 {
     for case in cases() {
-        // Tests print this only when they fail: the last name is the broken claim's.
+        // The output is shown only on failure, and its last line then names the failed case.
         println!("conformance: {}", case.name);
         case.check(make_store().await).await;
     }

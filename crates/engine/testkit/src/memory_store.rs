@@ -1,4 +1,4 @@
-//! The port straight over the state machine, in memory.
+//! An in-memory `Store` that calls the state machine directly.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -19,13 +19,13 @@ use synod_sys::clock::unix_time;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Batches that a watch may lie behind its reader. The rest waits in the history.
+/// Batches buffered per watch. The rest stay in the history.
 const WATCH_BATCHES: usize = 4;
 
-/// A store of one process and one run: the state machine under a lock, without log, disk or peers.
-/// Leases run on tokio's clock, so a paused test runtime decides when they expire.
+/// A store without a log, disk or peers: the state machine behind a mutex. Leases use tokio's
+/// clock, so a test with a paused runtime controls their expiry.
 ///
-/// Clones are the same store. It must be used within a tokio runtime.
+/// Clones share their state. The store must be used within a tokio runtime.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStore {
     shared: Arc<MemoryStoreInner>,
@@ -41,9 +41,8 @@ struct MemoryStoreInner {
 #[derive(Debug)]
 struct MemoryStoreState {
     keyspaces: Keyspaces,
-    /// Those of each keyspace, from position 1.
+    /// Each keyspace's records, starting at position 1.
     records: BTreeMap<KeyspaceId, Vec<Arc<StoredRecord>>>,
-    /// When each lease expires, and which grant of its id it is.
     leases: BTreeMap<LeaseId, LeaseTimer>,
 }
 
@@ -56,7 +55,8 @@ struct LeaseTimer {
 
 impl Default for MemoryStoreInner {
     fn default() -> Self {
-        // Nobody of an earlier release is here. The limits stay small, so that tests reach them.
+        // There are no older members, so enable all features. The limits stay small, so that tests
+        // can reach them.
         let config = KeyspacesConfig { feature_level: FEATURE_LEVEL, ..KeyspacesConfig::default() };
         let keyspaces = Keyspaces::new(config);
         let state =
@@ -66,13 +66,13 @@ impl Default for MemoryStoreInner {
 }
 
 impl MemoryStore {
-    /// An empty store with keyspace `synod` at revision 1.
+    /// Creates an empty store with keyspace `synod` at revision 1.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Ends a lease as if its time were over, without waiting for it. Returns whether it lived.
+    /// Expires a lease immediately. Returns whether it existed.
     pub fn expire(&self, lease: LeaseId) -> bool {
         let generation = self.shared.state().leases.get(&lease).map(|timer| timer.generation);
         generation.is_some_and(|generation| self.shared.expire(LeaseExpiry { lease, generation }))
@@ -100,7 +100,7 @@ impl MemoryStoreInner {
         Ok(applied)
     }
 
-    /// Has the lease expire that was granted, if one was.
+    /// Starts the expiry task if `applied` granted a new lease.
     fn schedule_expiry(self: &Arc<Self>, applied: &ApplyEffects) {
         if let (false, CommandOutcome::LeaseGranted(lease)) = (applied.duplicate, &applied.outcome)
         {
@@ -124,7 +124,7 @@ impl MemoryStoreState {
             self.records.entry(record.keyspace).or_default().push(Arc::new(record.clone()));
         }
         match &applied.outcome {
-            // What an earlier entry did may be undone by now.
+            // A retry returns an old outcome, which may have been undone since.
             _ if applied.duplicate => {}
             CommandOutcome::LeaseExpired(ended) => self.leases.retain(|id, _| !ended.contains(id)),
             CommandOutcome::LeaseGranted(lease) => {
@@ -192,7 +192,7 @@ impl MemoryStoreState {
     }
 }
 
-/// The next records, about as many bytes as wanted.
+/// Collects records until they reach `bytes_max`.
 fn page(
     mut next: impl FnMut() -> Option<Arc<StoredRecord>>,
     bytes_max: usize,
@@ -231,7 +231,7 @@ impl Store for MemoryStore {
             let create = Command::CreateKeyspace { name: name.into(), quota_bytes };
             match self.shared.apply(create)?.outcome {
                 CommandOutcome::Keyspace { id, .. } => Ok(id),
-                other => unreachable!("a keyspace command answers a keyspace, not {other:?}"),
+                other => unreachable!("expected a keyspace outcome, got {other:?}"),
             }
         })
     }
@@ -240,7 +240,7 @@ impl Store for MemoryStore {
         Box::pin(async move {
             match self.shared.apply(Command::Txn(txn))?.outcome {
                 CommandOutcome::Txn(response) => Ok(response),
-                other => unreachable!("a transaction answers a transaction, not {other:?}"),
+                other => unreachable!("expected a transaction outcome, got {other:?}"),
             }
         })
     }
@@ -256,7 +256,7 @@ impl Store for MemoryStore {
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>> {
         Box::pin(async move {
             let WatchRequest { keyspace, range, from } = request;
-            // Subscribed before the cursor is made, so that no change falls between the two.
+            // Subscribe before creating the cursor, so that no change is missed.
             let changed = self.shared.changed.subscribe();
             let cursor = self.shared.state().keyspaces.watch(keyspace, range, from)?;
             let start = cursor.next;
@@ -294,7 +294,7 @@ impl Store for MemoryStore {
                 CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl, remaining: ttl })
                 }
-                other => unreachable!("a grant answers a lease, not {other:?}"),
+                other => unreachable!("expected a granted lease, got {other:?}"),
             }
         })
     }
@@ -362,7 +362,7 @@ impl Store for MemoryStore {
     }
 }
 
-/// Moves events from the history to a watch until either end is gone.
+/// Forwards events from the history until the store or the watch is dropped.
 async fn feed(
     store: Weak<MemoryStoreInner>,
     mut cursor: WatchCursor,
@@ -393,7 +393,7 @@ async fn feed(
     }
 }
 
-/// Expires one grant of a lease once its deadline, which renewals move, has passed.
+/// Expires one generation of a lease at its deadline, which renewals extend.
 async fn expire_at_deadline(store: Weak<MemoryStoreInner>, expiry: LeaseExpiry) {
     loop {
         let Some(shared) = store.upgrade() else { return };

@@ -1,4 +1,4 @@
-//! The test stores behave like real ones.
+//! Checks that the test stores behave like real ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ async fn expires_lease_on_demand() {
     let put = Op::Put(Put::new(SYNOD, "key", "value").with_lease(lease));
     store.txn(Txn::new(vec![put])).await.expect("put");
     assert!(store.expire(lease));
-    assert!(!store.expire(lease), "it is gone");
+    assert!(!store.expire(lease), "the lease has already expired");
     let all = RangeRequest::new(SYNOD, KeyRange::all());
     let left = store.range(all, Consistency::Linearizable).await.expect("read");
     assert_eq!(left.count, 0);

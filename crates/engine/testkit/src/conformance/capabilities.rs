@@ -1,4 +1,4 @@
-//! What a body declares: the behaviour where it does, the exact refusal where it does not.
+//! Optional capabilities: each must work if declared, and return `Unsupported` otherwise.
 
 use std::time::Duration;
 
@@ -30,8 +30,8 @@ pub(super) async fn detaching_leases_match_capability(fixture: StoreFixture) {
     let put = Op::Put(Put { lease: attach, ..Put::new(SYNOD, "key", "value") });
     let response = fixture.store.txn(Txn::new(vec![put])).await;
     if fixture.store.capabilities().detaching_leases {
-        response.expect("it is supported");
-        fixture.store.lease_revoke(lease.id).await.expect("it lives");
+        response.expect("detaching leases are supported");
+        fixture.store.lease_revoke(lease.id).await.expect("the lease exists");
         assert_eq!(fixture.value("key").await.as_deref(), Some("value"));
     } else {
         assert!(matches!(response, Err(Error::Unsupported { .. })), "{response:?}");
@@ -49,9 +49,9 @@ pub(super) async fn key_suffixes_match_capability(fixture: StoreFixture) {
     let written = async |key, suffix| {
         let response = fixture.txn(Txn::new(vec![with(key, suffix)])).await;
         let [OpResponse::Put { key, .. }] = response.responses.as_slice() else {
-            panic!("one answer per operation, of its kind: {response:?}");
+            panic!("expected one matching response per operation: {response:?}");
         };
-        assert!(fixture.get(&text(key)).await.is_some(), "the answer names the key");
+        assert!(fixture.get(&text(key)).await.is_some(), "the response contains the generated key");
         (text(key), response.changed[0].1)
     };
     assert_eq!(written("a-", KeySuffix::Counter).await.0, "a-0000000000");
@@ -112,13 +112,17 @@ pub(super) async fn sessions_match_capability(fixture: StoreFixture) {
     assert_eq!(expect_rejected(apply(2, keep()).await), Refusal::KeyNotFound);
     fixture.put("key", "2").await;
     fixture.put("late", "2").await;
-    let again = apply(1, put("key", "1")).await.expect("it was done before");
-    assert_eq!(again, first, "the answer of the first time");
-    assert_eq!(expect_rejected(apply(2, keep()).await), Refusal::KeyNotFound, "refusals last, too");
+    let again = apply(1, put("key", "1")).await.expect("the retry succeeds");
+    assert_eq!(again, first, "a retry returns the original response");
+    assert_eq!(
+        expect_rejected(apply(2, keep()).await),
+        Refusal::KeyNotFound,
+        "a retry returns the original error"
+    );
     assert_eq!(fixture.value("key").await.as_deref(), Some("2"));
     let close =
         fixture.store.apply_once(RequestOrigin::default(), Command::SessionClose { client }).await;
-    assert_eq!(close.expect("it is open"), CommandOutcome::SessionClosed(client));
+    assert_eq!(close.expect("the session is open"), CommandOutcome::SessionClosed(client));
     assert_eq!(
         expect_rejected(apply(3, put("key", "4")).await),
         Refusal::SessionExpired { client }

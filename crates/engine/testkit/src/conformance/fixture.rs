@@ -1,4 +1,4 @@
-//! The store under test, with short words for what cases do again and again.
+//! Helpers shared by the conformance cases.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use synod_store::{
     RangeRequest, RangeResponse, Revision, SYNOD, Store, Txn, TxnResponse, Watch, WatchRequest,
 };
 
-/// How long an event may be under way.
+/// The time to wait for an event.
 const EVENT_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The store under test.
@@ -25,7 +25,7 @@ impl StoreFixture {
     }
 
     pub(super) async fn keyspace(&self, name: &str) -> KeyspaceId {
-        self.store.create_keyspace(name, 0).await.expect("a keyspace can be made")
+        self.store.create_keyspace(name, 0).await.expect("create keyspace")
     }
 
     pub(super) async fn txn(&self, txn: Txn) -> TxnResponse {
@@ -58,7 +58,7 @@ impl StoreFixture {
         self.get(key).await.map(|kv| kv.value.to_text_lossy())
     }
 
-    /// The newest revision of keyspace `synod`.
+    /// Returns the newest revision of keyspace `synod`.
     pub(super) async fn revision(&self) -> Revision {
         self.range(request(KeyRange::key("no such key"))).await.revision
     }
@@ -72,7 +72,7 @@ impl StoreFixture {
 /// A watch, read event by event.
 pub(super) struct WatchEventReader {
     watch: Watch,
-    /// What is left of the newest batch, last event first.
+    /// The unread events of the current batch, in reverse order.
     batch: Vec<Arc<Event>>,
 }
 
@@ -81,12 +81,12 @@ impl WatchEventReader {
         self.watch.start()
     }
 
-    /// The next event, which must come.
+    /// Returns the next event, and panics if the watch fails.
     pub(super) async fn next(&mut self) -> Arc<Event> {
-        self.try_next().await.expect("the watch goes on")
+        self.try_next().await.expect("the watch is open")
     }
 
-    /// The next event, or why the watch ended.
+    /// Returns the next event, or the error that ended the watch.
     pub(super) async fn try_next(&mut self) -> Result<Arc<Event>, Error> {
         loop {
             if let Some(event) = self.batch.pop() {
@@ -101,7 +101,7 @@ impl WatchEventReader {
         }
     }
 
-    /// The next `count` events as `<revision> <key>=<value>` or `<revision> <key> deleted`.
+    /// Returns the next `count` events as `<revision> <key>=<value>` or `<revision> <key> deleted`.
     pub(super) async fn take(&mut self, count: usize) -> Vec<String> {
         let mut taken = Vec::new();
         while taken.len() < count {
@@ -110,10 +110,9 @@ impl WatchEventReader {
         taken
     }
 
-    /// The next whole batch.
     pub(super) async fn next_batch(&mut self) -> Vec<Arc<Event>> {
         let next = tokio::time::timeout(EVENT_DEADLINE, self.watch.next()).await;
-        next.expect("a batch arrives before the deadline").expect("the watch goes on").events
+        next.expect("a batch arrives before the deadline").expect("the watch is open").events
     }
 }
 
@@ -145,16 +144,16 @@ pub(super) fn text(bytes: &Bytes) -> String {
     bytes.to_text_lossy()
 }
 
-/// Why the store refused, which it must have done.
+/// Returns the error with which the store rejected a request. Panics on any other result.
 #[track_caller]
 pub(super) fn expect_rejected<T: Debug>(result: Result<T, Error>) -> Refusal {
     match result {
         Err(Error::Rejected(error)) => error,
-        other => panic!("expected a refusal, got {other:?}"),
+        other => panic!("expected a rejection, got {other:?}"),
     }
 }
 
-/// The revision `count` after `revision`.
+/// Returns `revision + count`.
 pub(super) fn after(revision: Revision, count: u64) -> Revision {
     Revision::new(revision.get() + count)
 }

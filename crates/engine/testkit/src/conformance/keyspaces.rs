@@ -1,4 +1,4 @@
-//! Keyspaces: made once, apart from each other, within their quota.
+//! Keyspace creation, isolation and quotas.
 
 use synod_keyspace::Error as Refusal;
 use synod_store::{
@@ -8,12 +8,13 @@ use synod_store::{
 
 use super::fixture::{StoreFixture, expect_rejected, request};
 
-/// Whether keyspaces can be made. Where not, that is refused, and so is what comes with them.
+/// Returns whether the store can create keyspaces. If not, checks that creation and statistics
+/// return `Unsupported`.
 async fn supports_keyspaces(fixture: &StoreFixture) -> bool {
     if fixture.store.capabilities().keyspaces {
         return true;
     }
-    assert_eq!(fixture.keyspace("synod").await, SYNOD, "the one there is has its name");
+    assert_eq!(fixture.keyspace("synod").await, SYNOD, "the default keyspace is found by name");
     let created = fixture.store.create_keyspace("other", 0).await;
     assert!(matches!(created, Err(Error::Unsupported { .. })), "{created:?}");
     let stats = fixture.store.stats(SYNOD).await;
@@ -95,7 +96,8 @@ pub(super) async fn full_keyspace_rejects_puts_but_not_deletes(fixture: StoreFix
     if !supports_keyspaces(&fixture).await {
         return;
     }
-    let keyspace = fixture.store.create_keyspace("small", QUOTA_BYTES).await.expect("made");
+    let keyspace =
+        fixture.store.create_keyspace("small", QUOTA_BYTES).await.expect("create keyspace");
     let put = |n: usize| Op::Put(Put::new(keyspace, format!("key-{n}"), vec![b'v'; 4 << 10]));
     let mut fitted = 0;
     let rejected = loop {
@@ -105,7 +107,7 @@ pub(super) async fn full_keyspace_rejects_puts_but_not_deletes(fixture: StoreFix
             Err(error) => break expect_rejected::<()>(Err(error)),
         }
     };
-    assert!(fitted > 0, "an empty keyspace has room");
+    assert!(fitted > 0, "an empty keyspace accepts a put");
     let Refusal::QuotaExceeded { keyspace: full, quota, .. } = rejected else {
         panic!("expected QuotaExceeded, got {rejected:?}");
     };

@@ -1,4 +1,4 @@
-//! Leases: granted, renewed, revoked, expired, and what their end does to keys.
+//! Granting, renewing, revoking and expiring leases, and the effects on their keys.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use synod_store::{
 use super::fixture::{StoreFixture, expect_rejected, format_event};
 
 const LONG_TTL: Duration = Duration::from_secs(600);
-/// The shortest time to live there is, for leases that a case waits out.
+/// The minimum TTL, for cases that wait for expiry.
 const SHORT_TTL: Duration = Duration::from_secs(1);
 
 async fn grant(fixture: &StoreFixture, id: u64, ttl: Duration) -> LeaseId {
     let id = LeaseId::new(id);
     let status = fixture.store.lease_grant(Some(id), ttl).await.expect("the id is free");
-    // A body may have a shortest time of its own, as long as a lease gets what was asked for.
+    // An implementation may raise the TTL to its own minimum.
     assert!(status.id == id && status.ttl >= ttl, "{status:?}");
     id
 }
 
-/// What is asked for where a key is to stay: a body that can't do that deletes it, too.
+/// Returns `Detach` if the store supports it, and otherwise `Delete`.
 fn detach_if_supported(fixture: &StoreFixture) -> OnExpiry {
     let is_supported = fixture.store.capabilities().detaching_leases;
     if is_supported { OnExpiry::Detach } else { OnExpiry::Delete }
@@ -139,7 +139,7 @@ pub(super) async fn put_without_lease_detaches_key(fixture: StoreFixture) {
     fixture.put("deleted", "made again").await;
     fixture.store.lease_revoke(old).await.expect("was granted");
     for key in ["cleared", "moved", "deleted"] {
-        assert!(fixture.get(key).await.is_some(), "{key} no longer hangs on the lease");
+        assert!(fixture.get(key).await.is_some(), "{key} is no longer attached to the lease");
     }
     fixture.store.lease_revoke(new).await.expect("was granted");
     assert_eq!(fixture.get("moved").await, None);
@@ -165,8 +165,8 @@ pub(super) async fn expiry_deletes_or_detaches_keys(fixture: StoreFixture) {
 }
 
 pub(super) async fn keep_alive_prevents_expiry(fixture: StoreFixture) {
-    // The kept one has the longer time only so that a slow machine does not lose it between two
-    // renewals; without renewals it would end long before the third lease's event below.
+    // The renewed lease has a longer TTL, so that it survives between renewals on a slow machine.
+    // Without renewals, it would still expire before the third round ends.
     let kept = grant(&fixture, 7, SHORT_TTL * 2).await;
     fixture.write(vec![put("kept", kept, OnExpiry::Delete)]).await;
     let mut events = fixture.watch(KeyRange::all(), None).await;

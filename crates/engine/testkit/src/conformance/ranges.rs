@@ -1,4 +1,4 @@
-//! Ranges: which keys, in which order, of which state, and how much of them.
+//! Range reads: selection, order, revisions and limits.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use synod_store::{
 
 use super::fixture::{StoreFixture, after, expect_rejected, keys, request, text};
 
-/// Puts `a b ba c`, then `ba` and `a` anew; values fall as keys rise.
+/// Writes the keys `a`, `b`, `ba` and `c`, and overwrites `ba` and `a`. The values sort in the
+/// opposite order to the keys.
 async fn put_sample_keys(fixture: &StoreFixture) -> Revision {
     for (key, value) in [("c", "1"), ("b", "3"), ("ba", "0"), ("a", "9"), ("ba", "2")] {
         fixture.put(key, value).await;
@@ -73,7 +74,7 @@ pub(super) async fn sorts_by_target(fixture: StoreFixture) {
         let down = fixture.range(sorted(SortDirection::Descending, None)).await;
         assert_eq!(keys(&down), descending, "{target:?}");
         let first = fixture.range(sorted(SortDirection::Descending, Some(1))).await;
-        assert_eq!(keys(&first), descending[..1], "the limit cuts after sorting");
+        assert_eq!(keys(&first), descending[..1], "the limit applies after sorting");
         assert!(first.more);
     }
     let sort = Some(RangeSort { target: SortTarget::Version, order: SortDirection::Descending });
@@ -117,7 +118,7 @@ pub(super) async fn old_revisions_stay_readable_until_compacted(fixture: StoreFi
     let read = |revision| RangeRequest { revision, ..request(KeyRange::all()) };
     let value_at = async |revision| {
         let response = fixture.range(read(Some(revision))).await;
-        assert_eq!(response.revision, last, "the answer says how new the state is");
+        assert_eq!(response.revision, last, "the response has the newest revision");
         response.kvs.first().map(|kv| text(&kv.value))
     };
     assert_eq!(value_at(first).await.as_deref(), Some("1"));
@@ -135,7 +136,7 @@ pub(super) async fn old_revisions_stay_readable_until_compacted(fixture: StoreFi
     let again = expect_rejected(fixture.store.compact(SYNOD, first).await);
     assert_eq!(again, compacted, "a compaction never goes back");
     assert_eq!(value_at(last).await.as_deref(), Some("3"));
-    assert_eq!(fixture.revision().await, last, "compacting is no change");
+    assert_eq!(fixture.revision().await, last, "compaction does not advance the revision");
 }
 
 pub(super) async fn rejects_future_revision(fixture: StoreFixture) {
@@ -158,7 +159,7 @@ pub(super) async fn reads_report_their_revision(fixture: StoreFixture) {
         for &consistency in &levels {
             let read = fixture.store.range(request(KeyRange::key("key")), consistency).await;
             let read = read.expect("the range can be read");
-            // A lagging member of a larger cluster may answer an older state; it says so.
+            // A lagging member may return an older state, with that state's revision.
             if consistency == Consistency::Serializable && read.revision < written {
                 continue;
             }

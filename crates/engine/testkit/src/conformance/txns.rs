@@ -17,13 +17,13 @@ fn when(range: KeyRange, check: KeyCheck) -> Compare {
     Compare { keyspace: SYNOD, range, check }
 }
 
-/// Whether a compare holds.
+/// Evaluates a compare in the store.
 async fn holds(fixture: &StoreFixture, range: &KeyRange, check: &KeyCheck) -> bool {
     let txn = Txn::default().when(when(range.clone(), check.clone()));
     fixture.txn(txn).await.succeeded
 }
 
-/// A check of each kind by `ordering`, against these operands.
+/// Returns one check of each kind, with this ordering and these operands.
 fn checks(
     ordering: CompareOp,
     revision: u64,
@@ -40,7 +40,7 @@ fn checks(
     ]
 }
 
-/// Whether each ordering holds of a key that is less than, equal to, or greater than the operand.
+/// The result of each ordering for a key that is less than, equal to, or greater than the operand.
 const ORDERINGS: [(CompareOp, [bool; 3]); 4] = [
     (CompareOp::Equal, [false, true, false]),
     (CompareOp::Greater, [false, false, true]),
@@ -116,8 +116,8 @@ pub(super) async fn failed_compare_runs_other_branch(fixture: StoreFixture) {
     assert_eq!(fixture.value("branch").await.as_deref(), Some("otherwise"));
 }
 
-/// As in etcd: all compares decide on the state before the transaction, so that its path is known
-/// before its first write; reads see the writes before them.
+/// As in etcd, all compares see the state before the transaction, so its branches are chosen before
+/// the first write. Reads see the earlier writes.
 pub(super) async fn nested_txn_compares_old_state_and_reads_new(fixture: StoreFixture) {
     let inner = Txn {
         compares: vec![when(KeyRange::key("a"), KeyCheck::Absent)],
@@ -129,15 +129,15 @@ pub(super) async fn nested_txn_compares_old_state_and_reads_new(fixture: StoreFi
     let [OpResponse::Put { .. }, OpResponse::Txn(inner), OpResponse::Range(all)] =
         response.responses.as_slice()
     else {
-        panic!("one answer per operation, of its kind: {response:?}");
+        panic!("expected one matching response per operation: {response:?}");
     };
     assert!(inner.succeeded, "the compare does not see the put before it");
     let [OpResponse::Put { key, .. }, OpResponse::Range(seen)] = inner.responses.as_slice() else {
-        panic!("one answer per operation, of its kind: {inner:?}");
+        panic!("expected one matching response per operation: {inner:?}");
     };
     assert_eq!((text(key).as_str(), seen.count, all.count), ("b", 2, 2));
     let revision = response.changed[0].1;
-    assert!(all.kvs.iter().all(|kv| kv.mod_revision == revision), "one revision for the whole");
+    assert!(all.kvs.iter().all(|kv| kv.mod_revision == revision), "all writes share one revision");
 }
 
 pub(super) async fn rejected_txn_changes_nothing(fixture: StoreFixture) {
@@ -174,7 +174,8 @@ pub(super) async fn rejects_duplicate_key(fixture: StoreFixture) {
 pub(super) async fn rejects_empty_key(fixture: StoreFixture) {
     let before = fixture.revision().await;
     for op in [put("", "value"), delete(KeyRange::key("")), Op::Range(request(KeyRange::key("")))] {
-        // In the branch that would not run, too: the check does not depend on the state.
+        // The branch that would not run is validated too, because validation does not depend on the
+        // state.
         let rejected = fixture.store.txn(Txn { otherwise: vec![op.clone()], ..Txn::default() });
         assert_eq!(expect_rejected(rejected.await), Refusal::EmptyKey, "{op:?}");
         assert_eq!(expect_rejected(fixture.store.txn(Txn::new(vec![op])).await), Refusal::EmptyKey);
@@ -220,7 +221,7 @@ pub(super) async fn returns_previous_versions_on_request(fixture: StoreFixture) 
         OpResponse::Delete { deleted: 1, prev },
     ] = response.responses.as_slice()
     else {
-        panic!("unexpected answers: {response:?}");
+        panic!("unexpected responses: {response:?}");
     };
     assert_eq!((text(&old.value).as_str(), text(&prev[0].value).as_str()), ("1", "2"));
     let silent = fixture.txn(Txn::new(vec![super::fixture::put("a", "5")])).await;
@@ -283,7 +284,7 @@ pub(super) async fn concurrent_writers_lose_no_update(fixture: StoreFixture) {
     assert_eq!(kv.version, WRITERS * INCREMENTS, "exactly one put per increment");
 }
 
-/// Adds one to the counter, by compare and swap, as often as it takes.
+/// Increments the counter with compare-and-swap, retrying on conflict.
 async fn increment(fixture: &StoreFixture) {
     loop {
         let current = fixture.get("counter").await;
@@ -296,7 +297,7 @@ async fn increment(fixture: &StoreFixture) {
         let response = fixture.txn(swap).await;
         assert_eq!(response.succeeded, !response.changed.is_empty());
         if let [(_, revision)] = response.changed.as_slice() {
-            // What the same transaction wrote is readable at once, at its own revision.
+            // The write is immediately readable at its own revision.
             let read = synod_store::RangeRequest {
                 revision: Some(*revision),
                 ..request(KeyRange::key("counter"))

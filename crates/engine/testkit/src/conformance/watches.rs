@@ -1,4 +1,4 @@
-//! Watches: ordered, complete, whole revisions, or an error; never a silent skip.
+//! Watches deliver whole revisions in order, or fail. They never skip events silently.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -128,7 +128,7 @@ pub(super) async fn watch_is_complete_under_concurrent_writes(fixture: StoreFixt
             acknowledged
         });
     }
-    // Registered somewhere in the middle of the writes, whose beginning it must replay.
+    // This watch starts during the writes, and must replay the earlier ones.
     let mut middle = fixture.watch(KeyRange::all(), Some(first)).await;
     let mut acknowledged = Vec::new();
     while let Some(writer) = writers.join_next().await {
@@ -149,7 +149,7 @@ pub(super) async fn watch_rejects_compacted_start(fixture: StoreFixture) {
     let third = fixture.put("key", "3").await;
     fixture.store.compact(SYNOD, second).await.expect("the revision is there");
     let watch = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: Some(first) };
-    // A body may notice at once or with the first batch; it may not stay silent.
+    // An implementation may fail at once or with the first batch, but it must fail.
     let rejected = match fixture.store.watch(watch).await {
         Ok(mut watch) => expect_rejected(watch.next().await),
         Err(error) => expect_rejected::<()>(Err(error)),
@@ -165,7 +165,8 @@ pub(super) async fn compaction_never_skips_events_silently(fixture: StoreFixture
     const PUTS: usize = 2000;
     const WRITERS: usize = 4;
     let first = after(fixture.revision().await, 1);
-    // Never read while the writes go on, so that a body with a short buffer is overtaken.
+    // This watch is not read during the writes, so that compaction overtakes it if its buffer is
+    // small.
     let mut events = fixture.watch(KeyRange::all(), None).await;
     let next = Arc::new(AtomicUsize::new(0));
     let mut writers = JoinSet::new();
