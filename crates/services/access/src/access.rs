@@ -1,4 +1,4 @@
-//! The inputs of a permission check: what a request touches, and who sends it.
+//! The inputs of a permission check: the access that a request needs, and its credentials.
 
 use synod_store::{KeyRange, LeaseId};
 
@@ -17,7 +17,7 @@ pub enum RequiredAccess {
     User(String),
 }
 
-/// How a request uses keys.
+/// One use of keys by a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyAccess {
     Read(KeyRange),

@@ -11,7 +11,7 @@ use crate::token;
 #[derive(Clone, Copy, Debug)]
 pub struct AuthStatus {
     pub is_enabled: bool,
-    /// How often users, roles or `is_enabled` have changed.
+    /// The number of changes to users, roles and `is_enabled`.
     pub change_count: u64,
 }
 

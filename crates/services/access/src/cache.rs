@@ -1,4 +1,4 @@
-//! The state of authorization in memory, kept up to date by a watch.
+//! An in-memory cache of users and roles, updated by a watch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::state::AuthState;
 
 const FOLLOW: TaskKind = TaskKind::long_running("access-cache");
 
-/// How long news of the store may take to get here.
+/// The time to wait for the cache to reach a revision.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct StateCache {
@@ -37,22 +37,21 @@ impl StateCache {
         Ok(cache)
     }
 
-    /// The state as far as it is known here.
+    /// Returns the cached state, which may be stale.
     pub(crate) fn state(&self) -> Arc<AuthState> {
         Arc::clone(&self.state.borrow())
     }
 
-    /// The revision at which rights were last taken from someone, as far as it is known here.
+    /// Returns the cached revision of the last revocation of rights.
     pub(crate) fn last_revocation(&self) -> Revision {
         self.state.borrow().last_revocation
     }
 
-    /// Is told of every change.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<AuthState>> {
         self.state.subscribe()
     }
 
-    /// The state with every change that was acknowledged before, on whichever member.
+    /// Returns a state that includes every change acknowledged so far, on any member.
     pub(crate) async fn newest(&self) -> Result<Arc<AuthState>, AccessError> {
         let mut request = RangeRequest::new(self.keyspace, KeyRange::key("\0"));
         request.count_only = true;
@@ -64,7 +63,7 @@ impl StateCache {
         self.wait_for_revision(newest.revision).await
     }
 
-    /// The state once it has come to `revision`.
+    /// Waits until the cache reaches `revision`, and returns its state.
     pub(crate) async fn wait_for_revision(
         &self,
         revision: Revision,

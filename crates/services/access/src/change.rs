@@ -11,7 +11,7 @@ use crate::state::{AuthState, key};
 /// Derives a change from the newest state. It runs again if a concurrent change wins.
 type ChangeFn<'a> = dyn Fn(&AuthState) -> Result<Option<AuthChange>, AdminError> + Sync + 'a;
 
-/// What is to be written, and whether it takes rights from someone.
+/// A set of writes to users and roles.
 #[derive(Debug, Default)]
 pub(crate) struct AuthChange {
     writes: Vec<RecordWrite>,
@@ -39,14 +39,15 @@ impl AuthChange {
         self
     }
 
-    /// Somebody may no more what they might before: calls under way must be asked again.
+    /// Marks the change as revoking rights, so that in-flight requests are authorized again.
     pub(crate) fn revoking(self) -> Self {
         Self { revokes_rights: true, ..self }
     }
 }
 
 impl AccessControl {
-    /// Makes a change that is decided on the newest state; `None` when there is nothing to do.
+    /// Applies the change that `decide` derives from the newest state. `decide` returns `None` if
+    /// there is nothing to do.
     pub(crate) async fn change(
         &self,
         permit: &Permit,
@@ -58,11 +59,11 @@ impl AccessControl {
             let Some(change) = decide(&state)? else { return Ok(()) };
             let response = self.txn(permit, self.change_txn(&change, state.last_change)).await?;
             if let Some((_, revision)) = response.changed.first() {
-                // Whoever made the change may build on it with the next call.
+                // Wait for the cache, so that the client's next request sees the change.
                 cache.wait_for_revision(*revision).await?;
                 return Ok(());
             }
-            // Somebody else's change came first.
+            // A concurrent change won, so retry.
         }
     }
 

@@ -37,7 +37,7 @@ pub struct AccessOptions {
     pub data: KeyspaceId,
     /// The name of the keyspace that stores users and roles. It is created if it does not exist.
     pub records_keyspace: String,
-    /// How long a token is valid after it was issued or last used.
+    /// The lifetime of a token after it was issued or last used.
     pub token_ttl: Duration,
 }
 
@@ -55,10 +55,10 @@ impl AccessChanges {
 #[derive(Debug)]
 pub struct Permit {
     identity: Option<Arc<UserIdentity>>,
-    /// What was asked for; for those who may not use every key, with the keys in the place of leases.
+    /// The requested access. If `is_limited`, leases are replaced by their attached keys.
     access: RequiredAccess,
     is_limited: bool,
-    /// When rights were last taken from someone, as of the decision.
+    /// The revision of the last revocation of any rights, as of the last check.
     last_revocation: AtomicU64,
 }
 
@@ -93,7 +93,7 @@ impl AccessControl {
         })
     }
 
-    /// Permits a call, or tells why not. What it touches is only asked for when that matters.
+    /// Authorizes a request. `access` is called only while authentication is enabled.
     pub async fn permit(
         &self,
         caller: &dyn Credentials,
@@ -125,7 +125,6 @@ impl AccessControl {
         self.authorize_identity(state, identity, access).await
     }
 
-    /// Permits `access` to somebody who is known.
     async fn authorize_identity(
         &self,
         state: &AuthState,
@@ -138,7 +137,7 @@ impl AccessControl {
         Ok(Permit { is_limited, ..Permit::new(identity, access, state.last_revocation) })
     }
 
-    /// Permits the same person something else, or the same again, on the newest state.
+    /// Authorizes `access` for the holder of `permit`, against the newest state.
     pub async fn reauthorize(
         &self,
         permit: &Permit,
@@ -148,7 +147,7 @@ impl AccessControl {
         self.authorize_identity(&state, permit.identity.clone(), access).await
     }
 
-    /// A token says it, or else the certificate that the client connected with.
+    /// Identifies the caller by its token, or else by its certificate.
     fn identify(
         &self,
         state: &AuthState,
@@ -164,8 +163,8 @@ impl AccessControl {
         }
     }
 
-    /// Puts the keys that a lease holds in its place. A lease may hold keys of other
-    /// keyspaces, too: such a lease stays, and is nobody's to use but root's.
+    /// Replaces each lease with its attached keys. A lease with keys in other keyspaces also stays
+    /// in the list, so that only root may use it.
     async fn resolve_leases(&self, access: RequiredAccess) -> Result<RequiredAccess, AccessError> {
         let RequiredAccess::Keys(keys) = access else { return Ok(access) };
         let mut resolved = Vec::with_capacity(keys.len());
@@ -192,7 +191,7 @@ impl AccessControl {
         Ok(RequiredAccess::Keys(resolved))
     }
 
-    /// Permits again what was permitted before, after rights were taken from someone.
+    /// Checks `permit` again if any rights were revoked since its last check.
     pub fn revalidate(&self, permit: &Permit) -> Result<(), AccessError> {
         if self.cache.last_revocation() != permit.last_revocation() {
             let state = self.cache.state();
@@ -237,17 +236,17 @@ impl AccessControl {
         }
     }
 
-    /// Whether somebody who was permitted one thing may do another.
+    /// Checks whether the holder of `permit` also has `access`.
     pub fn check(&self, permit: &Permit, access: &RequiredAccess) -> Result<(), AccessError> {
         self.cache.state().check(permit.identity.as_deref(), access)
     }
 
-    /// Is told when permits should be confirmed.
+    /// Subscribes to changes, after which permits should be revalidated.
     pub fn subscribe(&self) -> AccessChanges {
         AccessChanges(self.cache.subscribe())
     }
 
-    /// Holds as long as nobody has lost rights since `permit`.
+    /// Returns a compare that holds if no rights were revoked since `permit` was checked.
     pub fn guard(&self, permit: &Permit) -> Compare {
         Compare {
             keyspace: self.cache.keyspace,
@@ -271,7 +270,7 @@ impl Permit {
         }
     }
 
-    /// The keys that may be written, one by one; `None` for those who may write every key.
+    /// Returns the individual keys that the permit allows writing, or `None` if it is unrestricted.
     pub fn writable_keys(&self) -> Option<Vec<Bytes>> {
         let RequiredAccess::Keys(keys) = &self.access else { return None };
         let keys = keys.iter().filter_map(|key| match key {
@@ -281,7 +280,7 @@ impl Permit {
         self.is_limited.then(|| keys.collect())
     }
 
-    /// What someone has who asked for nothing yet.
+    /// Returns a placeholder permit without an identity.
     pub fn none() -> Self {
         Self::new(None, RequiredAccess::Anyone, Revision::ZERO)
     }

@@ -1,14 +1,16 @@
 //! Access control for the store's clients: users, roles, permissions and tokens.
 //!
-//! A front describes what a request touches as an [`RequiredAccess`], and [`AccessControl::permit`] returns a
-//! [`Permit`] or an error. Anything that no rule allows is denied. The crate knows no wire protocol.
+//! A front describes what a request touches as a [`RequiredAccess`], and [`AccessControl::permit`]
+//! returns a [`Permit`] or an error. Anything that no rule allows is denied. The crate knows no
+//! wire protocol.
 //!
 //! Users and roles are records in a separate keyspace that clients cannot see. Every member caches
-//! them and updates the cache with a watch, so a permission check normally does not query the store.
+//! them and updates the cache with a watch, so a permission check normally does not query the
+//! store.
 //!
-//! The cache may be stale. A request is therefore denied only after a check against the newest state,
-//! and every transaction carries the condition that no rights were revoked since its permit was issued.
-//! A transaction cannot use a right that was revoked before it applies, on any member.
+//! The cache may be stale. A request is therefore denied only after a check against the newest
+//! state, and every transaction carries the condition that no rights were revoked since its permit
+//! was issued. A transaction cannot use a right that was revoked before it applies, on any member.
 
 mod access;
 mod authentication;

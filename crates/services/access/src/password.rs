@@ -1,4 +1,4 @@
-//! Checking passwords, slowly once and then at once.
+//! Hashes and verifies passwords.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,12 +10,14 @@ use tokio::sync::Semaphore;
 
 use crate::error::AccessError;
 
-/// Hashing takes a tenth of a second of processor time by design. So only some of the processors
-/// ever do it, and what was right is remembered as a fast hash under a key that never leaves memory.
+/// Limits the cost of password hashing, which by design takes about 100 ms of CPU time.
+///
+/// At most half of the cores hash at once. A verified password is cached as an HMAC, under a key
+/// that never leaves memory.
 pub(crate) struct PasswordHasher {
     semaphore: Arc<Semaphore>,
     cache_key: Sha256Digest,
-    /// By user.
+    /// The HMAC of each user's last verified password.
     verified: Mutex<HashMap<String, Sha256Digest>>,
 }
 
@@ -32,14 +34,14 @@ impl PasswordHasher {
         Ok(hash.map_err(|_| AccessError::Crypto)?.to_string().into())
     }
 
-    /// Whether `password` is the one whose hash is `stored` for this user.
+    /// Returns whether `password` matches the user's `stored` hash.
     pub(crate) async fn verify(
         &self,
         user: &str,
         stored: &Bytes,
         password: &str,
     ) -> Result<bool, AccessError> {
-        // The stored hash is part of it, so that another password is another entry.
+        // Include the stored hash, so that a password change invalidates the cache entry.
         let mac = hmac_sha256(&self.cache_key, &[&stored[..], b"\0", password.as_bytes()].concat());
         let cached = self.verified().get(user).copied();
         if cached.is_some_and(|cached| constant_time_eq(&cached, &mac)) {
@@ -62,7 +64,7 @@ impl PasswordHasher {
     ) -> Result<T, AccessError> {
         let permit =
             Arc::clone(&self.semaphore).acquire_owned().await.map_err(|_| AccessError::Crypto)?;
-        // The slot goes with the work: it can't be cancelled once it has begun.
+        // The task holds the permit, because it cannot be cancelled once started.
         let work = tokio::task::spawn_blocking(move || (work(), permit));
         Ok(work.await.map_err(|_| AccessError::Crypto)?.0)
     }

@@ -1,4 +1,4 @@
-//! Sets of keys that somebody may use.
+//! Sets of key ranges, for permission checks.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,16 +7,14 @@ use synod_store::{Bytes, KeyRange};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RangeEnd {
-    /// Before this key.
     Excluded(Bytes),
-    /// Nowhere.
     Unbounded,
 }
 
-/// A union of ranges, as pieces that do not touch.
+/// A union of key ranges, stored as intervals that neither overlap nor touch.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyRangeSet {
-    /// Ends by starts.
+    /// Maps each interval's start to its end.
     intervals: BTreeMap<Bytes, RangeEnd>,
 }
 
@@ -26,7 +24,7 @@ impl KeyRangeSet {
         if end <= RangeEnd::Excluded(start.clone()) {
             return;
         }
-        // Whatever it touches becomes one piece with it.
+        // Merge all overlapping and adjacent intervals.
         while let Some((from, to)) = self.last_until(&end)
             && *to >= RangeEnd::Excluded(start.clone())
         {
@@ -37,7 +35,7 @@ impl KeyRangeSet {
         self.intervals.insert(start, end);
     }
 
-    /// Whether every key of `range` is in it, also those that do not exist.
+    /// Returns whether the set contains every possible key of `range`.
     pub(crate) fn covers(&self, range: &KeyRange) -> bool {
         let (start, end) = bounds(range);
         let candidates =
@@ -45,7 +43,7 @@ impl KeyRangeSet {
         candidates.last().is_some_and(|(_, to)| RangeEnd::Excluded(start) < *to && end <= *to)
     }
 
-    /// The last piece that starts at `end` or before it.
+    /// Returns the last interval that starts at or before `end`.
     fn last_until(&self, end: &RangeEnd) -> Option<(&Bytes, &RangeEnd)> {
         match end {
             RangeEnd::Excluded(end) => {

@@ -65,7 +65,7 @@ impl AccessControl {
             let change = AuthChange::default();
             let change = match search_permission(&role, &new.key, &new.range_end) {
                 Ok(index) if role.permissions[index] == new => return Ok(None),
-                // It may be less than before.
+                // The new permission may be narrower than the old one.
                 Ok(index) => {
                     role.permissions[index] = new.clone();
                     change.revoking()
@@ -98,7 +98,7 @@ impl AccessControl {
     }
 }
 
-/// Takes a role from some of its users, and deletes it once there are no others.
+/// Revokes a role from one batch of users, and deletes it with the last batch.
 fn deletion_step(state: &AuthState, role: &str) -> AuthChange {
     let mut users =
         state.users.iter().filter(|(_, grants)| grants.user.roles.iter().any(|r| r == role));
@@ -118,7 +118,7 @@ fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a RoleRecord, AdminErr
     state.roles.get(name).ok_or(AdminError::RoleNotFound)
 }
 
-/// Where the permission for this range is among the role's, or would be.
+/// Binary-searches the role's permissions for this range.
 fn search_permission(role: &RoleRecord, key: &[u8], end: &[u8]) -> Result<usize, usize> {
     role.permissions
         .binary_search_by_key(&(key, end), |other| (&other.key[..], &other.range_end[..]))

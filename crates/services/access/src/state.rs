@@ -1,4 +1,4 @@
-//! Users and roles as of a revision, and what they may do: the one place that decides.
+//! Users and roles at one revision, and the authorization rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use crate::error::AccessError;
 use crate::ranges::KeyRangeSet;
 use crate::record::{PermissionKind, RoleRecord, UserRecord};
 
-/// Who has this role, and who has this name, may do everything.
+/// The name of the administrator, and of the role that allows everything.
 pub(crate) const ROOT: &str = "root";
 
-/// Keys of the hidden keyspace. Users and roles are behind theirs.
+/// Keys of the hidden keyspace. `ROLE` and `USER` are prefixes.
 pub(crate) mod key {
     /// Written with every change.
     pub(crate) const CHANGES: &str = "changes";
-    /// There while authentication is on.
+    /// Exists while authentication is enabled.
     pub(crate) const ENABLED: &str = "enabled";
-    /// Written when somebody may no more what they might before.
+    /// Written whenever rights are revoked.
     pub(crate) const REVOCATIONS: &str = "rights";
-    /// What tokens are signed with.
+    /// Holds the secret from which users' token keys are derived.
     pub(crate) const SIGNING_KEY: &str = "tokens";
     pub(crate) const ROLE: &str = "role/";
     pub(crate) const USER: &str = "user/";
@@ -32,28 +32,27 @@ pub(crate) mod key {
 
 type RecordMap = BTreeMap<synod_store::Bytes, Arc<KeyValue>>;
 
-/// Everything that authorization knows.
+/// The decoded contents of the hidden keyspace.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AuthState {
     records: RecordMap,
-    /// It is complete up to here.
+    /// The revision that this state reflects.
     pub(crate) revision: Revision,
     pub(crate) is_enabled: bool,
-    /// The revision at which rights were last taken from someone.
+    /// The revision at which rights were last revoked.
     pub(crate) last_revocation: Revision,
     /// The revision of the last change.
     pub(crate) last_change: Revision,
-    /// How many changes there were.
     pub(crate) change_count: u64,
     pub(crate) users: BTreeMap<String, UserGrants>,
     pub(crate) roles: BTreeMap<String, RoleRecord>,
 }
 
-/// A user, and what all their roles add up to.
+/// A user with the combined permissions of their roles.
 #[derive(Clone, Debug)]
 pub(crate) struct UserGrants {
     pub(crate) user: UserRecord,
-    /// Signs the user's tokens. It is another one when the password is.
+    /// Signs the user's tokens. It changes with the password.
     pub(crate) token_key: Sha256Digest,
     is_root: bool,
     reads: KeyRangeSet,
@@ -63,19 +62,17 @@ pub(crate) struct UserGrants {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UserIdentity {
     pub(crate) name: String,
-    /// What signed the token that said so; `None` for a certificate.
+    /// The key that signed the user's token, or `None` for a certificate.
     pub(crate) token_key: Option<Sha256Digest>,
 }
 
 impl UserIdentity {
-    /// Whom a certificate names.
     pub(crate) fn from_certificate(name: &str) -> Self {
         Self { name: name.into(), token_key: None }
     }
 }
 
 impl AuthState {
-    /// The state that `records` add up to.
     pub(crate) fn new(
         records: impl IntoIterator<Item = Arc<KeyValue>>,
         revision: Revision,
@@ -85,7 +82,7 @@ impl AuthState {
         Self::from_records(by_key, revision)
     }
 
-    /// The state after more events.
+    /// Returns a new state with `events` applied.
     pub(crate) fn with_events(&self, events: &[Arc<Event>], revision: Revision) -> Self {
         let mut records = self.records.clone();
         for event in events {
@@ -118,7 +115,7 @@ impl AuthState {
         }
     }
 
-    /// Whether somebody may do something. What no line of this permits is denied.
+    /// Checks whether `caller` has `access`. Anything not explicitly allowed is denied.
     pub(crate) fn check(
         &self,
         caller: Option<&UserIdentity>,
@@ -143,14 +140,15 @@ impl AuthState {
         if is_permitted { Ok(()) } else { Err(AccessError::PermissionDenied) }
     }
 
-    /// Whether somebody needs no permission for any key.
+    /// Returns whether `caller` has the root role.
     pub(crate) fn is_root(&self, caller: Option<&UserIdentity>) -> bool {
         let grants = caller.and_then(|caller| self.users.get(&caller.name));
         grants.is_some_and(|grants| grants.is_root)
     }
 }
 
-/// The records behind a prefix. One that can't be read gives nobody anything.
+/// Decodes the records under `prefix`, with their names. A corrupt record is skipped, so it grants
+/// nothing.
 fn decode_records<M: Message + Default>(
     records: &RecordMap,
     prefix: &str,
@@ -188,7 +186,7 @@ impl UserGrants {
         match access {
             KeyAccess::Read(range) => self.reads.covers(range),
             KeyAccess::Write(range) => self.writes.covers(range),
-            // These are resolved to keys before. What is left are keys of other keyspaces.
+            // Leases were already resolved to keys. A remaining lease has keys in other keyspaces.
             KeyAccess::ReadAttached(_) | KeyAccess::WriteAttached(_) => false,
         }
     }

@@ -1,8 +1,8 @@
-//! Tokens: JSON Web Tokens (RFC 7519) that every member can check.
+//! JSON Web Tokens (RFC 7519) that every member can verify.
 //!
-//! Each is signed with a key of its user's, which all members derive from one that they share. With
-//! the password the key changes, and old tokens are worth nothing. A token is good for a while after
-//! it was made, and on a member that it is used with, for as long after its last use.
+//! A token is signed with a per-user key, which members derive from a shared secret. The key
+//! changes with the password, which invalidates old tokens. A token is valid for one TTL after it
+//! was issued. On each member, every use extends it by the TTL.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,29 +17,30 @@ use synod_sys::clock::unix_time;
 
 use crate::state::{AuthState, UserIdentity};
 
-/// `{"alg":"HS256","typ":"JWT"}`: no other is read, whatever a token says of itself.
+/// `{"alg":"HS256","typ":"JWT"}`. No other header is accepted, so a token cannot choose its
+/// algorithm.
 const HEADER: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
 
-/// Tokens in use before the old ones are looked for.
+/// The cache size from which expired tokens are evicted.
 const EVICTION_THRESHOLD: usize = 1024;
 
 #[derive(Serialize, Deserialize)]
 struct TokenClaims {
     username: String,
-    /// The end, in seconds since 1970.
+    /// The expiry, in Unix seconds.
     exp: u64,
 }
 
-/// A token for a user whose tokens `key` signs.
+/// Creates a token for `user`, signed with `key`.
 pub(crate) fn issue(user: &str, key: &Sha256Digest, ttl: Duration) -> String {
     let claims = TokenClaims { username: user.into(), exp: (unix_time() + ttl).as_secs() };
-    let claims = serde_json::to_vec(&claims).expect("a name and a number are JSON");
+    let claims = serde_json::to_vec(&claims).expect("claims serialize to JSON");
     let signed = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(claims));
     let signature = URL_SAFE_NO_PAD.encode(hmac_sha256(key, signed.as_bytes()));
     format!("{signed}.{signature}")
 }
 
-/// Who a token speaks for, if it is genuine and good.
+/// Returns a token's identity, if its signature is valid and it has not expired.
 fn verify(token: &str, state: &AuthState) -> Option<UserIdentity> {
     let (signed, signature) = token.rsplit_once('.')?;
     let claims = signed.strip_prefix(HEADER)?.strip_prefix('.')?;
@@ -52,7 +53,7 @@ fn verify(token: &str, state: &AuthState) -> Option<UserIdentity> {
         .then_some(UserIdentity { name: claims.username, token_key: Some(key) })
 }
 
-/// The tokens that were used here lately.
+/// Tokens recently used on this member.
 pub(crate) struct TokenCache {
     pub(crate) ttl: Duration,
     started: Instant,
@@ -61,7 +62,7 @@ pub(crate) struct TokenCache {
 
 struct CachedToken {
     identity: Arc<UserIdentity>,
-    /// Milliseconds after the start.
+    /// Milliseconds since the cache was created.
     last_use: AtomicU64,
 }
 
@@ -70,7 +71,8 @@ impl TokenCache {
         Self { ttl, started: Instant::now(), by_token: RwLock::default() }
     }
 
-    /// Who a token speaks for. Whether that still counts is for the state to say.
+    /// Returns a token's identity, and extends its lifetime. [`AuthState::check`] decides whether
+    /// the identity is still valid.
     pub(crate) fn find(&self, token: &str, state: &AuthState) -> Option<Arc<UserIdentity>> {
         let now = self.now_ms();
         let cache = self.by_token.read().unwrap_or_else(PoisonError::into_inner);

@@ -76,7 +76,7 @@ impl AccessControl {
     ) -> Result<(), AdminError> {
         self.change(permit, &|state| {
             let mut user = find(state, name)?.clone();
-            // The role root needs no record: it may do everything.
+            // The root role is built in, and needs no record.
             if role != ROOT && !state.roles.contains_key(role) {
                 return Err(AdminError::RoleNotFound);
             }
