@@ -1,7 +1,8 @@
-//! Asks services of apps by HTTP, wherever their instances are, and tells what came of it.
+//! An HTTP client for calls to the services of apps.
 //!
-//! Requests go to a service's stable address. So the gateway balances them, and holds them while the only instance is
-//! replaced. What it could not pass on is told apart from what may have been done.
+//! Requests go to a service's stable address, so the gateway balances them and holds them while the
+//! only instance is replaced. The outcome distinguishes requests that reached no instance from
+//! those that may have taken effect.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,89 +14,80 @@ use http::{Method, Request, Uri};
 use synod_http_client::{ClientBody, ConnectionPool, ReadBodyError, SendError, read_body};
 use synod_spec::Listener;
 
-/// How long the gateway may hold a request while no instance takes it. Without this header a call says half its time:
-/// then the gateway tells that nobody was there before the call is given up as one that may have been done.
+/// The time for which the gateway may hold a request while no instance is ready. Defaults to half
+/// of the call's timeout, so that the gateway reports the service as unavailable before the call
+/// times out with an unknown outcome.
 pub const HOLD_MS: HeaderName = HeaderName::from_static("synod-hold-ms");
 
-/// Why the gateway could not pass a request on: then no instance has seen it.
-/// `no_route` comes on an open connection to a service that has just been removed.
+/// The values of `x-synod-cause` that mean that no instance has seen the request. `no_route` occurs
+/// on an open connection to a service that was just removed.
 const UNAVAILABLE_CAUSES: [&[u8]; 4] =
     [b"connect_failed", b"no_endpoints", b"no_route", b"overloaded"];
-/// What is told of an answer.
 const SUMMARY_CHARS_MAX: usize = 200;
-/// How long an unused connection stays open.
+/// The time after which an unused connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where a service's port is reached, whichever instances it has; `None` while it is not known.
+/// Returns the stable address of a service's port in an app, or `None` if it has none yet.
 pub type AddressResolver = Arc<dyn Fn(&str, &Listener) -> Option<SocketAddr> + Send + Sync>;
 
-/// Asks services. Clones share their connections.
+/// Calls services. Clones share a connection pool.
 #[derive(Clone)]
 pub struct ServiceClient {
     pool: ConnectionPool,
     resolver: AddressResolver,
 }
 
-/// What a service is asked.
 #[derive(Clone, Debug)]
 pub struct ServiceRequest {
-    /// The headers, but for the length.
+    /// The headers, without `Content-Length`.
     pub headers: HeaderMap,
     pub body: Bytes,
-    /// How long the answer may take.
+    /// The timeout of the whole call, including the response body.
     pub timeout: Duration,
-    /// How many bytes of the answer are wanted. With more than that its connection ends.
+    /// The size limit of the response body in bytes. A longer body closes the connection.
     pub response_max: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallOutcome {
-    /// No instance is there to answer, and none was asked.
-    Unavailable {
-        /// Who says so, and why.
-        reason: String,
-    },
+    /// The request reached no instance.
+    Unavailable { reason: String },
     Response {
         status: u16,
-        /// How long the service wants to be left alone.
+        /// The delay from the `Retry-After` header.
         retry_after: Option<Duration>,
-        /// Where what it made is, if it says so.
+        /// The `Location` header.
         location: Option<String>,
-        /// What it said.
         body: CallBody,
     },
-    /// The answer did not come.
+    /// The call failed without a response. The request may have taken effect.
     ConnectionFailed { reason: String },
-    /// No answer came in time.
-    TimedOut {
-        /// How long it was waited for.
-        reason: String,
-    },
+    /// No response arrived in time. The request may have taken effect.
+    TimedOut { reason: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallBody {
-    /// The connection ended before it did.
+    /// The connection closed before the end of the body.
     Incomplete,
-    /// It has more bytes than were wanted.
+    /// The body exceeds `response_max`.
     TooLong,
     Complete(Bytes),
 }
 
 impl ServiceClient {
-    /// One that finds services at these addresses.
     #[must_use]
     pub fn new(resolver: AddressResolver) -> Self {
         Self { pool: ConnectionPool::new(IDLE_TIMEOUT), resolver }
     }
 
-    /// Where a service of an app is.
+    /// Returns the stable address of a service's port.
     #[must_use]
     pub fn address(&self, app: &str, to: &Listener) -> Option<SocketAddr> {
         (self.resolver)(app, to)
     }
 
-    /// Posts to the path of a service that is at `address`.
+    /// Sends a POST request to the path of `to` at `address`.
     pub async fn post(
         &self,
         address: Option<SocketAddr>,
@@ -116,7 +108,7 @@ impl ServiceClient {
         };
         let response = self.send(request, to, response_max);
         tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
-            let reason = format!("no answer within {}", humantime::format_duration(timeout));
+            let reason = format!("no response within {}", humantime::format_duration(timeout));
             CallOutcome::TimedOut { reason }
         })
     }
@@ -129,7 +121,7 @@ impl ServiceClient {
     ) -> CallOutcome {
         let response = match self.pool.send(request).await {
             Ok(response) => response,
-            // The gateway, which comes back.
+            // The gateway is temporarily unreachable.
             Err(SendError::NotSent { reason }) => return CallOutcome::Unavailable { reason },
             Err(SendError::MaybeSent { reason }) => {
                 return CallOutcome::ConnectionFailed { reason };
@@ -141,7 +133,7 @@ impl ServiceClient {
         let retry_after = retry_after(response.headers(), SystemTime::now());
         let location = response.headers().get(LOCATION);
         let location = location.map(|to| String::from_utf8_lossy(to.as_bytes()).into_owned());
-        // Read whole, so that the connection serves the next request.
+        // Read the whole body, so that the connection can be reused.
         let body = match read_body(response.into_body(), response_max).await {
             Ok(body) => CallBody::Complete(body),
             Err(ReadBodyError::TooLong) => CallBody::TooLong,
@@ -157,7 +149,7 @@ impl ServiceClient {
 }
 
 impl CallBody {
-    /// The bytes, if they are known.
+    /// Returns the body, or an empty slice if it is incomplete or too long.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match self {
@@ -166,14 +158,14 @@ impl CallBody {
         }
     }
 
-    /// What it says about an answer of this status, for people.
+    /// Summarizes the body for users, with a hint if `status` suggests a missing route.
     #[must_use]
     pub fn summary(&self, status: u16, to: &Listener) -> String {
         let text = summarize(self.bytes());
         if !matches!(status, 404 | 405 | 501) {
             return text;
         }
-        format!("does {} take POST {}? {text}", to.service, to.path).trim_end().to_owned()
+        format!("does {} accept POST {}? {text}", to.service, to.path).trim_end().to_owned()
     }
 }
 
@@ -187,15 +179,15 @@ fn build_request(
     let mut request = Request::new(ClientBody::Full(body));
     (*request.method_mut(), *request.uri_mut()) = (Method::POST, uri);
     *request.headers_mut() = headers;
-    // Also of nothing: small servers read as much as this says.
+    // Set the length even for an empty body, because simple servers rely on it.
     request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(len));
     let hold_ms = u64::try_from(timeout.as_millis() / 2).unwrap_or(u64::MAX);
     request.headers_mut().entry(HOLD_MS).or_insert_with(|| hold_ms.into());
     Ok(request)
 }
 
-/// What an answer says: the detail of a problem document, RFC 9457, the title of a page, or the beginning of anything
-/// else.
+/// Returns the `detail` of a problem document (RFC 9457), the title of an HTML page, or else the
+/// start of the body.
 fn summarize(body: &[u8]) -> String {
     let problem = serde_json::from_slice::<serde_json::Value>(body).ok();
     let detail = problem.as_ref().and_then(|problem| problem["detail"].as_str());
@@ -205,7 +197,7 @@ fn summarize(body: &[u8]) -> String {
     words.join(" ").chars().take(SUMMARY_CHARS_MAX).collect()
 }
 
-/// Seconds or a date, RFC 9110 §10.2.3.
+/// Parses `Retry-After`, which holds seconds or a date (RFC 9110 §10.2.3).
 fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if let Ok(seconds) = text.parse() {
