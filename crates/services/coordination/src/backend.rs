@@ -1,4 +1,4 @@
-//! What a queue needs from the front that uses it.
+//! The interface that a front implements to use queues.
 
 use synod_store::{
     BoxFuture, Error as StoreError, KeyRange, KeyspaceId, RangeRequest, RangeResponse, Revision,

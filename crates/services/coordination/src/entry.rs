@@ -36,19 +36,19 @@ pub struct QueueEntry<'a, B: QueueBackend> {
     /// All keys of the queue.
     queue: KeyRange,
     pub key: Bytes,
-    /// The revision that made the key. Who was earlier has a lower one.
+    /// The key's create revision, which determines its position in the queue.
     pub created: Revision,
-    /// The revision at which this call took the place.
+    /// The revision at which this request wrote the key.
     claimed: Revision,
     pub lease: LeaseId,
-    /// The revision at which it was seen to be the first.
+    /// The revision of the join, if the entry was already first then.
     first_at: Option<Revision>,
-    /// Whether the key goes when this does.
+    /// Whether dropping the entry deletes its key.
     delete_on_drop: bool,
 }
 
 impl<'a, B: QueueBackend> QueueEntry<'a, B> {
-    /// Joins the queue `name`, or takes over the place that the lease has in it.
+    /// Joins the queue `name`, or takes over the lease's existing entry.
     pub async fn join(
         backend: &'a B,
         name: &[u8],
@@ -66,7 +66,7 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
         }
     }
 
-    /// `None` when the place that the lease had was given up meanwhile.
+    /// Returns `None` if the lease's existing entry was deleted concurrently.
     async fn try_join(
         backend: &'a B,
         name: &[u8],
@@ -104,10 +104,11 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
         Ok(Some(Self { backend, queue, key, created, claimed, lease, first_at, delete_on_drop }))
     }
 
-    /// Waits until this entry is the first, and returns a revision at which it was. Fails as soon as
-    /// its key is deleted.
+    /// Waits until this entry is the first, and returns a revision at which it was. Fails as soon
+    /// as its key is deleted.
     ///
-    /// Cancel safety: the place is given up, unless it was the first when this call came to it.
+    /// Cancel safety: dropping the entry before this returns deletes the key, unless the lease
+    /// already held the lock before this request.
     pub async fn wait(&mut self) -> Result<Revision, QueueError<B::Error>> {
         let revision = match self.first_at {
             Some(revision) => revision,
@@ -120,7 +121,8 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
     async fn wait_for_predecessors(&self) -> Result<Revision, QueueError<B::Error>> {
         loop {
             let predecessor = self.predecessor().await?;
-            // Read after the others: whoever is still there when they are gone, is the first.
+            // Read the own key second. If it still exists after all predecessors are gone, it is
+            // first.
             let own_key = KeyRange::Key(self.key.clone());
             let request = RangeRequest::new(self.backend.keyspace(), own_key.clone());
             let found = self.backend.read(request).await?;
@@ -136,7 +138,7 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
         }
     }
 
-    /// The last one that was earlier.
+    /// Reads the entry directly ahead of this one.
     async fn predecessor(&self) -> Result<RangeResponse, B::Error> {
         let (keyspace, earlier) = (self.backend.keyspace(), Revision::new(self.created.get() - 1));
         let mut request =
@@ -147,7 +149,8 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
 }
 
 impl<B: QueueBackend> Drop for QueueEntry<'_, B> {
-    /// A client that has gone leaves its place to the next one, and not only when its lease ends.
+    /// Removes a cancelled waiter's key, so that the next client need not wait for the lease to
+    /// expire.
     fn drop(&mut self) {
         if self.delete_on_drop {
             let (backend, key, claimed) = (self.backend.clone(), self.key.clone(), self.claimed);
@@ -158,8 +161,8 @@ impl<B: QueueBackend> Drop for QueueEntry<'_, B> {
     }
 }
 
-/// Writes the key of a place that the caller's lease has already, and returns the revision, unless the place
-/// is gone.
+/// Rewrites the lease's existing entry. Returns the revision of the write, or `None` if the entry
+/// no longer exists.
 async fn take_over<B: QueueBackend>(
     backend: &B,
     key: Bytes,
@@ -169,15 +172,15 @@ async fn take_over<B: QueueBackend>(
 ) -> Result<Option<Revision>, B::Error> {
     let txn = Txn::new(vec![put]).when(created_at(backend.keyspace(), key.clone(), created));
     let response = match is_first {
-        // The client may have what it asks for, and must not lose it by not waiting for the answer.
+        // The client may already hold the lock, and must not lose it if this request is cancelled.
         true => backend.write(txn).await?,
         false => PendingJoin::new(backend, key, txn).await?,
     };
     Ok(response.changed.first().map(|(_, claimed)| *claimed))
 }
 
-/// A transaction that takes a place. It may be done although nobody waits for its answer any more: then
-/// it is followed to its end, and the place that it took is given up.
+/// An in-flight transaction that claims an entry. It may still commit after being dropped, so a
+/// background task then awaits it and removes the entry.
 struct PendingJoin<'a, B: QueueBackend> {
     backend: &'a B,
     key: Bytes,
@@ -195,7 +198,7 @@ impl<B: QueueBackend> Future for PendingJoin<'_, B> {
     type Output = Result<TxnResponse, B::Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let txn = self.txn.as_mut().expect("it has not answered yet");
+        let txn = self.txn.as_mut().expect("polled after completion");
         let response = ready!(txn.as_mut().poll(context));
         self.txn = None;
         Poll::Ready(response)
@@ -216,14 +219,14 @@ impl<B: QueueBackend> Drop for PendingJoin<'_, B> {
     }
 }
 
-/// Frees a place for whom nobody waits any more, unless another call has taken it over since. It takes no
-/// right: the place was the caller's.
+/// Deletes an abandoned entry, unless another request has taken it over. This needs no permission
+/// check, because the entry was the caller's.
 async fn remove_abandoned(backend: &impl QueueBackend, key: Bytes, claimed: Revision) {
     let (keyspace, range) = (backend.keyspace(), KeyRange::Key(key));
     let delete = Op::Delete(DeleteRange::new(keyspace, range.clone()));
     let check = KeyCheck::ModRevision(CompareOp::Equal, claimed);
     let txn = Txn::new(vec![delete]).when(Compare { keyspace, range, check });
     if let Err(error) = backend.store().txn(txn).await {
-        tracing::debug!(%error, "a place in a queue is kept until its lease ends");
+        tracing::debug!(%error, "failed to remove a queue entry; it stays until its lease expires");
     }
 }

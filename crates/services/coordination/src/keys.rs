@@ -14,13 +14,13 @@ pub(crate) fn entry_key(name: &[u8], lease: LeaseId) -> Bytes {
     [name, format!("/{:x}", lease.get()).as_bytes()].concat().into()
 }
 
-/// Whether a key is still the one that was created then.
+/// Returns a compare that holds if `key` still has the create revision `created`.
 pub(crate) fn created_at(keyspace: KeyspaceId, key: Bytes, created: Revision) -> Compare {
     let check = KeyCheck::CreateRevision(CompareOp::Equal, created);
     Compare { keyspace, range: KeyRange::Key(key), check }
 }
 
-/// The first key of a range in the order of creation.
+/// Returns a request for the oldest or newest key of a range, depending on `order`.
 pub(crate) fn first_by_creation(
     keyspace: KeyspaceId,
     range: KeyRange,
