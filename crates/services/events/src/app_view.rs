@@ -7,19 +7,19 @@ use synod_spec::{App, Subscription};
 
 use crate::consumers::Consumers;
 
-/// What is delivered, and who takes it.
+/// An app as its dispatcher sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DispatchView {
     /// The app, with the subscriptions that are served.
     pub(crate) app: Arc<App>,
-    /// By service.
+    /// The consumers, by service.
     pub(crate) consumers: BTreeMap<String, Consumers>,
-    /// The ids of all instances that have not ended.
+    /// The ids of all instances that have not exited.
     pub(crate) live_instances: Arc<BTreeSet<String>>,
 }
 
 impl DispatchView {
-    /// Who takes the events of a subscription. Nobody is known to for one that is pulled, or fills a directory.
+    /// Returns the instances that consume a subscription. Empty for pull and rebuild subscriptions.
     pub(crate) fn consumers_of(&self, spec: &Subscription) -> Consumers {
         let consumers = spec.to.as_ref().and_then(|to| self.consumers.get(&to.service));
         consumers.cloned().unwrap_or_default()

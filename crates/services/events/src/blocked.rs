@@ -8,7 +8,7 @@ use synod_store::Position;
 
 use crate::DeliveryFailure;
 
-/// Why a subscription, or one of its keys, makes no progress.
+/// The reason why a subscription, or one of its keys, makes no progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Blocked"))]
@@ -18,10 +18,10 @@ pub struct BlockedStatus {
     /// The oldest event that is failing or holds its key. A skip applies to this event by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<u64>,
-    /// When that event first failed, in milliseconds since the Unix epoch.
+    /// The time of that event's first failure, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// A description for people.
+    /// A human-readable description.
     pub reason: String,
 }
 
@@ -39,7 +39,7 @@ pub enum BlockCause {
 }
 
 impl BlockedStatus {
-    /// `waits` is the reason why pending events cannot be sent, if there is one.
+    /// Returns `None` if nothing is blocked. `wait_reason` is set if pending events cannot be sent.
     pub(crate) fn detect<'a>(
         checkpoint: &Checkpoint,
         wait_reason: Option<&str>,
@@ -74,7 +74,7 @@ impl BlockedStatus {
         Some(Self { cause, position, since_ms: oldest.and_then(|(_, open)| open.since_ms), reason })
     }
 
-    /// How to unblock the subscription `name`, if an event blocks it.
+    /// Returns a hint on how to unblock the subscription `name`, if an event blocks it.
     #[must_use]
     pub fn remedy(&self, name: &str) -> Option<String> {
         let position = self.position?;

@@ -1,17 +1,16 @@
-//! Who takes the events of a service.
+//! The instances that consume a service's events.
 
 use std::sync::Arc;
 
 use synod_jobs::{InstanceReport, ServiceStatus};
 use synod_placement::Phase;
 
-/// Who takes the events of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Consumers {
-    /// The highest serial of an instance that is ready, but for those that follow one which ended by itself: an event
-    /// that ends its service must not do so again at once.
+    /// The highest serial of a ready instance. Restarts after a crash do not count, so that an
+    /// event that crashes its service is not retried at once.
     pub(crate) newest_serial: u64,
-    /// The ids of those that run.
+    /// The ids of the running instances.
     pub(crate) running: Arc<[String]>,
 }
 
@@ -31,7 +30,8 @@ impl Consumers {
     }
 }
 
-/// The id of an instance that has not ended, be it yet to start.
+/// Returns the id of an instance unless it has exited. An instance that has yet to start counts as
+/// live.
 pub(crate) fn live_instance_id(report: &InstanceReport) -> Option<String> {
     let has_exited = report.status.as_ref().is_some_and(|status| status.phase == Phase::Exited);
     (!has_exited).then(|| report.instance.id.clone())

@@ -1,4 +1,4 @@
-//! Events that wait for their time, for those who want to see or cancel them.
+//! Lists, finds and cancels delayed events.
 
 use std::sync::Arc;
 
@@ -9,24 +9,24 @@ use synod_store::{
 
 use crate::timers::{TIMER_INDEX_PREFIX, TIMERS_PREFIX, event_json, timer_index_key};
 
-/// Events may have 4 MiB, so only a few are read at once.
+/// An event can be 4 MiB, so only a few are read at once.
 const READ_BATCH_LEN: usize = 16;
-/// An answer ends when it has so many bytes.
+/// A page ends once it reaches this size.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Some of the events that wait.
+/// A page of delayed events.
 #[derive(Debug, Default)]
 pub struct DelayedPage {
-    /// Each as JSON, the next one first.
+    /// The events as JSON, earliest first.
     pub events: Vec<Bytes>,
-    /// Where to go on, when there may be more.
+    /// The cursor of the next page, if there may be one.
     pub next: Option<Bytes>,
 }
 
-/// The events that wait, at most `limit`, from the beginning or from where an earlier answer ended.
+/// Lists up to `limit` delayed events, starting after the cursor `after`.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub async fn list_delayed(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -51,23 +51,23 @@ pub async fn list_delayed(
     Ok(result)
 }
 
-/// The write that notes for when an event is kept: each name has one that is to come.
+/// Returns the write that indexes a timer by source and id. Each such pair has at most one timer.
 #[must_use]
 pub fn timer_index_put(timer: &Put) -> Put {
     Put::new(timer.keyspace, timer_index_key(&timer.key), timer.key.to_vec())
 }
 
-/// Needs that no event is to come with this source, a zero byte and this id.
+/// Returns the condition that no timer has this name, which is the source, a zero byte and the id.
 #[must_use]
 pub fn timer_is_absent(keyspace: KeyspaceId, name: &[u8]) -> Compare {
     let range = KeyRange::Key([TIMER_INDEX_PREFIX.as_bytes(), name].concat().into());
     Compare { keyspace, range, check: KeyCheck::Absent }
 }
 
-/// The event with this source and id that is to come, with its key.
+/// Returns the timer of the delayed event with this source and id.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub async fn find_delayed(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -85,10 +85,10 @@ pub async fn find_delayed(
     }
 }
 
-/// Sees to it that the event with this source and id does not come. Answers whether it was still to come.
+/// Cancels the delayed event with this source and id. Returns whether it was still pending.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub async fn cancel_delayed(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -96,17 +96,17 @@ pub async fn cancel_delayed(
     id: &str,
 ) -> Result<bool, Error> {
     let Some(timer) = find_delayed(store, keyspace, source, id).await? else { return Ok(false) };
-    // It may be published just now, and then it is not there.
+    // The timer may fire concurrently, in which case nothing is deleted.
     let keys = [timer.key.clone(), timer_index_key(&timer.key).into()];
     let deletes = keys.map(|key| Op::Delete(DeleteRange::new(keyspace, KeyRange::Key(key))));
     let response = store.txn(Txn::new(deletes.into())).await?;
     Ok(matches!(response.responses[..], [OpResponse::Delete { deleted: 1, .. }, _]))
 }
 
-/// The keys behind a place.
+/// Returns the range of timer keys after `cursor`.
 fn range_after(cursor: &[u8]) -> KeyRange {
     let KeyRange::Span(first, end) = KeyRange::prefix(TIMERS_PREFIX) else {
-        unreachable!("there are keys behind those of timers")
+        unreachable!("the timer prefix has an upper bound")
     };
     let after = || [TIMERS_PREFIX.as_bytes(), cursor, &[0]].concat().into();
     KeyRange::Span(if cursor.is_empty() { first } else { after() }, end)

@@ -1,8 +1,8 @@
-//! Delivers the events of one app to those who subscribed to them.
+//! Delivers the events of one app to its subscribers.
 //!
-//! One task has all subscriptions of the app. Those that have come equally far share one read of the store, so at
-//! the end of the events, where most are, a new event is read once. What a subscription gets next is decided by
-//! `core/delivery`.
+//! One task serves all subscriptions of the app. Subscriptions at the same position share a read,
+//! so a new event is read only once for all that have caught up. `core/delivery` decides what each
+//! subscription sends next.
 
 mod checkpoint_writer;
 mod context;
@@ -33,16 +33,14 @@ use crate::app_view::DispatchView;
 use crate::storage::{CHECKPOINTS_PREFIX, decode_checkpoint};
 use subscription::SubscriptionState;
 
-/// How long the end waits for services that have an event.
+/// The time that shutdown waits for events in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
-/// From one look to the next meanwhile.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The clock may be set meanwhile.
+/// Limits each sleep, because the wall clock may be adjusted meanwhile.
 const SLEEP_MAX_MS: u64 = 60_000;
 /// A smaller difference between the wall clock and elapsed time is not a jump.
 const JUMP_MIN_MS: u64 = 1000;
 
-/// What others want of the task.
 #[derive(Debug)]
 pub(crate) enum DispatcherRequest {
     Ack(AckRequest),
@@ -50,7 +48,7 @@ pub(crate) enum DispatcherRequest {
     Status(tokio::sync::oneshot::Sender<Vec<LiveStatus>>),
 }
 
-/// The task of one app.
+/// The delivery task of one app.
 pub(crate) struct Dispatcher {
     context: DispatchContext,
     subscriptions: BTreeMap<Arc<str>, SubscriptionState>,
@@ -78,8 +76,8 @@ impl Dispatcher {
         now_ms
     }
 
-    /// Delivers until `end` completes, and then until what is on its way has arrived. `end` says whether services go on
-    /// with what they have.
+    /// Delivers until `shutdown` completes, then drains. `shutdown` yields whether the services
+    /// keep running, in which case their leases are saved.
     pub(crate) async fn run(
         mut self,
         mut views: watch::Receiver<Arc<DispatchView>>,
@@ -93,7 +91,7 @@ impl Dispatcher {
         self.context.apply_manifest(&view.app);
         let now_ms = Arc::clone(&self.context.now_ms);
         tokio::pin!(shutdown);
-        // Who asks before waits until it is known where each subscription is.
+        // Requests wait until the checkpoints are loaded.
         let mut checkpoints_loaded = false;
         let keep_leases = loop {
             let wakeup_ms = self.tick();
@@ -120,7 +118,7 @@ impl Dispatcher {
         self.drain(keep_leases).await;
     }
 
-    /// Does what is due. Returns when something will be.
+    /// Runs the work that is due and returns the next wakeup time.
     fn tick(&mut self) -> Option<u64> {
         let now_ms = self.now_ms();
         self.subscriptions.retain(|_, state| !state.is_retired() || state.is_busy());
@@ -154,14 +152,14 @@ impl Dispatcher {
                     self.stored.insert(name.to_owned(), stored);
                 }
                 (EventKind::Put, Err(error)) => {
-                    tracing::error!(%error, "a subscription is not served until it can be read");
+                    tracing::error!(%error, "failed to decode checkpoint; the subscription is not served");
                     self.stored.remove(name);
                 }
             }
         }
     }
 
-    /// Gives each subscription its line.
+    /// Creates, updates and retires subscriptions to match `view`.
     fn reconcile(&mut self, view: &DispatchView) {
         let desired = &view.app.subscriptions;
         let removed =
@@ -180,7 +178,6 @@ impl Dispatcher {
         }
     }
 
-    /// The line of a subscription that is served.
     fn active_subscription(&mut self, name: &str) -> Option<&mut SubscriptionState> {
         self.subscriptions.get_mut(name).filter(|state| !state.is_retired())
     }
@@ -193,7 +190,7 @@ impl Dispatcher {
                     state.on_push_result(now_ms, sent, &reply, &mut self.context);
                 }
             }
-            // The news of the store bring their checkpoints.
+            // The new checkpoints arrive through the watch.
             IoCompletion::CheckpointsInitialized => {}
             IoCompletion::PullServed { name, removed, excess } => {
                 if let Some(state) = self.subscriptions.get_mut(&*name) {
@@ -233,7 +230,7 @@ impl Dispatcher {
         }
     }
 
-    /// Sends nothing new, waits a little for what is on its way, and stores how far it came.
+    /// Stops sending, waits briefly for events in flight, and saves the checkpoints.
     async fn drain(mut self, keep_leases: bool) {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         self.subscriptions.values_mut().for_each(|state| state.stop(keep_leases));
@@ -248,7 +245,7 @@ impl Dispatcher {
             if deadline <= Instant::now() {
                 return;
             }
-            // The store may be waiting for news, which end with this.
+            // The only pending work may be a long poll of the store, which is dropped on return.
             if let Ok(Some(completion)) =
                 timeout(DRAIN_POLL_INTERVAL, self.context.pending.next()).await
             {
@@ -258,7 +255,7 @@ impl Dispatcher {
     }
 }
 
-/// Waits until it is time, or for ever.
+/// Sleeps until `wakeup_ms`, but at most a minute. Never returns for `None`.
 pub async fn sleep_until(wakeup_ms: Option<u64>, now_ms: &UnixClock) {
     let Some(wakeup_ms) = wakeup_ms else { return std::future::pending().await };
     let remaining_ms = wakeup_ms.saturating_sub(now_ms()).min(SLEEP_MAX_MS);

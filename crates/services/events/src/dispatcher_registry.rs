@@ -9,10 +9,11 @@ use tokio::time::timeout;
 
 use crate::dispatcher::DispatcherRequest;
 
-/// How long somebody waits for an app that was applied a moment ago.
+/// The time to wait for the dispatcher of an app that was just applied.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Who delivers the events of each app, for those who ask about it. None before somebody delivers here.
+/// The request channel of each app's dispatcher. Holds `None` until delivery is enabled in this
+/// process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DispatcherRegistry(Arc<watch::Sender<Option<SendersByApp>>>);
 
@@ -28,7 +29,7 @@ impl DispatcherRegistry {
         found.as_ref()?.get(app).cloned()
     }
 
-    /// The same, without waiting for one to appear.
+    /// Returns the app's channel without waiting for its dispatcher to start.
     pub(crate) fn get(&self, app: &str) -> Option<mpsc::Sender<DispatcherRequest>> {
         self.0.borrow().as_ref()?.get(app).cloned()
     }

@@ -1,4 +1,4 @@
-//! An event as CloudEvents 1.0 describes it, whichever way it comes and goes.
+//! CloudEvents 1.0 events and their encodings.
 //!
 //! | form | read | written |
 //! |---|---|---|
@@ -7,7 +7,7 @@
 //! | HTTP headers and a body (*binary*) | [`CloudEvent::from_headers`] | [`CloudEvent::headers`], [`CloudEvent::body`] |
 //! | a record of the store | [`CloudEvent::from_record`], [`write_record_json`] | [`CloudEvent::to_record`] |
 //!
-//! [`EventMessage::parse`] takes any of the first three from an HTTP request.
+//! [`EventMessage::parse`] accepts any of the first three from an HTTP request.
 
 mod attribute;
 mod canonical;
@@ -36,28 +36,28 @@ use check::{check_name, check_size, check_value};
 /// Attributes that every event has.
 const REQUIRED: [&str; 3] = ["id", "source", "type"];
 
-/// An event: attributes, which say what it is about, and data. Made only with what the specification allows.
+/// A valid CloudEvent: attributes and data.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CloudEvent {
-    /// All but `specversion`, in the order in which they came. Each name is there once.
+    /// All attributes except `specversion`, in their original order. Names are unique.
     attributes: Vec<(Box<str>, AttributeValue)>,
     data: EventData,
 }
 
 impl CloudEvent {
-    /// An event without data.
+    /// Creates an event without data.
     ///
     /// # Errors
-    /// When one of the three may not have that value.
+    /// Fails if an argument is not a valid value of its attribute.
     pub fn new(id: &str, source: &str, kind: &str) -> Result<Self, InvalidEventError> {
         let event = Self { attributes: Vec::with_capacity(8), data: EventData::None };
         event.with("id", id)?.with("source", source)?.with("type", kind)
     }
 
-    /// The same with an attribute more, or with another value of one that it has.
+    /// Adds or replaces an attribute.
     ///
     /// # Errors
-    /// When there can't be such an attribute.
+    /// Fails if the name or the value is invalid.
     pub fn with(
         mut self,
         name: &str,
@@ -73,34 +73,35 @@ impl CloudEvent {
         Ok(self)
     }
 
-    /// Whether services can be given it: its attributes become headers.
+    /// Checks that the attributes fit into the headers of a request.
     ///
     /// # Errors
-    /// When they are too many or too long.
+    /// Fails if they are too many or too long.
     pub fn check_size(&self) -> Result<(), InvalidEventError> {
         check_size(&self.attributes)
     }
 
-    /// Checks that text data can be delivered under its content type. Parsing skips this check, because earlier
-    /// releases stored events that fail it.
+    /// Checks that text data can be delivered under its content type. Parsing skips this check,
+    /// because earlier releases stored events that fail it.
     ///
     /// # Errors
-    /// When the content type declares a charset in which the text has other bytes than in UTF-8.
+    /// Fails if the content type declares a charset in which the text has other bytes than in
+    /// UTF-8.
     pub fn check_charset(&self) -> Result<(), InvalidEventError> {
         self.data.check_charset(self.text("datacontenttype"))
     }
 
-    /// The same with these bytes as data, of this content type.
+    /// Sets the data and its content type.
     ///
     /// # Errors
-    /// When the type is none, or the bytes are not of it.
+    /// Fails if the content type is invalid or the bytes do not match it.
     pub fn with_data(self, content_type: &str, bytes: &[u8]) -> Result<Self, InvalidEventError> {
         let event = self.with("datacontenttype", content_type)?;
         let data = EventData::from_bytes(event.content_type(), bytes)?;
         Ok(Self { data, ..event })
     }
 
-    /// An attribute by its name, as text.
+    /// Returns the value of an attribute as text.
     #[must_use]
     pub fn attribute(&self, name: &str) -> Option<Cow<'_, str>> {
         if name == "specversion" {
@@ -109,31 +110,29 @@ impl CloudEvent {
         self.value(name).map(AttributeValue::to_text)
     }
 
-    /// What tells the event from others of its source.
+    /// Returns the id, which is unique within the event's source.
     #[must_use]
     pub fn id(&self) -> &str {
         self.text("id").expect("every event has an id")
     }
 
-    /// Where it happened.
     #[must_use]
     pub fn source(&self) -> &str {
         self.text("source").expect("every event has a source")
     }
 
-    /// What kind of thing happened: the attribute `type`.
+    /// Returns the `type` attribute.
     #[must_use]
     pub fn kind(&self) -> &str {
         self.text("type").expect("every event has a type")
     }
 
-    /// What it happened to.
     #[must_use]
     pub fn subject(&self) -> Option<&str> {
         self.text("subject")
     }
 
-    /// The stream that it belongs to: its subject; without one, its source.
+    /// Returns the name of the event's stream: its subject, or else its source.
     #[must_use]
     pub fn stream(&self) -> &str {
         self.subject().unwrap_or_else(|| self.source())
@@ -144,13 +143,13 @@ impl CloudEvent {
         &self.data
     }
 
-    /// The data as the body of a request; empty without data.
+    /// Returns the data as a request body, which is empty if there is no data.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         self.data.bytes()
     }
 
-    /// What the data is. Data that came as JSON without a word about it is `application/json`.
+    /// Returns `datacontenttype`, which defaults to `application/json` for JSON data.
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
         let implied = || matches!(self.data, EventData::Json(_)).then_some("application/json");
@@ -168,7 +167,7 @@ impl CloudEvent {
         }
     }
 
-    /// An event of attributes that were checked one by one.
+    /// Builds an event from validated attributes, and checks that the required ones are present.
     fn from_attributes(
         attributes: Vec<(Box<str>, AttributeValue)>,
         has_version: bool,

@@ -1,4 +1,4 @@
-//! Events of an app as they are needed for delivering them: the newest from memory.
+//! Loads and caches the events that are being delivered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use synod_store::{
 use crate::event::CloudEvent;
 use crate::storage::copies_prefix;
 
-/// How much of them is kept. Others are read again when their turn comes.
+/// The capacity of the cache. Evicted events are reread when needed.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The most copies that are read at once.
+/// The maximum number of copies per read.
 const COPIES_MAX: usize = 16;
 
 /// An event and its record.
@@ -33,29 +33,29 @@ impl CachedEvent {
                 Some(Arc::new(Self { record: Arc::clone(record), event: Arc::new(event) }))
             }
             Err(error) => {
-                tracing::warn!(position = %record.position, %error, "a record is no event; it is left out");
+                tracing::warn!(position = %record.position, %error, "skipping a record that is not a valid event");
                 None
             }
         }
     }
 
     pub(crate) fn len(&self) -> usize {
-        // Twice, for it is kept as text and taken apart.
+        // The event is held both as text and parsed.
         2 * self.record.record.body.len() + 256
     }
 }
 
-/// Letters that were read not long ago.
+/// Recently read events.
 #[derive(Debug, Default)]
 pub(crate) struct EventCache {
     by_position: BTreeMap<Position, Arc<CachedEvent>>,
     bytes: usize,
-    /// How much of that was needed when it was last looked at.
+    /// The size that remained after the last sweep by `evict_unneeded`.
     needed_bytes: usize,
 }
 
 impl EventCache {
-    /// The event of a record; `None` when it is none.
+    /// Returns the record's event, or `None` if the record is not a valid event.
     pub(crate) fn get_or_parse(&mut self, record: &Arc<StoredRecord>) -> Option<Arc<CachedEvent>> {
         if let Some(cached) = self.by_position.get(&record.position) {
             return Some(Arc::clone(cached));
@@ -63,7 +63,7 @@ impl EventCache {
         let cached = CachedEvent::new(record)?;
         self.bytes += cached.len();
         self.by_position.insert(record.position, Arc::clone(&cached));
-        // The oldest ones are delivered first.
+        // Evict the newest events, because the oldest are delivered first.
         while self.bytes > BYTES_MAX
             && let Some((_, last)) = self.by_position.pop_last()
         {
@@ -72,8 +72,8 @@ impl EventCache {
         Some(cached)
     }
 
-    /// Forgets those in between that nobody needs, from time to time: an event that waits for long keeps none of the newer
-    /// ones out of memory.
+    /// Evicts unneeded events once the cache has grown enough, so that one blocked event does not
+    /// keep newer ones out of the cache.
     pub(crate) fn evict_unneeded(&mut self, is_needed: impl Fn(Position) -> bool) {
         self.needed_bytes = self.needed_bytes.min(self.bytes);
         if self.bytes < (2 * self.needed_bytes).max(BYTES_MAX / 2) {
@@ -88,7 +88,7 @@ impl EventCache {
         self.by_position.get(&position).cloned()
     }
 
-    /// Forgets those before `position`, or all.
+    /// Evicts the events before `position`, or all events for `None`.
     pub(crate) fn evict_before(&mut self, position: Option<Position>) {
         while let Some(first) = self.by_position.first_entry()
             && position.is_none_or(|position| *first.key() < position)
@@ -98,7 +98,7 @@ impl EventCache {
     }
 }
 
-/// Reads the event at `position`; `None` when there is none, or not any more.
+/// Reads the event at `position`, or its copy. Returns `None` if neither exists.
 pub(crate) async fn fetch_event(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -118,8 +118,8 @@ pub(crate) async fn fetch_event(
     Ok(record.as_ref().and_then(CachedEvent::new))
 }
 
-/// Reads the first copies of events from a position up to another, which is exclusive: these are kept no longer, and
-/// subscriptions try them again.
+/// Reads the first page of event copies in `from..below`. Copies let subscriptions retry events
+/// that retention has removed.
 pub(crate) async fn fetch_copies(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -132,7 +132,7 @@ pub(crate) async fn fetch_copies(
     let result = store.range(request, Consistency::Linearizable).await?;
     let mut records: Vec<_> =
         result.kvs.iter().filter_map(|kv| record_from_copy(keyspace, &kv.value)).collect();
-    // Several subscriptions may try the same one.
+    // Several subscriptions may have a copy of the same event.
     records.dedup_by_key(|record| record.position);
     let is_last_page = result.kvs.len() < COPIES_MAX;
     let last = records.last().filter(|_| !is_last_page).map(|last| last.position);
@@ -140,7 +140,7 @@ pub(crate) async fn fetch_copies(
     Ok(RecordsResponse { records, next, revision: Revision::ZERO })
 }
 
-/// The record that an event had, whose JSON says where it was.
+/// Reconstructs a record from an event's JSON, which includes its position and revision.
 fn record_from_copy(keyspace: KeyspaceId, json: &[u8]) -> Option<Arc<StoredRecord>> {
     let event = CloudEvent::from_json(json).ok()?;
     let number = |name| event.attribute(name)?.parse().ok();

@@ -10,10 +10,11 @@ use synod_store::{
 /// A restore skips at least this many positions by default. No keyspace retains as many records.
 const GAP_MIN: u64 = 1 << 40;
 
-/// Counts the positions after `after` and up to `end`, without gaps. Shorter gaps than the default still count.
+/// Counts the positions after `after` and up to `end`, without gaps. Shorter gaps than the default
+/// still count.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub(crate) async fn count_positions(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -35,7 +36,7 @@ pub(crate) async fn count_positions(
 /// Returns the position of the newest retained record at or before `end`, or zero if there is none.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub async fn position_at_or_before(
     store: &dyn Store,
     keyspace: KeyspaceId,

@@ -1,4 +1,4 @@
-//! Brings events to services by HTTP, in the binary mode of CloudEvents.
+//! Pushes events to services over HTTP, in the binary mode of CloudEvents.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use synod_caller::{CallOutcome, ServiceClient, ServiceRequest};
 use crate::rebuild_subscription;
 use crate::transport::{PushRequest, PushResult, PushTransport};
 
-/// What is read of an answer.
+/// The maximum number of bytes read from a response body.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// Brings events to services.
+/// Returns a transport that sends each event as a POST request.
 #[must_use]
 pub fn http_transport(client: ServiceClient) -> PushTransport {
     Arc::new(move |request| {
@@ -22,8 +22,8 @@ pub fn http_transport(client: ServiceClient) -> PushTransport {
 }
 
 async fn push(client: &ServiceClient, request: &PushRequest) -> PushResult {
-    let target = request.subscription.to.as_ref().expect("what has none is pulled");
-    // One that fills the directory of a rebuild is reached past the gateway.
+    let target = request.subscription.to.as_ref().expect("a push subscription has a target");
+    // Requests to the instance of a rebuild bypass the gateway.
     let address = rebuild_subscription::standby_address(target)
         .unwrap_or_else(|| client.address(&request.app, target));
     let mut headers = request.event.headers();

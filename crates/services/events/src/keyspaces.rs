@@ -11,11 +11,13 @@ use synod_keyspace::Error as Refused;
 use synod_store::{Error, KeyRange, KeyspaceId, Op, Put, SYNOD, Store, ValueChange};
 use tokio::sync::watch;
 
-/// How much an app's keys may take in memory. When they do, its programs are refused, and Synod itself goes on.
+/// The memory quota of an app's keys. When it is reached, the app's writes are rejected and Synod
+/// keeps working.
 const QUOTA_BYTES: u64 = 256 << 20;
 
-/// How much of that programs may fill, and dead letters. The rest is for how far subscriptions and schedules are: an app
-/// that is full goes on, and nothing is delivered twice.
+/// The part of the quota available to the app's writes and dead letters. The rest is reserved for
+/// the progress of subscriptions and schedules, so that a full app keeps running without duplicate
+/// deliveries.
 const ADMISSION_LIMIT: u64 = QUOTA_BYTES / 16 * 15;
 
 /// Bounds on the writes admitted between two checks of the size. Sagas grow without being admitted, and a small request
@@ -23,15 +25,16 @@ const ADMISSION_LIMIT: u64 = QUOTA_BYTES / 16 * 15;
 const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 const CHARGED_BYTES_MIN: u64 = 4 << 10;
 
-/// Which apps have a keyspace stands at `events/<app>`, so that each daemon looks after what is due there.
+/// `events/<app>` exists for each app that has a keyspace, so that every daemon finds the work that
+/// is due there.
 const APPS_PREFIX: &str = "events/";
 
-/// The keyspace of each app, which is made when it is first asked for.
+/// Maps apps to their keyspaces, which are created on first use.
 #[derive(Clone)]
 pub struct AppKeyspaces {
     store: Arc<dyn Store>,
     by_app: Arc<watch::Sender<BTreeMap<String, KeyspaceId>>>,
-    /// How much may be written to each before its size is asked for again.
+    /// The bytes that may be written to each keyspace before its size is checked again.
     budgets: Arc<Mutex<BTreeMap<KeyspaceId, u64>>>,
 }
 
@@ -41,10 +44,10 @@ impl AppKeyspaces {
         Self { store, by_app: Arc::default(), budgets: Arc::default() }
     }
 
-    /// The keyspace of `app`. The store is asked once.
+    /// Returns the keyspace of `app`, from the cache if possible.
     ///
     /// # Errors
-    /// When the store can't make it now.
+    /// Fails if the store cannot create the keyspace.
     pub async fn get_or_create(&self, app: &str) -> Result<KeyspaceId, Error> {
         let cached = self.by_app.borrow().get(app).copied();
         if let Some(id) = cached {
@@ -53,10 +56,10 @@ impl AppKeyspaces {
         self.open(app).await
     }
 
-    /// Learns which apps have one.
+    /// Opens the keyspaces of all apps that have one.
     ///
     /// # Errors
-    /// When the store can't be asked, or can't make one.
+    /// Fails if the store fails.
     pub(crate) async fn load_all(&self) -> Result<(), Error> {
         let listing = list(&*self.store, SYNOD, &[KeyRange::prefix(APPS_PREFIX)]).await?;
         for kv in listing.kvs {
@@ -66,10 +69,10 @@ impl AppKeyspaces {
         Ok(())
     }
 
-    /// Refuses what a program wants to write when its app has no room for it.
+    /// Checks that an app's write fits into its quota.
     ///
     /// # Errors
-    /// When it is full, or the store can't be asked.
+    /// Fails if the keyspace is full or the store fails.
     pub async fn admit<'a>(
         &self,
         keyspace: KeyspaceId,
@@ -85,7 +88,7 @@ impl AppKeyspaces {
             let error = Refused::QuotaExceeded { keyspace, used, quota: ADMISSION_LIMIT };
             return Err(Error::Rejected(error));
         }
-        // Others may write at the same time, so it is asked again when half of it is used up.
+        // Other writers may use the free space too, so check again after half of it.
         let mut budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
         budgets.insert(keyspace, UNCHECKED_BYTES_MAX.min((ADMISSION_LIMIT - used - bytes) / 2));
         Ok(())
@@ -97,27 +100,26 @@ impl AppKeyspaces {
         remaining.is_some_and(|remaining| budgets.insert(keyspace, remaining).is_some())
     }
 
-    /// The keyspaces that somebody has asked for, by their apps.
+    /// Returns the keyspaces opened so far, by app.
     #[must_use]
     pub fn opened(&self) -> BTreeMap<String, KeyspaceId> {
         self.by_app.borrow().clone()
     }
 
-    /// Whether programs will soon be refused for want of room.
+    /// Returns whether the keyspace has reached 90% of the admission limit.
     ///
     /// # Errors
-    /// When the store can't be asked.
+    /// Fails if the store fails.
     pub async fn is_nearly_full(&self, keyspace: KeyspaceId) -> Result<bool, Error> {
         Ok(self.store.stats(keyspace).await?.live_bytes >= ADMISSION_LIMIT / 10 * 9)
     }
 
-    /// Those that somebody has asked for.
+    /// Subscribes to the set of opened keyspaces.
     pub(crate) fn subscribe(&self) -> watch::Receiver<BTreeMap<String, KeyspaceId>> {
         self.by_app.subscribe()
     }
 }
 
-/// How many bytes a write adds.
 fn bytes_added(op: &Op) -> usize {
     match op {
         Op::Put(Put { key, value: ValueChange::Set(value), .. }) => key.len() + value.len(),
@@ -125,7 +127,7 @@ fn bytes_added(op: &Op) -> usize {
     }
 }
 
-/// Whether an app has room for dead letters.
+/// Returns whether the keyspace has space for dead letters.
 pub(crate) async fn has_free_space(store: &dyn Store, keyspace: KeyspaceId) -> Result<bool, Error> {
     Ok(store.stats(keyspace).await?.live_bytes < ADMISSION_LIMIT)
 }

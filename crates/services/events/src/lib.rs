@@ -1,10 +1,10 @@
-//! Events of apps: kept in streams of the store, and delivered to whoever subscribes to them.
+//! Stores the events of apps in streams and delivers them to subscribers.
 //!
-//! Each app has a [keyspace](Keyspaces) of its own with everything that belongs to its events. It outlives the app's
-//! being taken down.
+//! Each app has its own [keyspace](AppKeyspaces) for its events and related state. The keyspace
+//! survives `synod down`.
 //!
-//! [`DeliveryService`] is the loop that tells subscribers, and [`Subscriptions`] is for whoever asks how they stand, or
-//! pulls events. Both go by the manifests that [`synod_jobs`] keeps.
+//! [`DeliveryService`] runs the delivery loop. [`Subscriptions`] serves status queries and pulls.
+//! Both follow the manifests that [`synod_jobs`] stores.
 
 mod app_view;
 mod blocked;

@@ -1,7 +1,7 @@
-//! What a new manifest means for events that wait, in sentences for people.
+//! Warns users about the effect of a new manifest on undelivered events.
 //!
-//! A subscription is known by its name. Whoever gives it another one leaves behind what it had not delivered, and whoever
-//! puts an old one back has it go on where it was.
+//! A subscription is identified by its name. Renaming it abandons its undelivered events, and
+//! restoring an old name resumes from the old checkpoint.
 
 mod delayed;
 mod pending;
@@ -12,10 +12,10 @@ use synod_spec::{App, StartAt, Subscription};
 use crate::{SubscriptionError, Subscriptions};
 
 impl Subscriptions {
-    /// What it means for events that wait when `now` takes the place of `before`, in sentences for people.
+    /// Describes the effect on undelivered events of replacing the manifest `before` with `after`.
     ///
     /// # Errors
-    /// When the store fails, or a value in it can't be read.
+    /// Fails if the store fails or a stored value cannot be decoded.
     pub async fn update_notes(
         &self,
         before: Option<&App>,
@@ -34,7 +34,7 @@ impl Subscriptions {
             return Ok(Vec::new());
         }
         let keyspace = self.keyspaces().get_or_create(&after.name).await?;
-        // Else nobody delivers, and what is stored is all.
+        // Without existing subscriptions there is no live status to query.
         let live =
             if old_specs.is_empty() { Vec::new() } else { self.live_statuses(&after.name).await };
         let mut notes = Vec::new();
@@ -44,8 +44,9 @@ impl Subscriptions {
             if dead > 0 {
                 let (name, s) = (&removed.name, if dead == 1 { "" } else { "s" });
                 notes.push(format!(
-                    "subscription {name} ends and leaves {dead} dead letter{s}: `synod subscription dead {name}` shows \
-                     them; to have them delivered, put the name back first"
+                    "subscription {name} is removed and leaves {dead} dead letter{s}: `synod \
+                     subscription dead {name}` shows them; to deliver them, restore the \
+                     subscription first"
                 ));
             }
             let Some(undelivered) = self.undelivered(&live, keyspace, removed).await? else {
@@ -57,12 +58,13 @@ impl Subscriptions {
                 Some(next) => {
                     let next = &next.name;
                     format!(
-                        "if {next} takes its place, `synod event replay {next} --from {from}` delivers them"
+                        "if {next} replaces it, `synod event replay {next} --from {from}` \
+                         delivers them"
                     )
                 }
             };
             notes.push(format!(
-                "subscription {name} ends and has not delivered {undelivered}: {hint}"
+                "subscription {name} is removed and has not delivered {undelivered}: {hint}"
             ));
         }
         for spec in new_specs.values() {
@@ -79,8 +81,8 @@ impl Subscriptions {
             match old_specs.get(name) {
                 Some(old) if old.from != spec.from && spec.from == StartAt::Start => {
                     notes.push(format!(
-                        "subscription {name} is there already, so `from` changes nothing: `synod event replay {name} \
-                         --from start` delivers older events"
+                        "subscription {name} already exists, so `from` has no effect: `synod \
+                         event replay {name} --from start` delivers older events"
                     ));
                 }
                 Some(_) => {}
@@ -89,8 +91,8 @@ impl Subscriptions {
                         continue;
                     };
                     notes.push(format!(
-                        "subscription {name} was there before, and goes on with {undelivered}: `synod event replay {name} \
-                         --from now` passes them over"
+                        "subscription {name} existed before and resumes with {undelivered}: \
+                         `synod event replay {name} --from now` skips them"
                     ));
                 }
             }
@@ -103,7 +105,8 @@ impl Subscriptions {
     }
 }
 
-/// Returns the new subscription that may be `gone` under another name: it has the same service, the same `on`, or both.
+/// Returns the new subscription that may be `removed` under another name: it has the same service,
+/// the same `on`, or both.
 fn successor<'a>(
     removed: &Subscription,
     new: impl Iterator<Item = &'a Subscription>,

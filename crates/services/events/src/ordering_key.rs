@@ -1,7 +1,7 @@
-//! By what the events of a subscription are kept in order.
+//! The keys by which a subscription orders its events.
 //!
-//! The key of an event names the attribute, too: `subject=order-7`. So a subscription whose manifest names another one by
-//! now still knows which events wait behind others.
+//! A key includes the attribute's name, as in `subject=order-7`. A stored backlog thus stays
+//! meaningful after the manifest switches to another attribute.
 
 use synod_base::{Bytes, checksum};
 use synod_delivery::Checkpoint;
@@ -9,10 +9,10 @@ use synod_spec::Subscription;
 
 use crate::CloudEvent;
 
-/// Of longer values there is a digest. Two that share it wait for each other, and that is all.
+/// Longer values are hashed. A collision only makes two keys wait for each other.
 const VALUE_MAX: usize = 64;
 
-/// The key of an event. Those that lack the attribute have one in common.
+/// Returns the ordering key of an event. Events that lack the attribute share one key.
 pub(crate) fn event_key(event: &CloudEvent, attribute: &str) -> Bytes {
     match event.attribute(attribute) {
         None => attribute.into(),
@@ -21,7 +21,8 @@ pub(crate) fn event_key(event: &CloudEvent, attribute: &str) -> Bytes {
     }
 }
 
-/// The attribute that has the keys. While some keys have events that are yet to be read again, it stays what it was.
+/// Returns the attribute that holds the ordering key. A change in the manifest takes effect only
+/// once no key has a backlog.
 pub(crate) fn key_attribute(checkpoint: &Checkpoint, spec: &Subscription) -> Option<String> {
     let Some(key) = checkpoint.backlogs.keys().next() else { return spec.key.clone() };
     let name = key.split(|byte| matches!(byte, b'=' | b'#')).next().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Read models, for people: services that have `data`, and to which subscriptions deliver.
+//! Inspects and rebuilds read models: services that have `data` and receive events from
+//! subscriptions.
 
 use std::path::{Path, PathBuf};
 
@@ -13,31 +14,31 @@ use crate::rebuild_subscription::{base_name, rebuild_name, rebuild_spec};
 use crate::start_position::oldest_retained;
 use crate::{SkippedEvent, SubscriptionError, SubscriptionStatus, Subscriptions};
 
-/// What people do with read models. Cheap to clone.
+/// Operations on read models. Cheap to clone.
 #[derive(Clone)]
 pub struct Projections {
     jobs: Jobs,
     subscriptions: Subscriptions,
 }
 
-/// How a read model stands.
+/// The status of a read model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Projection"))]
 pub struct ProjectionStatus {
-    /// The service.
+    /// The name of the service.
     pub service: String,
-    /// Events up to here are in it.
+    /// The position up to which events have been applied.
     pub position: u64,
-    /// The directory that it works on.
+    /// The current data directory.
     pub directory: PathBuf,
-    /// The one from before the last rebuild, until the next one.
+    /// The directory from before the last rebuild, which is kept until the next one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<PathBuf>,
-    /// The rebuild that is under way.
+    /// The rebuild in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<RebuildStatus>,
-    /// Why the last rebuild came to nothing.
+    /// The reason why the last rebuild was abandoned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given_up: Option<String>,
     /// Retention has removed the app's events before this position, so a rebuild would not receive them.
@@ -45,44 +46,40 @@ pub struct ProjectionStatus {
     pub removed_before: Option<u64>,
 }
 
-/// How far a rebuild is.
+/// The progress of a rebuild.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Rebuild"))]
 pub struct RebuildStatus {
-    /// The directory that is filled.
+    /// The directory that is being built.
     pub directory: PathBuf,
-    /// Events up to here are in it.
+    /// The position up to which events have been applied.
     pub position: u64,
-    /// The newest event of the app.
+    /// The position of the app's newest event.
     pub end: u64,
-    /// Why it does not get on, if so.
+    /// The reason why the rebuild is stalled, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// Why read models can't be shown.
 #[derive(Debug, Error)]
 pub enum ProjectionError {
-    /// Their app can't be read.
     #[error(transparent)]
     App(#[from] AppReadError),
-    /// Their subscriptions can't.
     #[error(transparent)]
     Subscription(#[from] SubscriptionError),
 }
 
 impl Projections {
-    /// Those of the apps that `jobs` knows.
     #[must_use]
     pub fn new(jobs: Jobs, subscriptions: Subscriptions) -> Self {
         Self { jobs, subscriptions }
     }
 
-    /// The read models of an app by name.
+    /// Lists the read models of an app.
     ///
     /// # Errors
-    /// When there is no such app, or the store fails.
+    /// Fails if the app does not exist or the store fails.
     pub async fn list(&self, app: &str) -> Result<Vec<ProjectionStatus>, ProjectionError> {
         let (status, record) = (self.jobs.status(app).await?, self.jobs.app(app).await?);
         let mut projections = Vec::new();
@@ -152,19 +149,20 @@ impl Projections {
         self.subscriptions.list(&App { subscriptions, ..app.clone() }).await
     }
 
-    /// The position of the app's oldest event, if retention has removed earlier ones.
+    /// Returns the position of the app's oldest event, if retention has removed earlier ones.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn removed_before(&self, app: &str) -> Result<Option<u64>, SubscriptionError> {
         let keyspace = self.subscriptions.keyspaces().get_or_create(app).await?;
         Ok(oldest_retained(&*self.subscriptions.store, keyspace).await?.map(Position::get))
     }
 
-    /// Like [`Subscriptions::skip`], for the running rebuild of the service that `spec` delivers to.
+    /// Like [`Subscriptions::skip`], for the running rebuild of the service that `spec` delivers
+    /// to.
     ///
     /// # Errors
-    /// When no rebuild is running, no such event blocks it, or the store fails.
+    /// Fails if no rebuild is running, no such event blocks it, or the store fails.
     pub async fn skip(
         &self,
         app: &str,
@@ -181,10 +179,10 @@ impl Projections {
         Ok(self.subscriptions.skip(app, &rebuild_name(&spec.name, directory), position).await?)
     }
 
-    /// Begins to rebuild a read model of this `node`, from the first event that is kept.
+    /// Starts rebuilding a read model on `node`, from the oldest retained event.
     ///
     /// # Errors
-    /// When that service can't be rebuilt, or not now, or the store fails.
+    /// Fails if the service cannot currently be rebuilt or the store fails.
     pub async fn rebuild(
         &self,
         app: &str,
@@ -199,7 +197,7 @@ fn min_position(subscriptions: &[SubscriptionStatus]) -> u64 {
     subscriptions.iter().map(|item| item.position).min().unwrap_or_default()
 }
 
-/// Why the instance that fills the directory takes no events.
+/// Returns the reason why the rebuild's instance cannot receive events.
 fn instance_wait_reason(service: &ServiceStatus, directory: u32) -> Option<String> {
     if service.desired != JobState::Run {
         return Some("the service is stopped".to_owned());
@@ -216,13 +214,13 @@ fn instance_wait_reason(service: &ServiceStatus, directory: u32) -> Option<Strin
     let reason = reason
         .or_else(|| (!instance.wait_reasons.is_empty()).then(|| instance.wait_reasons.join("; ")));
     Some(reason.map_or_else(
-        || format!("{} starts", instance.id),
+        || format!("{} is starting", instance.id),
         |reason| format!("{}: {reason}", instance.id),
     ))
 }
 
-/// Why a rebuild makes no progress, and how to skip the event that blocks it. That event may also be the cause of
-/// `waits`, by crashing the instance.
+/// Describes why a rebuild is stalled and how to skip the blocking event. That event may also have
+/// caused `wait_reason`, by crashing the instance.
 fn stall_reason(wait_reason: Option<String>, rebuilding: &[SubscriptionStatus]) -> Option<String> {
     let blocked = rebuilding.iter().filter_map(|item| Some((&item.name, item.blocked.as_ref()?)));
     let Some((name, blocked)) = blocked.min_by_key(|(_, item)| item.position.is_none()) else {

@@ -1,4 +1,4 @@
-//! Delivers the events of all apps that live on a node.
+//! Delivers the events of all apps on a node.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,44 +18,39 @@ use crate::rebuilds::RebuildController;
 use crate::transport::PushTransport;
 use crate::{AppKeyspaces, retention, schedules, timers};
 
-/// What waits for the task of an app. It takes each at once.
+/// The capacity of a dispatcher's request channel. Requests are handled without blocking.
 const REQUEST_QUEUE_LEN: usize = 64;
 
-/// What delivering events needs.
+/// Runs a dispatcher, timers, schedules and retention for each app that uses events.
 pub struct DeliveryService {
-    /// Where the events are.
     pub store: Arc<dyn Store>,
-    /// The keyspaces of the apps.
     pub keyspaces: AppKeyspaces,
-    /// The node; its daemon delivers to the apps whose `up` was called there.
+    /// The local node. Its daemon serves the apps whose `up` ran there.
     pub node: String,
-    /// Brings events to services.
     pub transport: PushTransport,
-    /// Milliseconds since the Unix epoch.
     pub now_ms: UnixClock,
-    /// What else is done for each of these apps.
     pub extension: AppExtension,
     pub(crate) dispatchers: DispatcherRegistry,
 }
 
-/// What else is done for an app, until its tasks are cancelled.
+/// Additional work for each app, such as driving sagas. It runs until the app's tasks are
+/// cancelled.
 pub type AppExtension = Arc<dyn Fn(LocalApp) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// An app that lives on a node.
+/// An app that this node serves.
 pub struct LocalApp {
-    /// What its newest manifest says.
+    /// The newest manifest.
     pub app: watch::Receiver<Arc<App>>,
-    /// Where it keeps what belongs to it.
     pub keyspace: KeyspaceId,
-    /// Cancelled when the app, or the daemon, ends.
+    /// Cancelled when the app or the daemon stops.
     pub tasks: Tasks,
 }
 
-/// An app whose events are delivered.
+/// The handle of an app's delivery task.
 struct AppTask {
     app: watch::Sender<Arc<App>>,
     tasks: Tasks,
-    /// Whether the app was taken down, and not only left to the next daemon.
+    /// Set if the app was taken down, as opposed to being left running for the next daemon.
     is_down: Arc<AtomicBool>,
 }
 
@@ -65,7 +60,7 @@ impl DeliveryService {
         Box::pin(async move {
             let mut backoff = StoreBackoff::default();
             while let Err(error) = self.keyspaces.load_all().await {
-                tracing::warn!(%error, "events can't be delivered yet");
+                tracing::warn!(%error, "failed to load the apps' keyspaces; event delivery is delayed");
                 tokio::select! {
                     biased;
                     () = tasks.cancelled() => return,
@@ -84,7 +79,7 @@ impl DeliveryService {
                     Ok(()) = keyspaces.changed() => {}
                 }
                 let used = keyspaces.borrow_and_update().clone();
-                // An app that publishes nothing, and listens to nothing, costs nothing.
+                // An app that uses no events gets no task.
                 let with_events = |name: &String| {
                     let app = &apps.get(name)?.app;
                     let has_events = used.contains_key(name)
@@ -162,8 +157,8 @@ impl DeliveryService {
     }
 }
 
-/// A clock that never goes back: while the given one is behind, it goes on by itself. So pauses are as long as they are
-/// meant to be, whoever sets the machine's clock.
+/// Wraps `now_ms` in a clock that never goes backward: while the wall clock is behind, it advances
+/// by elapsed time. Setting the system clock back thus does not extend delays.
 fn monotonic_clock(now_ms: &UnixClock) -> UnixClock {
     let now_ms = Arc::clone(now_ms);
     let last = Mutex::new((0, Instant::now()));
@@ -178,7 +173,7 @@ fn monotonic_clock(now_ms: &UnixClock) -> UnixClock {
     })
 }
 
-/// The keyspace of an app, as soon as the store gives it; `None` when `ends` does first.
+/// Opens the app's keyspace, with retries. Returns `None` if `shutdown` is cancelled first.
 async fn open_keyspace(
     keyspaces: &AppKeyspaces,
     app: &str,
@@ -190,7 +185,7 @@ async fn open_keyspace(
             match keyspaces.get_or_create(app).await {
                 Ok(keyspace) => return keyspace,
                 Err(error) => {
-                    tracing::warn!(app, %error, "its events can't be delivered yet");
+                    tracing::warn!(app, %error, "failed to open the app's keyspace; event delivery is delayed");
                     backoff.wait().await;
                 }
             }
@@ -203,7 +198,7 @@ async fn open_keyspace(
     }
 }
 
-/// Publishes what the schedules of an app bring, by its newest manifest.
+/// Runs the app's schedules, and restarts them when the manifest changes.
 async fn run_schedules(
     store: &Arc<dyn Store>,
     keyspace: KeyspaceId,

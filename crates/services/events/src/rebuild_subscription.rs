@@ -1,29 +1,29 @@
-//! The subscription that feeds the second instance of a rebuild.
+//! The temporary subscription that feeds a rebuild's standby instance.
 //!
-//! It is the read model's own one under a name with the number of the directory, `orders@2`, so it has a checkpoint and
-//! dead letters of its own. Its events go straight to the instance, which the gateway does not know yet. Names of
-//! manifests have no `@`.
+//! It is a copy of the read model's subscription, named after the new directory as in `orders@2`,
+//! so it has its own checkpoint and dead letters. Its events go directly to the instance, which the
+//! gateway does not route to yet. Names in manifests cannot contain `@`.
 
 use std::net::SocketAddr;
 
 use synod_spec::{Listener, StartAt, Subscription};
 
-/// The name of a subscription that fills a directory.
+/// Returns the name of the subscription that rebuilds into `directory`.
 pub(crate) fn rebuild_name(subscription: &str, directory: u32) -> String {
     format!("{subscription}@{directory}")
 }
 
-/// What a service is told: for it both are the same subscription.
+/// Strips the directory suffix. Services see only this name.
 pub(crate) fn base_name(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
 }
 
-/// Whether it is one that fills a directory.
 pub(crate) fn is_rebuild(name: &str) -> bool {
     name.contains('@')
 }
 
-/// The subscription that fills a directory, by the instance at `address` when there is one.
+/// Derives the subscription that rebuilds into `directory`. `address` is that of the standby
+/// instance, if it is running.
 pub(crate) fn rebuild_spec(
     base: &Subscription,
     directory: u32,
@@ -42,7 +42,8 @@ pub(crate) fn rebuild_spec(
     }
 }
 
-/// The address of that instance, if there is one now; `None` for a listener that the gateway knows.
+/// Returns `None` for an ordinary target, and `Some(None)` for a rebuild whose instance has no
+/// address yet.
 pub(crate) fn standby_address(to: &Listener) -> Option<Option<SocketAddr>> {
     is_rebuild(&to.service).then(|| to.port.parse().ok())
 }

@@ -1,13 +1,15 @@
-//! Rebuilds of read models: what their second instances are told, and when these take over.
+//! Drives the rebuilds of read models.
 //!
-//! A rebuild has four steps, and whoever is killed in any of them leaves the next one to go on with what is stored.
+//! A rebuild has four steps. After a crash in any of them, the next daemon resumes from the stored
+//! state.
 //!
-//! 1. The subscriptions of the service are served twice: as always, and from the first event on for the instance that
-//!    fills another directory.
-//! 2. When the second one knows what the first one does, the first one is told nothing more for a moment, and the
-//!    second one gets what was on its way.
-//! 3. One transaction makes the directory the current one, and gives its checkpoint to the subscription.
-//! 4. The gateway moves the requests. Until the old instance has none any more, no event is sent.
+//! 1. Each subscription of the service is served twice: as usual, and from the first event for a
+//!    standby instance that builds a new directory.
+//! 2. Once the standby has caught up, delivery to the active instance pauses, and the standby
+//!    receives the remaining events.
+//! 3. One transaction makes the new directory current and gives its checkpoint to the subscription.
+//! 4. The gateway shifts requests to the new instance. No event is sent until the old one has
+//!    drained.
 
 mod cutover;
 mod view;
@@ -37,13 +39,12 @@ use crate::storage::{CHECKPOINTS_PREFIX, checkpoint_key, dead_letters_prefix};
 use cutover::{DEAD_LETTERS_MAX, cutover_txn};
 use view::build_view;
 
-/// From one look at a rebuild to the next.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// So few events may be left to do for the second instance when the first one is told nothing more.
+/// The standby's maximum lag, in events, at which the cutover may start.
 const CUTOVER_LAG_MAX: u64 = 100;
-/// How long that may take.
+/// The longest time for which a cutover pauses delivery to the active instance.
 const CUTOVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it is left alone when that was in vain.
+/// The delay after a cutover that timed out.
 const CUTOVER_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 pub(crate) struct RebuildController {
@@ -51,18 +52,19 @@ pub(crate) struct RebuildController {
     keyspace: KeyspaceId,
     store: Arc<dyn Store>,
     dispatchers: DispatcherRegistry,
-    /// The app's services, as they stood last.
+    /// The latest status of the app's services.
     services: Vec<ServiceStatus>,
     pauses: BTreeMap<String, CutoverPause>,
     retry_at: Option<Instant>,
 }
 
-/// The present instance of a service is told nothing more.
+/// A pause in delivery to a service's active instance, while the standby catches up.
 #[derive(Debug)]
 struct CutoverPause {
     directory: u32,
     since: Instant,
-    /// What it may know of. How far that goes is settled once nothing is on its way to it any more.
+    /// The progress that the standby must reach. It is final once nothing is in flight to the
+    /// active instance.
     target: Checkpoint,
     is_final: bool,
 }
@@ -87,7 +89,8 @@ impl RebuildController {
         Self { app, keyspace, store, dispatchers, services, pauses, retry_at }
     }
 
-    /// The app as it is to be delivered to, at first and then after each change; `None` when `tasks` end before.
+    /// Starts the controller and returns the channel on which it publishes the current view.
+    /// Returns `None` if `tasks` is cancelled first.
     pub(crate) async fn spawn(
         mut self,
         apps: watch::Receiver<Arc<App>>,
@@ -104,7 +107,7 @@ impl RebuildController {
             () = shutdown.cancelled() => return None,
             watch = startup => watch,
         };
-        // Also what an earlier daemon left.
+        // An earlier daemon may have left state behind.
         let app = apps.borrow().clone();
         self.delete_stale_state(&app).await;
         let first = self.view(&app);
@@ -135,7 +138,7 @@ impl RebuildController {
                 () = sleep(POLL_INTERVAL), if is_rebuilding => {
                     let app = apps.borrow().clone();
                     if let Err(error) = self.advance(&app).await {
-                        tracing::warn!(app = self.app, %error, "a rebuild does not get on; trying again");
+                        tracing::warn!(app = self.app, %error, "failed to advance a rebuild; retrying");
                     }
                 }
             }
@@ -170,7 +173,7 @@ impl RebuildController {
         }
     }
 
-    /// Waits until the app stands otherwise than it did. Returns whether other rebuilds are under way than before.
+    /// Waits for the app's next status. Returns whether the set of running rebuilds has changed.
     async fn next_status(&mut self, watch: &mut StatusWatch) -> bool {
         let mut backoff = StoreBackoff::default();
         let services = loop {
@@ -189,17 +192,18 @@ impl RebuildController {
             let service = services.iter().find(|service| service.name == *name);
             service.and_then(|service| service.directories.next)
         };
-        // What is the current directory now needs no pause: `arrange` sees to the rest.
+        // End the pause once its directory is current. From then on, `served_app` holds events back
+        // as needed.
         self.pauses.retain(|service, pause| next(service) == Some(pause.directory));
         changed
     }
 
     async fn back_off(&self, backoff: &mut StoreBackoff, error: &AppReadError) {
-        tracing::warn!(app = self.app, %error, "its rebuilds can't be looked after yet");
+        tracing::warn!(app = self.app, %error, "failed to read the app's status for rebuilds; retrying");
         backoff.wait().await;
     }
 
-    /// Looks how far each rebuild is, and does what is due.
+    /// Checks each rebuild, and finishes or aborts it if that is due.
     async fn advance(&mut self, app: &App) -> Result<(), RebuildError> {
         let statuses = self.live_statuses().await;
         for service in self.services.clone() {
@@ -221,18 +225,17 @@ impl RebuildController {
         Ok(())
     }
 
-    /// How the subscriptions stand that are served now.
     async fn live_statuses(&self) -> Vec<LiveStatus> {
         let Some(dispatcher) = self.dispatchers.wait_for(&self.app).await else {
             return Vec::new();
         };
         let (reply, response) = oneshot::channel();
-        // One that has ended answers nothing.
+        // If the dispatcher has stopped, the result is empty.
         let _ = dispatcher.send(DispatcherRequest::Status(reply)).await;
         response.await.unwrap_or_default()
     }
 
-    /// Why a rebuild will never be done.
+    /// Returns the reason why a rebuild can never finish, if there is one.
     async fn abort_reason(
         &self,
         names: &[&str],
@@ -250,17 +253,16 @@ impl RebuildController {
             if self.store.range(count, Consistency::Linearizable).await?.count > DEAD_LETTERS_MAX {
                 let status = statuses.iter().find(|status| status.name == rebuild);
                 let failure = status.and_then(|status| status.failure.as_ref());
-                let last =
-                    failure.map(|failure| format!(", the last one because it {}", failure.reason));
+                let last = failure.map(|failure| format!("; last failure: {}", failure.reason));
                 let last = last.unwrap_or_default();
-                return Ok(Some(format!("it refused more than {DEAD_LETTERS_MAX} events{last}")));
+                return Ok(Some(format!("it rejected more than {DEAD_LETTERS_MAX} events{last}")));
             }
         }
         Ok(None)
     }
 
-    /// Whether the second instance knows all that the first one does. When it is about to, the first one is told
-    /// nothing more.
+    /// Returns whether the standby has every event that the active instance has. Pauses delivery to
+    /// the active instance once the standby is close.
     async fn prepare_cutover(
         &mut self,
         service: &str,
@@ -282,7 +284,7 @@ impl RebuildController {
                 && covers(&active_checkpoint)
                 && self.is_nearly_caught_up(directory, names, statuses).await?
             {
-                // What it does not get done, the other one need not either.
+                // The standby need not finish events that the active instance has not finished.
                 let mut target = Checkpoint::default();
                 for base in names.iter().filter_map(|base| active_checkpoint(base)) {
                     target.open.extend(base.open);
@@ -310,7 +312,7 @@ impl RebuildController {
         Ok(covers(&|_| Some(target.clone())))
     }
 
-    /// Whether the second instance lacks so little that the first one need not wait for it long.
+    /// Returns whether the standby is within [`CUTOVER_LAG_MAX`] of the newest event.
     async fn is_nearly_caught_up(
         &self,
         directory: u32,
@@ -334,7 +336,7 @@ impl RebuildController {
     ) -> Result<(), RebuildError> {
         let (mut compares, mut ops) = (Vec::new(), Vec::new());
         for base in names {
-            // Too many dead letters end the rebuild at the next look.
+            // With too many dead letters, the next poll aborts the rebuild.
             let Some(txn) = cutover_txn(&*self.store, self.keyspace, base, directory).await? else {
                 return Ok(());
             };
@@ -343,12 +345,12 @@ impl RebuildController {
         }
         let jobs = Jobs::new(Arc::clone(&self.store));
         if jobs.finish_rebuild(&self.app, service, directory, (compares, ops)).await? {
-            tracing::info!(app = self.app, service, directory, "a rebuild is done");
+            tracing::info!(app = self.app, service, directory, "rebuild finished");
         }
         Ok(())
     }
 
-    /// Deletes what is left of rebuilds that came to nothing.
+    /// Deletes the checkpoints and dead letters of aborted rebuilds.
     async fn delete_stale_state(&self, app: &App) {
         let next = |spec: &Subscription| {
             let to = &spec.to.as_ref()?.service;
@@ -374,8 +376,8 @@ impl RebuildController {
             Ok::<_, Error>(())
         };
         if let Err(error) = cleared.await {
-            // It is looked for again when the app changes.
-            tracing::debug!(app = self.app, %error, "what is left of a rebuild was not deleted");
+            // The next change of the app retries this.
+            tracing::debug!(app = self.app, %error, "failed to delete the state of an aborted rebuild");
         }
     }
 }

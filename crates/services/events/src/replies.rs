@@ -1,4 +1,4 @@
-//! Events that answer others.
+//! Finds the event that replies to another event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,15 +10,14 @@ use tokio::time::Instant;
 
 use crate::CloudEvent;
 
-/// The attribute with the position of the event that this one answers.
+/// The attribute in which a reply gives the position of its request.
 const REPLY_ATTRIBUTE: &str = "answers";
 const PAGE_BYTES: usize = 256 << 10;
 
-/// Waits for the first event that answers the one at `position`: its attribute `answers` says so. `None` when there
-/// is none in time.
+/// Waits for the first event whose `answers` attribute is `position`. Returns `None` on timeout.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub async fn wait_for_reply(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -29,7 +28,7 @@ pub async fn wait_for_reply(
     let expected = position.get().to_string();
     let is_reply = |record: &Arc<StoredRecord>| {
         let body = &record.record.body;
-        // Most are not, and need not be read.
+        // Most events are not replies, so avoid parsing them.
         let has_attribute =
             body.windows(REPLY_ATTRIBUTE.len()).any(|part| part == REPLY_ATTRIBUTE.as_bytes());
         has_attribute

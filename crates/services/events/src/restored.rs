@@ -25,7 +25,7 @@ impl CloudEvent {
         if is_restored { self.clone().with(ATTRIBUTE, "true").unwrap_or(self) } else { self }
     }
 
-    /// Whether the event may also have been published before a restore.
+    /// Returns whether the event may also have been published before a restore.
     #[must_use]
     pub fn is_restored(&self) -> bool {
         self.attribute(ATTRIBUTE).is_some()

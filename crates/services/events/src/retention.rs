@@ -1,4 +1,4 @@
-//! Tells the store how much of an app's events it keeps.
+//! Applies an app's retention settings to the store.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use synod_spec::App;
 use synod_store::{Error, KeyspaceId, Store};
 use tokio::sync::watch;
 
-/// Tells it what the newest manifest says, and never ends. An earlier daemon may have died before it could.
+/// Applies the retention of each new manifest, and never returns. Also applies it at startup,
+/// because an earlier daemon may have crashed before doing so.
 pub(crate) async fn run(
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
@@ -29,7 +30,7 @@ pub(crate) async fn run(
 
 async fn set_retention(store: &dyn Store, keyspace: KeyspaceId, desired: synod_spec::Retention) {
     let synod_spec::Retention { age, bytes, count } = desired;
-    // The store has zero for no bound.
+    // The store treats zero as unlimited.
     let bytes = bytes.unwrap_or_default();
     let retention = Some(RecordRetention { age, bytes, records: count.unwrap_or_default().into() });
     let mut backoff = StoreBackoff::default();
@@ -38,7 +39,7 @@ async fn set_retention(store: &dyn Store, keyspace: KeyspaceId, desired: synod_s
         match store.apply_once(RequestOrigin::default(), command).await {
             Ok(_) | Err(Error::Stopped { .. } | Error::Unsupported { .. }) => return,
             Err(error) => {
-                tracing::warn!(%error, "the store does not know yet which events it keeps");
+                tracing::warn!(%error, "failed to set event retention; retrying");
                 backoff.wait().await;
             }
         }

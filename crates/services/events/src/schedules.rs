@@ -1,7 +1,7 @@
-//! Events that time brings.
+//! Publishes the events of cron schedules.
 //!
-//! `schedules/<name>` says up to when a schedule has brought its events. That and the events are one write, so each
-//! time has one event, whoever dies and however long nobody was there.
+//! `schedules/<name>` records the time up to which a schedule has fired. It is written in the same
+//! transaction as the events, so crashes and downtime cause no duplicates.
 
 use std::sync::Arc;
 
@@ -22,14 +22,14 @@ use crate::storage::{
 };
 use crate::{CloudEvent, InvalidEventError, restored};
 
-/// The beginning of the keys of what is known of schedules.
 const SCHEDULES_PREFIX: &str = "schedules/";
-/// A time that lies further ahead was noted by a clock that was wrong, or else the present one is.
+/// Progress further in the future than this means that either the earlier or the current clock is
+/// wrong.
 const CLOCK_SKEW_MAX_MS: u64 = 300_000;
-/// The most events for times at which nobody was there.
+/// The maximum number of missed times that are published after downtime.
 const MISSED_MAX: usize = 1000;
 
-/// Up to when a schedule has brought its events. One that was changed begins anew.
+/// The time up to which a schedule has fired. It is discarded if the expression or zone changes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct ScheduleProgress {
     until_ms: u64,
@@ -37,7 +37,7 @@ struct ScheduleProgress {
     zone: String,
 }
 
-/// Publishes the events of an app's schedules, for ever.
+/// Publishes the events of an app's schedules. Never returns.
 pub(crate) async fn run(
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
@@ -46,20 +46,20 @@ pub(crate) async fn run(
 ) {
     let mut backoff = StoreBackoff::default();
     while let Err(error) = prune_removed(&*store, keyspace, &app).await {
-        tracing::warn!(app = app.name, %error, "its schedules can't begin yet");
+        tracing::warn!(app = app.name, %error, "failed to start the app's schedules; retrying");
         backoff.wait().await;
     }
     let mut started_ms = u64::MAX;
     loop {
         let mut wakeup_ms = u64::MAX;
-        // Less than before when the clock was set back.
+        // This decreases if the clock is set back.
         started_ms = started_ms.min(now_ms());
         for schedule in app.schedules.values() {
             match publish_due(&*store, keyspace, &app, schedule, (started_ms, now_ms())).await {
                 Ok(next_ms) => wakeup_ms = wakeup_ms.min(next_ms.unwrap_or(u64::MAX)),
                 Err(error) => {
                     let schedule = &*schedule.name;
-                    tracing::warn!(app = app.name, schedule, %error, "its event can't be published yet");
+                    tracing::warn!(app = app.name, schedule, %error, "failed to publish the schedule's event; retrying");
                     backoff.wait().await;
                     wakeup_ms = 0;
                 }
@@ -69,7 +69,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Forgets how far schedules were that the manifest has no more: one that is put back begins anew.
+/// Deletes the progress of schedules that the manifest no longer has, so that a re-added schedule
+/// starts afresh.
 async fn prune_removed(store: &dyn Store, keyspace: KeyspaceId, app: &App) -> Result<(), Error> {
     let stored = list(store, keyspace, &[KeyRange::prefix(SCHEDULES_PREFIX)]).await?;
     for kv in stored.kvs {
@@ -83,7 +84,8 @@ async fn prune_removed(store: &dyn Store, keyspace: KeyspaceId, app: &App) -> Re
     Ok(())
 }
 
-/// Publishes what is due. Returns when something will be. `first_ms` is from when on the clock was seen to run.
+/// Publishes the events that are due and returns the next time. `started_ms` is the earliest clock
+/// reading of this run.
 async fn publish_due(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -95,7 +97,7 @@ async fn publish_due(
     let cron_schedule = match CronSchedule::new(cron, zone) {
         Ok(cron_schedule) => cron_schedule,
         Err(error) => {
-            tracing::error!(app = app.name, schedule = name, %error, "it brings no events");
+            tracing::error!(app = app.name, schedule = name, %error, "invalid schedule; it publishes no events");
             return Ok(None);
         }
     };
@@ -105,8 +107,8 @@ async fn publish_due(
     let progress = stored.and_then(|kv| decode_value::<ScheduleProgress>(kv).ok());
     let progress = progress.filter(|stored| (&stored.cron, &stored.zone) == (cron, zone));
     let since_ms = match &progress {
-        // Only a time that comes by the present clock decides. Nothing is lost if that is the wrong one: events of the
-        // same time have the same id.
+        // Trust the current clock, and overwrite the progress at its next scheduled time. If that
+        // clock is the wrong one, nothing is lost: events for the same time have the same id.
         Some(stored) if stored.until_ms > now_ms + CLOCK_SKEW_MAX_MS => started_ms,
         Some(stored) => stored.until_ms,
         None => now_ms,
@@ -135,7 +137,7 @@ async fn publish_due(
     let events = match events.collect::<Result<Vec<_>, _>>() {
         Ok(events) => events,
         Err(error) => {
-            tracing::error!(app = app.name, schedule = name, %error, "it brings no events");
+            tracing::error!(app = app.name, schedule = name, %error, "failed to build the schedule's event");
             return Ok(None);
         }
     };
@@ -147,7 +149,8 @@ async fn publish_due(
     }
     let version = stored.map_or(Revision::ZERO, |kv| kv.mod_revision);
     let check = KeyCheck::ModRevision(CompareOp::Equal, version);
-    // When this fails, another daemon was faster, and the next turn sees what it wrote.
+    // If the comparison fails, another daemon published first, and the next call reads its
+    // progress.
     let is_unchanged = Compare { keyspace, range: KeyRange::key(key), check };
     store.txn(Txn::new(ops).when(is_unchanged)).await?;
     Ok(cron_schedule.next(until_ms))
@@ -157,11 +160,12 @@ fn build_event(source: &str, kind: &str, time_ms: u64) -> Result<CloudEvent, Inv
     let time = i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let time = time.unwrap_or(Timestamp::UNIX_EPOCH).to_string();
     let event = CloudEvent::new(&time, source, kind)?.with("time", &*time)?;
-    // Many frameworks refuse an empty body, which would make a dead letter of each time.
+    // Many frameworks reject an empty body, which would make every event a dead letter.
     event.with_data("application/json", b"{}")
 }
 
-/// Whether every service that listens to just this type has finished the last event of a schedule.
+/// Returns whether every push subscription that names exactly this type has finished the schedule's
+/// last event.
 async fn is_last_finished(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -176,7 +180,7 @@ async fn is_last_finished(
     let Some(last) = last.records.first() else { return Ok(true) };
     let stored = list(store, keyspace, &[KeyRange::prefix(CHECKPOINTS_PREFIX)]).await?;
     let subscribers = app.subscriptions.values();
-    // One that takes all events, as an archive does, may be behind as long as it likes.
+    // Wildcard subscribers, such as an archive, may lag without delaying the schedule.
     let mut subscribers =
         subscribers.filter(|spec| spec.to.is_some() && spec.on.iter().any(|on| on == kind));
     Ok(subscribers.all(|spec| {

@@ -1,4 +1,4 @@
-//! Has subscriptions go on elsewhere: older events come again, or some are left out.
+//! Moves the position of a subscription, to replay or skip events.
 
 use std::time::Duration;
 
@@ -20,34 +20,34 @@ use crate::storage::{DeadLetter, dead_letter_key, dead_letters_from, decode_valu
 use crate::subscriptions::CONFLICT_ATTEMPTS;
 use crate::{CloudEvent, SubscriptionError, Subscriptions, TypeFilter};
 
-/// The most dead letters that one move deletes.
+/// The maximum number of dead letters that one move deletes.
 const DEAD_LETTER_DELETES_MAX: usize = 4000;
 
-/// Where a subscription is to go on.
+/// The point from which a subscription should resume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeekTarget {
     /// After this position.
     After(Position),
     /// After the newest event.
     End,
-    /// With the first event of this time or later, in milliseconds since the Unix epoch.
+    /// At the first event at or after this time, in milliseconds since the Unix epoch.
     Time(u64),
 }
 
-/// Where a subscription goes on, and what becomes of events that it had not delivered.
+/// The new position of a subscription, and the effect on its undelivered events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Moved"))]
 pub struct SeekResult {
-    /// After this position.
+    /// Delivery resumes after this position.
     pub position: u64,
-    /// So many events before it are still tried.
+    /// The number of earlier events that are still being retried.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub open: u64,
-    /// So many events before it had been tried in vain, and are dead letters now.
+    /// The number of earlier failing events that became dead letters.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub dead: u64,
-    /// So many are passed over. From 1000 on it may be more.
+    /// The number of skipped events. From 1000 on, it is a lower bound.
     #[serde(default, skip_serializing_if = "is_zero")]
     #[serde(rename = "passed")]
     pub skipped: u64,
@@ -58,11 +58,12 @@ fn is_zero(count: &u64) -> bool {
 }
 
 impl Subscriptions {
-    /// Has a subscription go on elsewhere. What it had not finished before that is still tried, unless all others would
-    /// wait for it, or it goes to the end.
+    /// Moves a subscription to `target`. Earlier unfinished events are still retried, unless the
+    /// target is the end, or the subscription has no key and they would block all others.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the target is past the newest event, the checkpoint keeps changing, or the store
+    /// fails.
     pub async fn seek(
         &self,
         app: &str,
@@ -108,7 +109,7 @@ impl Subscriptions {
         Err(SubscriptionError::Conflict { name: name.to_owned() })
     }
 
-    /// The dead letter of an event that is tried no more.
+    /// Returns the write that turns an unfinished event into a dead letter.
     async fn dead_letter_put(
         &self,
         app: &str,
@@ -121,7 +122,7 @@ impl Subscriptions {
         let failure = live.and_then(|status| status.failure);
         let failure = failure.filter(|failure| failure.position == position.get());
         let (reason, attempts) = failure.map_or_else(
-            || ("it was not taken when the subscription was moved on".to_owned(), 0),
+            || ("undelivered when the subscription was moved past it".to_owned(), 0),
             |failure| (failure.reason, failure.attempt),
         );
         let cached = fetch_event(&*self.store, keyspace, position).await?;
@@ -137,7 +138,8 @@ impl Subscriptions {
         Ok(Op::Put(Put::new(keyspace, dead_letter_key(name, position), encode_value(&dead))))
     }
 
-    /// Deletes the dead letters from `first` on, whose events come again. Those of types that are in `on` no more stay.
+    /// Returns deletes for the dead letters from `first` on, whose events will be redelivered. Dead
+    /// letters whose type no longer matches `on` are kept.
     async fn dead_letter_deletes(
         &self,
         keyspace: KeyspaceId,
@@ -155,12 +157,12 @@ impl Subscriptions {
                 ops.push(Op::Delete(DeleteRange::new(keyspace, KeyRange::Key(kv.key.clone()))));
             }
         }
-        // More than one transaction takes are decided about by hand.
+        // Dead letters that do not fit into one transaction are left to the operator.
         ops.truncate(DEAD_LETTER_DELETES_MAX);
         Ok(ops)
     }
 
-    /// The last position whose event is older than `at_ms`, by halving.
+    /// Finds the last position whose event is older than `at_ms`, by binary search.
     async fn low(
         &self,
         keyspace: KeyspaceId,
@@ -190,7 +192,7 @@ impl Subscriptions {
     }
 }
 
-/// How many events are tried, or wait for such ones.
+/// Counts the events that are being retried or are queued behind such events.
 fn count_pending(checkpoint: &Checkpoint) -> u64 {
     let open = checkpoint.open.values().filter(|open| !open.is_held);
     open.count() as u64 + checkpoint.backlogs.values().map(|backlog| backlog.count).sum::<u64>()

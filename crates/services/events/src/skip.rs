@@ -31,7 +31,8 @@ impl Subscriptions {
     /// Skips the failing or held event at `position`, or the oldest such event.
     ///
     /// # Errors
-    /// When there is no such event, the app has no space for the dead letter, or the store fails.
+    /// Fails if there is no such event, the app has no space for the dead letter, or the store
+    /// fails.
     pub async fn skip(
         &self,
         app: &str,

@@ -1,8 +1,8 @@
-//! Where subscriptions begin.
+//! The start positions of new subscriptions.
 //!
-//! One that begins `now` begins where the app's last event is when it is first applied. So its checkpoint is
-//! written before `up` returns; whoever delivers writes it too, in case that the daemon died in between. The first
-//! of them decides.
+//! A subscription with `from = "now"` starts after the app's last event at the time of its first
+//! `up`, so its checkpoint is written before `up` returns. The dispatcher also writes it, in case
+//! the daemon crashed in between. The first write wins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,6 @@ use synod_store::{
 
 use crate::storage::{CHECKPOINTS_PREFIX, checkpoint_key, encode_checkpoint};
 
-/// The first position that a record can have.
 pub(crate) const FIRST_POSITION: Position = Position::new(1);
 
 /// Writes the first checkpoint of each subscription that has none.
@@ -46,7 +45,7 @@ pub(crate) async fn init_checkpoints(
     try_join_all(writes).await.map(drop)
 }
 
-/// Where a subscription begins that gets all that is there: after what was removed.
+/// Returns the position just before the oldest retained record.
 pub(crate) async fn earliest_position(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -55,7 +54,7 @@ pub(crate) async fn earliest_position(
     Ok(oldest.map_or(Position::ZERO, |oldest| Position::new(oldest.get() - 1)))
 }
 
-/// The oldest record of a keyspace, if others were removed before it.
+/// Returns the position of the oldest record, or `None` if retention has removed nothing.
 pub(crate) async fn oldest_retained(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -69,12 +68,12 @@ pub(crate) async fn oldest_retained(
     }
 }
 
-/// The position of the newest record of a keyspace; zero when there is none.
+/// Returns the position of the newest record, or zero if there is none.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub async fn last_position(store: &dyn Store, keyspace: KeyspaceId) -> Result<Position, Error> {
-    // The refusal of one that is yet to come names it.
+    // The error for a future position contains the newest one.
     let pick = RecordSelector::BackwardFrom(Position::new(u64::MAX));
     let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {

@@ -1,10 +1,10 @@
-//! What is kept of subscriptions in an app's keyspace.
+//! The stored state of subscriptions in an app's keyspace.
 //!
 //! | key | value |
 //! |---|---|
 //! | `subscriptions/<name>` | the [`Checkpoint`] |
 //! | `dead/<name>/<position, 20 digits>` | a [`DeadLetter`] |
-//! | `copies/<position, 20 digits>/<name>` | an event that is tried again and may be removed meanwhile, as JSON |
+//! | `copies/<position, 20 digits>/<name>` | an event that retention may remove while it is being retried, as JSON |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +17,12 @@ use synod_store::{Error, KeyRange, KeyValue, Op, Position, Store, StoredRecord, 
 
 use crate::AppKeyspaces;
 
-/// The beginning of the keys of checkpoints.
 pub(crate) const CHECKPOINTS_PREFIX: &str = "subscriptions/";
 
-/// The key of a subscription's checkpoint.
 pub(crate) fn checkpoint_key(name: &str) -> String {
     format!("{CHECKPOINTS_PREFIX}{name}")
 }
 
-/// The beginning of the keys of a subscription's dead letters.
 pub(crate) fn dead_letters_prefix(name: &str) -> String {
     format!("dead/{name}/")
 }
@@ -34,43 +31,42 @@ pub(crate) fn dead_letter_key(name: &str, position: Position) -> String {
     format!("{}{:020}", dead_letters_prefix(name), position.get())
 }
 
-/// The keys of a subscription's dead letters from this position on.
+/// Returns the key range of a subscription's dead letters from `position` on.
 pub(crate) fn dead_letters_from(name: &str, position: Position) -> KeyRange {
     let end = dead_letter_key(name, Position::new(u64::MAX));
     KeyRange::Span(dead_letter_key(name, position).into(), end.into())
 }
 
-/// The beginning of the keys of an event's copies.
 pub(crate) fn copies_prefix(position: Position) -> String {
     format!("copies/{:020}/", position.get())
 }
 
-/// The key of the copy of an event that a subscription tries again.
 pub(crate) fn copy_key(name: &str, position: Position) -> String {
     format!("{}{name}", copies_prefix(position))
 }
 
-/// An event that a subscriber refused, or that was given up.
+/// An event that a subscriber rejected, or whose delivery was given up.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeadLetter {
-    /// Where the event is.
+    /// The event's position.
     pub position: u64,
-    /// What the subscriber said last.
+    /// The subscriber's last response, or the last error.
     pub reason: String,
-    /// How often it was tried since the daemon began.
+    /// The number of attempts since the daemon started.
     pub attempts: u32,
-    /// Since when it had failed, in milliseconds since the Unix epoch; `None` for one that was refused at once.
+    /// The time of the first failure, in milliseconds since the Unix epoch. Null if the event was
+    /// rejected.
     pub since_ms: Option<u64>,
-    /// When it was refused or given up.
+    /// The time at which the event became a dead letter.
     pub at_ms: u64,
-    /// The event, in the structured form of CloudEvents, as it was written.
+    /// The event as it was published, in the structured form of CloudEvents.
     #[cfg_attr(feature = "schema", schemars(with = "Option<crate::CloudEvent>"))]
     pub event: Box<RawValue>,
 }
 
 impl DeadLetter {
-    /// The event of a record as JSON; null when it is none.
+    /// Returns a record's event as JSON, or null if the record is not an event.
     pub(crate) fn event_json(appended: &StoredRecord) -> Box<RawValue> {
         let mut json = Vec::new();
         crate::event::write_record_json(appended, &mut json);
@@ -83,7 +79,7 @@ struct StoredCheckpoint {
     done: u64,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     open: BTreeMap<u64, StoredOpenRecord>,
-    /// By key: from where on its events wait, and about how many.
+    /// The start and approximate length of each key's backlog.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "behind")]
     backlogs: BTreeMap<String, (u64, u64)>,
@@ -91,7 +87,7 @@ struct StoredCheckpoint {
     moves: u32,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     copies: BTreeSet<u64>,
-    /// The first and the last event that was removed too early, and when that was noticed.
+    /// The first and last event that retention removed undelivered, and the time of detection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     removed: Option<(u64, u64, u64)>,
 }
@@ -106,11 +102,11 @@ struct StoredOpenRecord {
     since_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     held: bool,
-    /// Since when, and until when at the latest, somebody is at work on it.
+    /// The start and the deadline of the lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "lent")]
     lease: Option<(u64, u64)>,
-    /// The instances of which one is.
+    /// The instances that may hold the lease.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "by")]
     holders: Vec<String>,
@@ -171,7 +167,7 @@ pub(crate) fn decode_checkpoint(kv: &KeyValue) -> Result<Checkpoint, CorruptValu
 }
 
 pub(crate) fn encode_value(value: &impl Serialize) -> Vec<u8> {
-    encode(FIRST_FORMAT, value).expect("text and numbers have a JSON form")
+    encode(FIRST_FORMAT, value).expect("stored types serialize to JSON")
 }
 
 pub(crate) fn decode_value<T: serde::de::DeserializeOwned>(

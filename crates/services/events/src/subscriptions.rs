@@ -1,7 +1,8 @@
-//! What people and programs do with subscriptions.
+//! Operations on subscriptions: status, dead letters, pulls and acknowledgements.
 //!
-//! Positions and dead letters are changed in the store, where whoever delivers sees it: so it makes no difference
-//! whether somebody does at the moment. Pulling needs the daemon that delivers.
+//! Positions and dead letters are changed in the store, which the dispatcher watches, so those
+//! operations work whether or not it is running. Pulls and acknowledgements need the daemon that
+//! runs the dispatcher.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,17 +35,17 @@ use crate::storage::{
 };
 use crate::{AppExtension, AppKeyspaces, BlockedStatus, DeliveryService, PushTransport};
 
-/// How often a change starts again when others change the same meanwhile.
+/// The maximum number of attempts at a change that conflicts with other writers.
 pub(crate) const CONFLICT_ATTEMPTS: usize = 32;
 
-/// The most copies of events that one change deletes.
+/// The maximum number of unused event copies that one change deletes.
 const COPY_DELETES_MAX: usize = 100;
 
-/// How long an apply waits until whoever delivers knows of it, and from one look to the next.
+/// The time that an apply waits for the dispatcher to load the new manifest.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(2);
 const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What people and programs do with subscriptions. Cheap to clone.
+/// A handle for operations on subscriptions. Cheap to clone.
 #[derive(Clone)]
 pub struct Subscriptions {
     pub(crate) store: Arc<dyn Store>,
@@ -53,38 +54,39 @@ pub struct Subscriptions {
     dispatchers: DispatcherRegistry,
 }
 
-/// How a subscription stands.
+/// The status of a subscription.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SubscriptionStatus {
-    /// Its name.
+    /// The name of the subscription.
     pub name: String,
-    /// The types of events that it is about.
+    /// The event types that the subscription matches.
     pub on: Vec<String>,
-    /// Where they are sent; none when they are pulled.
+    /// The target of deliveries. Null for a pull subscription.
     pub to: Option<String>,
-    /// Everything up to here is finished.
+    /// The position up to which all events are finished.
     pub position: u64,
-    /// How many events wait: those that are open, and all of the app that have yet to be looked at.
+    /// The number of open events, plus the app's events that have not been read yet.
     pub lag: u64,
-    /// How many of those that were looked at are not finished.
+    /// The number of events that were read but are not finished.
     pub open: u64,
-    /// Events that hold their keys until somebody decides.
+    /// The positions of dead letters that block their keys until they are retried or skipped.
     pub held: Vec<u64>,
-    /// How many dead letters there are.
+    /// The number of dead letters.
     pub dead: u64,
-    /// Why nothing is sent now.
+    /// The reason why pending events are not being sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "waits")]
     pub wait_reason: Option<String>,
-    /// The last time that an event was not taken, since the daemon began.
+    /// The most recent failed attempt since the daemon started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<DeliveryFailure>,
-    /// Events that somebody has and has not answered yet.
+    /// The events in flight.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "at_work")]
     pub in_flight: Vec<InFlightEvent>,
-    /// Events that `[events]` removed before they were delivered, since somebody moved the position.
+    /// Events that retention (`[events]`) has removed undelivered since the position was last
+    /// moved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed: Option<RemovedEvents>,
     /// Present while an event is failing or holds its key, or pending events cannot be sent.
@@ -96,11 +98,11 @@ pub struct SubscriptionStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RemovedEvents {
-    /// The position of the first one.
+    /// The position of the first lost event.
     pub first: u64,
-    /// That of the last one. Others in between may have been delivered.
+    /// The position of the last lost event. Some events in between may have been delivered.
     pub last: u64,
-    /// When that was last noticed, in milliseconds since the Unix epoch.
+    /// The time at which a loss was last detected, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
@@ -110,34 +112,27 @@ impl From<RemovedRange> for RemovedEvents {
     }
 }
 
-/// What becomes of a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeadLetterResolution {
-    /// The event is tried again.
+    /// Delivers the event again.
     Retry,
-    /// It is forgotten, and what it holds goes on.
+    /// Discards the event and unblocks its key.
     Skip,
 }
 
-/// Why something could not be done with a subscription.
 #[derive(Debug, Error)]
 pub enum SubscriptionError {
-    /// It can't go on where nothing is yet.
-    #[error("position {position} is yet to come: the newest event is at {newest}")]
-    FuturePosition {
-        position: Position,
-        /// That of the newest event.
-        newest: Position,
-    },
-    /// Others changed it again and again.
-    #[error("subscription {name} was changed by others at the same time; try again")]
+    #[error("position {position} does not exist yet: the newest event is at {newest}")]
+    FuturePosition { position: Position, newest: Position },
+    /// Every attempt conflicted with another writer.
+    #[error("subscription {name} was changed concurrently; try again")]
     Conflict { name: String },
-    /// It can't be read.
     #[error(transparent)]
     Corrupt(#[from] CorruptValueError),
-    /// The event is kept nowhere.
+    /// Neither the event nor a copy of it exists.
     #[error(
-        "the event at position {position} was kept no longer when it became a dead letter: skip it"
+        "cannot retry the event at position {position}: retention removed it before it became a \
+         dead letter; skip it"
     )]
     EventRemoved { position: Position },
     #[error("subscription {name} has no dead letter at position {position}")]
@@ -145,15 +140,13 @@ pub enum SubscriptionError {
     /// No event, or not the named one, blocks the subscription.
     #[error("subscription {name} has nothing to skip: {reason}")]
     NothingToSkip { name: String, reason: String },
-    /// Nobody delivers its events here.
+    /// This daemon runs no dispatcher for the app.
     #[error(
-        "events of {app} are pulled from the daemon of the machine where `synod up` was called, while the app is up"
+        "events of {app} can be pulled only while the app is up, from the daemon on the machine \
+         where `synod up` ran"
     )]
-    NotServed {
-        /// The app.
-        app: String,
-    },
-    /// Its events are sent.
+    NotServed { app: String },
+    /// The subscription pushes its events.
     #[error(
         "events of subscription {name} are sent to {to}; leave `to` out of its manifest to pull them"
     )]
@@ -163,7 +156,6 @@ pub enum SubscriptionError {
 }
 
 impl Subscriptions {
-    /// Works on `store`.
     #[must_use]
     pub fn new(
         store: Arc<dyn Store>,
@@ -178,7 +170,7 @@ impl Subscriptions {
         &self.keyspaces
     }
 
-    /// What delivers the events of the apps of `node`. It is to be run once.
+    /// Creates the delivery service for the apps on `node`. Run only one.
     #[must_use]
     pub fn delivery_service(&self, node: &str, transport: PushTransport) -> DeliveryService {
         let Self { store, keyspaces, now_ms, dispatchers } = self.clone();
@@ -188,36 +180,36 @@ impl Subscriptions {
         DeliveryService { store, keyspaces, node, transport, now_ms, extension, dispatchers }
     }
 
-    /// Whether the store can do what an app asks for.
+    /// Checks that the store supports the features that `app` uses.
     ///
     /// # Errors
-    /// Says what it can't.
+    /// Fails if the app needs events and the store has no streams.
     pub fn check(&self, app: &App) -> Result<(), String> {
         let has_events =
             !app.subscriptions.is_empty() || !app.schedules.is_empty() || !app.sagas.is_empty();
         if !has_events || self.store.capabilities().streams {
             return Ok(());
         }
-        let reason = "this store keeps no events, as etcd does not: take `subscription`, `schedule` and `saga` out of the \
-             manifest, or keep the app in a store of Synod's";
+        let reason = "this store does not support events (etcd has none): remove `subscription`, \
+             `schedule` and `saga` from the manifest, or use a Synod store";
         Err(reason.to_owned())
     }
 
-    /// Sees to it that the subscriptions of an app miss nothing from now on that they are about.
+    /// Ensures that the app's subscriptions receive every matching event published from now on.
     ///
     /// # Errors
-    /// When the store fails, or has no streams.
+    /// Fails if the store fails or has no streams.
     pub async fn activate(&self, app: &App) -> Result<(), StoreError> {
         if app.subscriptions.is_empty() {
             return Ok(());
         }
         init_checkpoints(&*self.store, self.keyspaces.get_or_create(&app.name).await?, app).await?;
-        // Whoever delivers may pass over events of a type that is new until it knows of that, too.
+        // Until the dispatcher has the new manifest, it may skip events of a newly added type.
         let _ = timeout(RELOAD_TIMEOUT, self.wait_for_reload(app)).await;
         Ok(())
     }
 
-    /// Waits until whoever delivers looks for the events that the subscriptions of an app are about.
+    /// Waits until the dispatcher has the `on` patterns of `app`.
     async fn wait_for_reload(&self, app: &App) {
         while let Some(dispatcher) = self.dispatchers.get(&app.name) {
             let (reply, response) = oneshot::channel();
@@ -231,15 +223,15 @@ impl Subscriptions {
             if statuses.iter().all(is_current) {
                 return;
             }
-            // It hears of the manifest by the store, and tells nobody when.
+            // The dispatcher gets the manifest from the store and sends no notification, so poll.
             sleep(RELOAD_POLL_INTERVAL).await;
         }
     }
 
-    /// How the subscriptions of an app stand.
+    /// Returns the status of each subscription of an app.
     ///
     /// # Errors
-    /// When the store fails, or a value in it can't be read.
+    /// Fails if the store fails or a stored value cannot be decoded.
     pub fn list<'a>(
         &'a self,
         app: &'a App,
@@ -286,10 +278,11 @@ impl Subscriptions {
         Ok(self.store.range(request, Consistency::Linearizable).await?.count as u64)
     }
 
-    /// The dead letters of a subscription after a position, in their order. They outlive it.
+    /// Lists a subscription's dead letters after `after`, in order. They remain after the
+    /// subscription is removed.
     ///
     /// # Errors
-    /// When the store fails, or one of them can't be read.
+    /// Fails if the store fails or a dead letter cannot be decoded.
     pub async fn dead_letters(
         &self,
         app: &str,
@@ -304,10 +297,10 @@ impl Subscriptions {
         result.kvs.iter().map(|kv| Ok(decode_value(kv)?)).collect()
     }
 
-    /// Decides about a dead letter.
+    /// Retries or discards a dead letter.
     ///
     /// # Errors
-    /// When there is none, or the store fails.
+    /// Fails if the dead letter does not exist, the event to retry is gone, or the store fails.
     pub async fn resolve_dead_letter(
         &self,
         app: &str,
@@ -351,12 +344,12 @@ impl Subscriptions {
         Err(SubscriptionError::Conflict { name: name.to_owned() })
     }
 
-    /// Fetches events of a subscription without `to`, at most `count_max`. Waits for the first one. Each is to be
-    /// [acknowledged](Self::ack) before the subscription's `timeout` is over, or it is offered again; and so it is when the
-    /// instance `by` ends.
+    /// Leases up to `count_max` events of a pull subscription, waiting up to `wait` for the first.
+    /// An event is offered again if it is not [acknowledged](Self::ack) within the subscription's
+    /// `timeout`, or if `instance` exits.
     ///
     /// # Errors
-    /// When its events are not pulled, or not here.
+    /// Fails if the subscription has a `to`, or this daemon does not serve the app.
     pub fn pull<'a>(
         &'a self,
         app: &'a str,
@@ -382,11 +375,11 @@ impl Subscriptions {
         })
     }
 
-    /// Says what became of events that were pulled, by the instance `by` if it was one. Returns those that were offered to
-    /// others meanwhile.
+    /// Acknowledges pulled events on behalf of `instance`. Returns the positions whose lease was
+    /// already lost.
     ///
     /// # Errors
-    /// When its events are not pulled, or not here.
+    /// Fails if the subscription has a `to`, or this daemon does not serve the app.
     pub fn ack<'a>(
         &'a self,
         app: &'a str,
@@ -399,7 +392,7 @@ impl Subscriptions {
             let request =
                 |reply| DispatcherRequest::Ack(AckRequest { subscription, acks, instance, reply });
             let response = self.call_dispatcher(app, request).await;
-            // What was pulled before the subscription had `to` is still acknowledged.
+            // Events pulled before the subscription gained a `to` can still be acknowledged.
             response.or_else(|error| require_pull(spec).and(Err(error)))
         })
     }
@@ -420,7 +413,7 @@ impl Subscriptions {
         self.call_dispatcher(app, DispatcherRequest::Status).await.unwrap_or_default()
     }
 
-    /// The checkpoint of a subscription, and its version; zero when there is none yet.
+    /// Returns a subscription's checkpoint and its version, which is zero if none is stored.
     pub(crate) async fn load_checkpoint(
         &self,
         keyspace: KeyspaceId,
@@ -431,7 +424,8 @@ impl Subscriptions {
         Ok((kv.mod_revision, decode_checkpoint(kv)?))
     }
 
-    /// Writes a checkpoint unless another was faster.
+    /// Writes a checkpoint together with `ops`, if it is still at `version` and `compares` hold.
+    /// Returns whether it was written.
     pub(crate) async fn try_update_checkpoint(
         &self,
         keyspace: KeyspaceId,
@@ -452,7 +446,8 @@ impl Subscriptions {
         Ok(commit_checkpoint(&*self.store, txn).await?.succeeded)
     }
 
-    /// The first position after `done` whose event is still kept, or is to come.
+    /// Returns the first position after `done` that retention has not removed. Its event may not
+    /// exist yet.
     pub(crate) async fn first_retained(
         &self,
         keyspace: KeyspaceId,
@@ -474,7 +469,7 @@ fn require_pull(spec: &Subscription) -> Result<(), SubscriptionError> {
     }
 }
 
-/// Where its events are sent, as the manifest says it.
+/// Formats the subscription's `to` in manifest syntax.
 fn format_target(spec: &Subscription) -> Option<String> {
     spec.to.as_ref().map(|to| format!("{}:{}{}", to.service, to.port, to.path))
 }

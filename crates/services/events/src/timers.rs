@@ -1,8 +1,9 @@
-//! Events that are published later.
+//! Publishes delayed events.
 //!
-//! One with the attribute `notbefore` waits at `timers/<due in ms, 14 digits>/<source>`, a zero byte and its id. When its time has come,
-//! one transaction deletes it there and appends it to its stream, so it comes once whoever dies meanwhile. From then
-//! on it is like any other: it holds up none of those that came before.
+//! An event with the attribute `notbefore` is stored under
+//! `timers/<due in ms, 14 digits>/<source>\0<id>`. When it is due, one transaction deletes the
+//! timer and appends the event to its stream, so it is published exactly once despite crashes. It
+//! gets its position only then, and thus delays no other event.
 
 mod order;
 
@@ -26,21 +27,20 @@ pub use order::with_batch_index;
 use crate::dispatcher::UnixClock;
 use crate::{CloudEvent, restored};
 
-/// The beginning of their keys.
 pub(crate) const TIMERS_PREFIX: &str = "timers/";
-/// The beginning of the keys that say by source and id when an event comes.
+/// The prefix of the index from an event's source and id to its timer.
 pub(crate) const TIMER_INDEX_PREFIX: &str = "later/";
-/// Digits of the time in a key, and the stroke behind them.
+/// The length of the due time in a key, including the slash after it.
 const DUE_LEN: usize = 15;
-/// What 14 digits hold, the year 5138. Later ones count as this.
+/// The largest 14-digit time, in the year 5138. Later times are clamped to it.
 const DUE_MAX_MS: u64 = 99_999_999_999_999;
 /// The most timers in one transaction, and their total size unless there is only one.
 const BATCH_MAX: usize = 64;
 const BATCH_BYTES: usize = 256 << 10;
-/// The clock may be set meanwhile.
+/// Limits each sleep, because the wall clock may be adjusted meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
-/// The write that keeps `event` until it is due, in milliseconds since the Unix epoch.
+/// Returns the write that stores `event` until `due_ms`, in milliseconds since the Unix epoch.
 #[must_use]
 pub fn timer_put(keyspace: KeyspaceId, due_ms: u64, event: &CloudEvent) -> Put {
     let due_ms = due_ms.min(DUE_MAX_MS);
@@ -48,28 +48,29 @@ pub fn timer_put(keyspace: KeyspaceId, due_ms: u64, event: &CloudEvent) -> Put {
     Put::new(keyspace, key, event.to_json())
 }
 
-/// Where the event of a timer is noted.
+/// Returns the index key that belongs to a timer's key.
 pub(crate) fn timer_index_key(timer: &[u8]) -> Vec<u8> {
     [TIMER_INDEX_PREFIX.as_bytes(), timer.get(TIMERS_PREFIX.len() + DUE_LEN..).unwrap_or_default()]
         .concat()
 }
 
-/// When an event may be published first, in milliseconds since the Unix epoch: what its attribute `notbefore` says.
+/// Returns the event's `notbefore` in milliseconds since the Unix epoch.
 ///
 /// # Errors
-/// With what it says, when that is no time of RFC 3339.
+/// Fails with the attribute's value if it is not an RFC 3339 timestamp.
 pub fn not_before_ms(event: &CloudEvent) -> Result<Option<u64>, String> {
     let Some(text) = event.attribute("notbefore") else { return Ok(None) };
     parse_time_ms(&text).map(Some).ok_or_else(|| text.into_owned())
 }
 
-/// A time of RFC 3339 in milliseconds since the Unix epoch, or zero before that.
+/// Parses an RFC 3339 timestamp into milliseconds since the Unix epoch. Times before the epoch
+/// become zero.
 #[must_use]
 pub fn parse_time_ms(text: &str) -> Option<u64> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Some(u64::try_from(time.as_millisecond()).unwrap_or_default());
     }
-    // The last day that can be written, which many take for `never`, is no `Timestamp`.
+    // 9999-12-31, which is often used for "never", is outside the range of `Timestamp`.
     let pieces = Pieces::parse(text).ok()?;
     let is_last = pieces.date().year() == Date::MAX.year() && pieces.time().is_some();
     pieces.offset().filter(|_| is_last).map(|_| DUE_MAX_MS)
@@ -80,18 +81,19 @@ fn due_ms(kv: &KeyValue) -> u64 {
     digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok()).unwrap_or_default()
 }
 
-/// Publishes what is due, for ever.
+/// Publishes timers as they come due. Never returns.
 pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, now_ms: UnixClock) {
     let (mut backoff, started_ms) = (StoreBackoff::default(), now_ms());
     loop {
         if let Err(error) = publish_due(&*store, keyspace, started_ms, &now_ms).await {
-            tracing::warn!(%error, "events that are due can't be published yet");
+            tracing::warn!(%error, "failed to publish delayed events; retrying");
             backoff.wait().await;
         }
     }
 }
 
-/// Publishes what is due until there is news.
+/// Publishes a page of due timers. If none is due, waits until one is, or until an earlier timer is
+/// added.
 async fn publish_due(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -153,7 +155,7 @@ async fn publish_in_order(
             batch.iter().map(|kv| Op::Txn(publish_txn(keyspace, kv, is_restored(kv)))).collect();
         match store.txn(Txn::new(ops)).await {
             Ok(_) => {}
-            // The error does not say which event caused it.
+            // The error does not identify the event, so publish them one by one.
             Err(Error::Rejected(_)) => {
                 for kv in batch {
                     publish(store, keyspace, kv, is_restored(kv)).await?;
@@ -190,10 +192,13 @@ fn publish_txn(keyspace: KeyspaceId, kv: &KeyValue, is_restored: bool) -> Txn {
         Ok(event) => {
             let event = event.mark_restored(is_restored);
             let append = Append::new(keyspace, event.stream(), vec![event.to_record()]);
-            // Another event may have come with its source and id at the moment when it was put off.
+            // An event with the same source and id may have been published while the timer was
+            // being stored.
             ops.push(Op::Append(Append { expect: AppendCondition::New, ..append }));
         }
-        Err(error) => tracing::error!(key = kv.key.to_text_lossy(), %error, "a timer has no event"),
+        Err(error) => {
+            tracing::error!(key = kv.key.to_text_lossy(), %error, "timer holds an invalid event")
+        }
     }
     Txn::new(ops).when(is_unchanged)
 }
@@ -207,8 +212,8 @@ async fn publish(
     let mut txn = publish_txn(keyspace, kv, is_restored);
     match store.txn(txn.clone()).await {
         Err(Error::Rejected(refused)) if is_permanent(&refused) => {
-            // It would stand before all others for ever.
-            tracing::error!(key = kv.key.to_text_lossy(), %refused, "an event that is due can't be published, and goes");
+            // Drop the timer, which would otherwise block all later ones forever.
+            tracing::error!(key = kv.key.to_text_lossy(), %refused, "dropping a delayed event that the store rejected");
             txn.then.retain(|op| matches!(op, Op::Delete(_)));
             store.txn(txn).await.map(drop)
         }
@@ -216,7 +221,7 @@ async fn publish(
     }
 }
 
-/// Whether an event will always be refused.
+/// Returns whether a retry would fail in the same way.
 fn is_permanent(error: &Refused) -> bool {
     matches!(
         error,

@@ -1,4 +1,4 @@
-//! An event on its way to a service, and what came of it.
+//! The interface through which events are pushed to services.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,48 +9,44 @@ use synod_store::BoxFuture;
 
 use crate::event::CloudEvent;
 
-/// Brings events to services.
+/// Pushes one event to its service.
 pub type PushTransport = Arc<dyn Fn(PushRequest) -> BoxFuture<'static, PushResult> + Send + Sync>;
 
-/// An event on its way to a service.
 #[derive(Clone, Debug)]
 pub struct PushRequest {
     pub app: Arc<str>,
-    /// Who wants it.
     pub subscription: Arc<Subscription>,
-    /// Counts the attempts since the daemon began, from 1.
+    /// The attempt's number since the daemon started, from 1.
     pub attempt: u32,
     pub event: Arc<CloudEvent>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PushResult {
-    /// No instance is there to take it. That is no failure of the event.
+    /// The service has no instance. This does not count as a failed attempt.
     Unavailable {
-        /// Who says so, and why.
         reason: String,
     },
-    /// An answer by HTTP.
     Response {
         status: u16,
-        /// How long the service wants to be left alone.
+        /// The delay from the `Retry-After` header.
         retry_after: Option<Duration>,
-        /// The beginning of what it said.
+        /// The start of the response body.
         text: String,
     },
-    /// The event is kept no longer, so nobody was asked.
+    /// Retention has removed the event, so no request was sent.
     EventRemoved,
-    /// The answer did not come.
-    ConnectionFailed { reason: String },
-    /// No answer came in time.
+    /// The connection failed before a response arrived.
+    ConnectionFailed {
+        reason: String,
+    },
     TimedOut {
-        /// How long it was waited for.
         reason: String,
     },
 }
 
 impl PushResult {
-    /// What it means for the event; `None` when nobody was asked.
+    /// Returns the outcome of the attempt, or `None` if the service was unavailable.
     pub(crate) fn outcome(&self) -> Option<AttemptOutcome> {
         match self {
             Self::Unavailable { .. } => None,
@@ -58,7 +54,7 @@ impl PushResult {
             Self::EventRemoved | Self::Response { status: 200..=299, .. } => {
                 Some(AttemptOutcome::Accepted)
             }
-            // The service understood the event, or never will.
+            // These statuses reject the event itself, so a retry cannot succeed.
             Self::Response { status: 400 | 410 | 413 | 414 | 415 | 422 | 431, .. } => {
                 Some(AttemptOutcome::Rejected)
             }
@@ -70,15 +66,15 @@ impl PushResult {
         }
     }
 
-    /// The same for people.
+    /// Describes the result for users.
     pub(crate) fn reason(&self) -> String {
         match self {
             Self::Unavailable { reason }
             | Self::ConnectionFailed { reason }
             | Self::TimedOut { reason } => reason.clone(),
-            Self::EventRemoved => "is kept no longer".to_owned(),
-            Self::Response { status, text, .. } if text.is_empty() => format!("answered {status}"),
-            Self::Response { status, text, .. } => format!("answered {status}: {text}"),
+            Self::EventRemoved => "was removed by retention".to_owned(),
+            Self::Response { status, text, .. } if text.is_empty() => format!("returned {status}"),
+            Self::Response { status, text, .. } => format!("returned {status}: {text}"),
         }
     }
 }

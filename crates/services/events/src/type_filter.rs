@@ -1,6 +1,7 @@
-//! Which events a subscription is about.
+//! Matches event types against a subscription's `on`.
 
-/// Types of events; `order.*` stands for all that begin with `order.`, `*` for all.
+/// Patterns of event types. `order.*` matches every type that starts with `order.`, and `*` matches
+/// all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypeFilter(Vec<String>);
 
@@ -10,10 +11,9 @@ impl TypeFilter {
         Self(types.to_vec())
     }
 
-    /// Whether events of this type are among them.
     #[must_use]
     pub fn matches(&self, kind: &[u8]) -> bool {
-        // What has no type is no event.
+        // A record without a type is not an event.
         !kind.is_empty()
             && self.0.iter().any(|pattern| match pattern.strip_suffix('*') {
                 Some(prefix) => kind.starts_with(prefix.as_bytes()),

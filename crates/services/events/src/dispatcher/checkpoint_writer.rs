@@ -1,7 +1,8 @@
-//! Stores how far a subscription has come, with the events that nobody tries any more.
+//! Stores the checkpoint and dead letters of a subscription.
 //!
-//! One write is on its way at a time, and what happens meanwhile goes into the next one. Each compares the version
-//! that it follows. When another was there first, such as a person who moved the position, that one's word holds.
+//! One write is in flight at a time, and later progress goes into the next one. Each write is
+//! conditional on the checkpoint's version. On a conflict, such as with an operator who moved the
+//! position, the other writer wins.
 
 mod commit;
 
@@ -21,33 +22,34 @@ use crate::event_cache::CachedEvent;
 use crate::storage::DeadLetter;
 use commit::CheckpointCommit;
 
-/// From one write to the next. After a crash, what was delivered since the last one is delivered again.
+/// The minimum interval between writes. After a crash, events delivered since the last write are
+/// redelivered.
 const INTERVAL_MIN_MS: u64 = 50;
-/// The same after a failure.
+/// The delay after a failed write.
 const RETRY_DELAY_MS: u64 = 500;
-/// So many events of others are passed over before that is stored, and for so long.
+/// Progress over non-matching events is saved only after this many events or milliseconds.
 const UNSAVED_SCAN_MAX: u64 = 10_000;
 const UNSAVED_SCAN_MS: u64 = 10_000;
 /// The longest interval between writes, however many events are failing.
 const INTERVAL_MAX_MS: u64 = 5000;
 /// Delivery is suspended while this many dead letters are not stored.
 const PENDING_DEAD_MAX: usize = 1000;
-/// How much of events is kept in memory for letters that are yet to be stored. Others are read again.
+/// The memory budget for the events of unsaved dead letters. Events beyond it are reread.
 const PENDING_DEAD_BYTES_MAX: usize = 16 << 20;
 
-/// What is stored, and what is yet to be.
+/// Tracks unsaved progress and schedules its writes.
 #[derive(Debug, Default)]
 pub(super) struct CheckpointWriter {
-    /// The version of the checkpoint that the next one follows.
+    /// The version of the stored checkpoint, which the next write expects.
     version: Revision,
-    /// What it says.
+    /// The stored checkpoint.
     base: Arc<Checkpoint>,
-    /// Up to where events had been looked at.
+    /// The delivery's read position at the last write.
     read_position: Position,
-    /// Since when events of others were passed over.
+    /// The time at which the delivery first read past `read_position`.
     unsaved_scan_since_ms: Option<u64>,
     dead: VecDeque<PendingDeadLetter>,
-    /// What the events in them take.
+    /// The size of the cached events in `dead`.
     dead_bytes: usize,
     is_dirty: bool,
     is_writing: bool,
@@ -55,14 +57,14 @@ pub(super) struct CheckpointWriter {
     next_write_ms: u64,
     /// A write that is not urgent also waits until this time. See [`interval_ms`].
     throttled_until_ms: u64,
-    /// What others are at work on while nobody is here to hear of it.
+    /// The leases to save for the next daemon.
     leases: BTreeMap<Position, DeliveryLease>,
     removed: Option<RemovedRange>,
-    /// Why the last write failed, if it did.
+    /// The error of the last write, if it failed.
     last_error: Option<String>,
 }
 
-/// A dead letter that is yet to be stored, with its event if that is in memory.
+/// An unsaved dead letter, with its event if that is cached.
 #[derive(Clone, Debug)]
 pub(super) struct PendingDeadLetter {
     pub(super) dead: DeadLetter,
@@ -74,24 +76,24 @@ impl PendingDeadLetter {
         self.cached.as_ref().map_or(0, |cached| cached.len())
     }
 
-    /// The event is not finished: should nobody be here to store its letter, it is tried again.
+    /// Marks the event as unfinished, so that it is retried if the daemon stops before the dead
+    /// letter is stored.
     fn mark_open(&self, checkpoint: &mut Checkpoint) {
         let open = OpenRecord { since_ms: self.dead.since_ms, ..OpenRecord::default() };
         checkpoint.open.insert(Position::new(self.dead.position), open);
     }
 }
 
-/// Why dead letters stay in memory.
-const QUOTA_EXCEEDED: &str = "there is no room for its dead letters: delete keys of the app, or decide about the letters that are there";
+const QUOTA_EXCEEDED: &str = "the app's quota has no space for dead letters: delete keys of the app, or retry or skip \
+     existing dead letters";
 
 pub(crate) struct SaveResult {
-    /// So many dead letters were in it.
+    /// The number of dead letters in the write.
     dead_letters: usize,
-    /// Its dead letters or copies did not fit into the quota.
+    /// The dead letters or copies did not fit into the quota.
     is_full: bool,
-    /// The checkpoint that was in it.
     checkpoint: Checkpoint,
-    /// The new version of the checkpoint; `None` when another was there first.
+    /// The new version of the checkpoint, or `None` if another writer changed it first.
     version: Result<Option<Revision>, Error>,
 }
 
@@ -103,7 +105,8 @@ impl CheckpointWriter {
         Self { version: *version, base, read_position, removed, ..Self::default() }
     }
 
-    /// What others have decided who wrote `stored`; `None` when they have moved the position.
+    /// Adopts a checkpoint that another writer stored, and returns its retries and skips. Returns
+    /// `None` and changes nothing if the position was moved.
     pub(super) fn rebase(&mut self, stored: &VersionedCheckpoint) -> Option<Vec<DeliveryInput>> {
         if stored.checkpoint.moves != self.base.moves {
             return None;
@@ -114,7 +117,7 @@ impl CheckpointWriter {
         Some(decisions)
     }
 
-    /// Others have moved the position. What was given up before that is still to be stored.
+    /// Adopts a moved checkpoint. Keeps the unsaved dead letters whose events are not redelivered.
     pub(super) fn reset_to(&mut self, stored: &VersionedCheckpoint) {
         let mut dead = std::mem::take(&mut self.dead);
         dead.retain(|pending| {
@@ -124,13 +127,13 @@ impl CheckpointWriter {
         *self = Self { dead, dead_bytes, ..Self::new(stored) };
     }
 
-    /// An event was delivered, or failed.
+    /// Records that an attempt succeeded or failed.
     pub(super) fn on_progress(&mut self, position: Position) {
         self.leases.remove(&position);
         self.is_dirty = true;
     }
 
-    /// Events from `first` to `last` were removed before they were delivered.
+    /// Records that retention removed the undelivered events from `first` to `last`.
     pub(super) fn on_removed(&mut self, now_ms: u64, first: Position, last: Position) {
         let removed = RemovedRange { first, last, at_ms: now_ms };
         self.removed = Some(self.removed.map_or(removed, |before| before.merge(removed)));
@@ -141,12 +144,10 @@ impl CheckpointWriter {
         self.removed
     }
 
-    /// What others wrote is not all that there is to say.
     pub(super) fn mark_dirty(&mut self) {
         self.is_dirty = true;
     }
 
-    /// What can't be stored, and why.
     pub(super) fn last_error(&self) -> Option<String> {
         self.last_error.clone()
     }
@@ -159,7 +160,7 @@ impl CheckpointWriter {
         self.dead.push_back(pending);
     }
 
-    /// Whether delivery must wait until dead letters are stored.
+    /// Returns whether delivery must wait until dead letters are stored.
     pub(super) fn is_backlogged(&self) -> bool {
         self.dead.len() >= PENDING_DEAD_MAX
     }
@@ -169,12 +170,12 @@ impl CheckpointWriter {
         self.throttled_until_ms = 0;
     }
 
-    /// Whether others have moved the position.
+    /// Returns whether another writer has moved the position.
     pub(super) fn is_moved(&self, stored: &VersionedCheckpoint) -> bool {
         self.is_behind(stored.version) && stored.checkpoint.moves != self.base.moves
     }
 
-    /// Whether `version` was written by another, and the present state follows an older one.
+    /// Returns whether `version` is a newer one from another writer.
     pub(super) fn is_behind(&self, version: Revision) -> bool {
         !self.is_writing && version > self.version
     }
@@ -183,12 +184,12 @@ impl CheckpointWriter {
         self.is_writing
     }
 
-    /// Whether something has to be stored, or is about to be.
+    /// Returns whether a write is in flight or needed.
     pub(super) fn is_busy(&self) -> bool {
         self.is_writing || (!self.has_conflict && (self.is_dirty || !self.dead.is_empty()))
     }
 
-    /// Starts a write if it is time. Says when it will be.
+    /// Starts a write if one is due. Otherwise returns the time at which one will be.
     pub(super) fn tick(
         &mut self,
         now_ms: u64,
@@ -212,7 +213,8 @@ impl CheckpointWriter {
         let dead_letters = self.batch();
         let (copies, removed) = (self.base.copies.clone(), self.removed);
         let mut checkpoint = Checkpoint { copies, removed, ..delivery.checkpoint() };
-        // Those that are not stored yet are not finished: should nobody be there to store them, they are tried again.
+        // Dead letters outside this batch stay open, so that their events are retried after a
+        // crash.
         self.dead
             .iter()
             .skip(dead_letters.len())
@@ -241,7 +243,7 @@ impl CheckpointWriter {
         None
     }
 
-    /// Whether enough events of others were passed over.
+    /// Returns whether progress over non-matching events is due to be saved.
     fn should_save_scan(&mut self, now_ms: u64, read_position: Position) -> bool {
         if read_position <= self.read_position {
             return false;
@@ -251,7 +253,8 @@ impl CheckpointWriter {
             || now_ms >= since_ms + UNSAVED_SCAN_MS
     }
 
-    /// Nothing more is sent. What was passed over is stored, too: the next manifest may be about it.
+    /// Schedules the final write. It includes progress over non-matching events, because the next
+    /// manifest may match them.
     pub(super) fn on_stop(
         &mut self,
         read_position: Position,
@@ -264,7 +267,7 @@ impl CheckpointWriter {
     pub(super) fn on_saved(&mut self, now_ms: u64, saved: SaveResult) {
         self.is_writing = false;
         let failed = saved.version.as_ref().err();
-        self.last_error = failed.map(|error| format!("its position can't be stored: {error}"));
+        self.last_error = failed.map(|error| format!("failed to store the checkpoint: {error}"));
         match saved.version {
             Ok(Some(version)) => {
                 let stored = self.dead.drain(..saved.dead_letters);
@@ -278,7 +281,7 @@ impl CheckpointWriter {
             }
             Ok(None) => self.has_conflict = true,
             Err(error) => {
-                tracing::warn!(%error, "the position of a subscription can't be stored; trying again");
+                tracing::warn!(%error, "failed to store a subscription's checkpoint; retrying");
                 self.is_dirty = true;
                 self.next_write_ms = now_ms + RETRY_DELAY_MS;
             }
@@ -291,8 +294,9 @@ impl CheckpointWriter {
     }
 }
 
-/// The interval until the next write. Every write repeats all failing events, so an interval in proportion to their
-/// number keeps the bytes per second constant. Up to 100 of them, [`INTERVAL_MIN_MS`] is longer.
+/// Returns the interval until the next write. Every write repeats all failing events, so an
+/// interval in proportion to their number keeps the bytes per second constant. Up to 100 of them,
+/// [`INTERVAL_MIN_MS`] is longer.
 fn interval_ms(checkpoint: &Checkpoint) -> u64 {
     (checkpoint.blocking().count() as u64 / 2).min(INTERVAL_MAX_MS)
 }

@@ -1,4 +1,4 @@
-//! What all subscriptions of an app share: the store, the way to services, and what was asked of both.
+//! The I/O of a dispatcher: store reads, pushes and responses to pulls.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,43 +20,42 @@ use crate::event_cache::{EventCache, fetch_copies, fetch_event};
 use crate::start_position::{FIRST_POSITION, init_checkpoints, oldest_retained};
 use crate::transport::{PushRequest, PushResult, PushTransport};
 
-/// How much is read at once.
 const PAGE_BYTES: usize = 256 << 10;
 /// The most bytes of events in the response to a pull, unless it has only one event.
 const PULL_BYTES_MAX: usize = 4 << 20;
-/// How long the store is asked to wait for news.
+/// The timeout of a long poll for new records.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a store is left alone that failed.
+/// The delay after a failed read.
 const RETRY_DELAY_MS: u64 = 500;
 
-/// Milliseconds since the Unix epoch.
+/// Returns the time in milliseconds since the Unix epoch.
 pub type UnixClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// What all subscriptions of an app share.
+/// The resources that all subscriptions of an app share.
 pub(crate) struct DispatchContext {
     pub(crate) app: Arc<str>,
     pub(crate) keyspace: KeyspaceId,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) transport: PushTransport,
     pub(crate) now_ms: UnixClock,
-    /// Which events of the app are kept.
     pub(super) retention: Retention,
     pub(super) cache: EventCache,
-    /// All that is waited for.
+    /// The I/O operations in flight.
     pub(super) pending: FuturesUnordered<BoxFuture<'static, IoCompletion>>,
     pending_reads: BTreeSet<PageRequest>,
-    /// The store failed, and is left alone until then.
+    /// After a failed read, no read starts before this time.
     retry_at_ms: u64,
 }
 
-/// Records that are read at once.
+/// A read of one page of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PageRequest {
     pub(super) after: Position,
-    /// Whether there may be none yet.
+    /// Whether to wait for new records if there are none.
     pub(super) long_poll: bool,
 }
 
+/// The result of an operation in [`DispatchContext::pending`].
 pub(crate) enum IoCompletion {
     Pushed {
         name: Arc<str>,
@@ -70,7 +69,7 @@ pub(crate) enum IoCompletion {
         /// The attempts that did not fit into the response.
         excess: Vec<DeliveryAttempt>,
     },
-    /// Some of a page may have been removed before.
+    /// `has_gap` is set if retention has removed records of the page.
     Read {
         page: PageRequest,
         result: Result<RecordsResponse, Error>,
@@ -106,7 +105,7 @@ impl DispatchContext {
         }
     }
 
-    /// Takes note of the app's manifest, and sees to it that each of its subscriptions has a checkpoint.
+    /// Adopts the app's retention, and creates a checkpoint for each subscription that has none.
     pub(super) fn apply_manifest(&mut self, app: &Arc<App>) {
         self.retention = app.retention;
         if app.subscriptions.is_empty() {
@@ -116,14 +115,15 @@ impl DispatchContext {
         self.pending.push(Box::pin(async move {
             let mut backoff = StoreBackoff::default();
             while let Err(error) = init_checkpoints(&*store, keyspace, &app).await {
-                tracing::warn!(app = app.name, %error, "subscriptions can't begin yet");
+                tracing::warn!(app = app.name, %error, "failed to initialize subscriptions; retrying");
                 backoff.wait().await;
             }
             IoCompletion::CheckpointsInitialized
         }));
     }
 
-    /// Reads a page, unless it is being read. Says when to ask again while the store is left alone.
+    /// Starts reading a page, unless that read is already in flight. While backing off, returns the
+    /// retry time as an error.
     pub(super) fn read(&mut self, now_ms: u64, page: PageRequest) -> Result<(), u64> {
         if now_ms < self.retry_at_ms {
             return Err(self.retry_at_ms);
@@ -140,7 +140,7 @@ impl DispatchContext {
             let result = store.records(request, Consistency::Linearizable).await;
             let oldest = match &result {
                 Err(Error::Rejected(Refused::RecordsDropped { oldest })) => Ok(Some(*oldest)),
-                // Whoever asks from the beginning on is not refused.
+                // A read from position zero succeeds even if records were removed.
                 Ok(result) if page.after == Position::ZERO && starts_after_first(result) => {
                     oldest_retained(&*store, keyspace).await
                 }
@@ -166,12 +166,12 @@ impl DispatchContext {
     ) {
         self.pending_reads.remove(&page);
         if let Err(error) = result {
-            tracing::warn!(app = &*self.app, %error, "events can't be read; trying again");
+            tracing::warn!(app = &*self.app, %error, "failed to read events; retrying");
             self.retry_at_ms = now_ms + RETRY_DELAY_MS;
         }
     }
 
-    /// Brings an event to its service.
+    /// Starts pushing an event to its service.
     pub(super) fn push(
         &self,
         subscription: &Arc<Subscription>,
@@ -199,7 +199,7 @@ impl DispatchContext {
         }));
     }
 
-    /// Gives events to somebody who pulls them.
+    /// Loads the events and responds to a pull.
     pub(super) fn respond_to_pull(
         &self,
         name: &Arc<str>,
@@ -230,23 +230,25 @@ impl DispatchContext {
                         pulled.push(PulledEvent { event, attempt });
                     }
                     Ok(None) => removed.push(position),
-                    // It is offered again when its lease is over.
-                    Err(error) => tracing::warn!(%position, %error, "an event can't be read"),
+                    // The event is offered again when its lease expires.
+                    Err(error) => tracing::warn!(%position, %error, "failed to read event"),
                 }
             }
-            // Also who has left had them: their leases end.
+            // If the client has disconnected, its leases simply expire.
             let _ = pull.reply.send(pulled);
             IoCompletion::PullServed { name, removed, excess }
         }));
     }
 }
 
-/// Whether there is no first event. It may be that positions were left out.
+/// Returns whether the page starts after position 1, which either retention or a gap in positions
+/// can cause.
 fn starts_after_first(page: &RecordsResponse) -> bool {
     page.records.first().is_some_and(|first| first.position > FIRST_POSITION)
 }
 
-/// What there is of a page whose events are kept no longer before `oldest`.
+/// Replaces a read whose events before `oldest` were removed: a reread gets their copies, and a
+/// long poll skips ahead.
 async fn read_removed_range(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -260,7 +262,7 @@ async fn read_removed_range(
     }
     tracing::warn!(
         app, %after, %oldest,
-        "events are kept no longer that a subscription has yet to deliver"
+        "retention removed events that a subscription has not delivered"
     );
     let (records, next) = (Vec::new(), Position::new(oldest.get() - 1));
     Ok(RecordsResponse { records, next, revision: Revision::ZERO })

@@ -1,4 +1,5 @@
-//! Copies of events that were begun and not taken, where `[events]` may remove them before they are.
+//! Copies failing and in-flight events that retention (`[events]`) may remove before they are
+//! delivered.
 
 use std::sync::Arc;
 
@@ -11,27 +12,27 @@ use crate::event_cache::{CachedEvent, fetch_event};
 use crate::rebuild_subscription::is_rebuild;
 use crate::storage::{DeadLetter, copy_key};
 
-/// The most events that one write has, and about how many bytes.
+/// The limits of one write. The byte limit is approximate.
 const BATCH_EVENTS_MAX: usize = 50;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Copies that are to be written.
+/// The event copies for one write.
 #[derive(Default)]
 pub(super) struct CopyBatch {
     events: Vec<(Position, Option<Arc<CachedEvent>>)>,
-    /// There are more than go into one write.
+    /// More events need a copy than fit into this batch.
     pub(super) has_more: bool,
 }
 
 impl CopyBatch {
-    /// Those that the open events of a checkpoint need.
+    /// Collects the open events of `checkpoint` that need a copy.
     pub(super) fn for_checkpoint(
         now_ms: u64,
         checkpoint: &Checkpoint,
         spec: &Subscription,
         context: &DispatchContext,
     ) -> Self {
-        // A rebuild that lacks an event is begun again.
+        // A rebuild needs no copies: if it misses an event, it has to start over.
         if context.retention == Retention::default() || is_rebuild(&spec.name) {
             return Self::default();
         }
@@ -62,7 +63,7 @@ impl CopyBatch {
         self.events.is_empty()
     }
 
-    /// What writes them, and notes in the checkpoint that they are there.
+    /// Returns the operations that write the copies, and records the copies in `checkpoint`.
     pub(super) async fn into_ops(
         self,
         store: &dyn Store,
@@ -76,7 +77,8 @@ impl CopyBatch {
                 None => fetch_event(store, keyspace, position).await?,
                 cached => cached,
             };
-            // One that is gone already is not looked for again.
+            // Record the position even if the event is already gone, so that it is not fetched
+            // again.
             checkpoint.copies.insert(position);
             if let Some(cached) = cached {
                 let event = DeadLetter::event_json(&cached.record).get().as_bytes().to_vec();
@@ -87,19 +89,19 @@ impl CopyBatch {
     }
 }
 
-/// Whether an event of a time, if that is known, may be removed before `ends_ms`.
+/// Returns whether retention may remove an event appended at `at_ms` before `deadline_ms`.
 fn may_be_removed(retention: Retention, at_ms: Option<u64>, deadline_ms: u64) -> bool {
     let Retention { age, bytes, count } = retention;
     let (Some(age), None, None, Some(at_ms)) = (age, bytes, count, at_ms) else { return true };
     u128::from(at_ms) + age.as_millis() < u128::from(deadline_ms)
 }
 
-/// Says of one event after another whether it still goes into the same write.
+/// Returns a predicate that accepts successive events as long as they fit into one write.
 pub(super) fn batch_limiter() -> impl FnMut(Option<&CachedEvent>) -> bool {
     let (mut count, mut bytes) = (0, 0);
     move |cached| {
         count += 1;
-        // One that is not in memory any more goes alone: nobody knows how long it is.
+        // An uncached event has an unknown size, so it is written alone.
         bytes += cached.map_or(BATCH_BYTES_MAX, |cached| cached.record.record.body.len());
         count == 1 || count <= BATCH_EVENTS_MAX && bytes <= BATCH_BYTES_MAX
     }
@@ -117,7 +119,7 @@ mod tests {
         let old = Retention { age, ..Retention::default() };
         let check = |retention, at_ms| may_be_removed(retention, at_ms, 100_000);
         assert_eq!([39_999, 40_000].map(|at_ms| check(old, Some(at_ms))), [true, false]);
-        assert!(check(old, None), "it is not known how old it is");
+        assert!(check(old, None), "the event's age is unknown");
         assert!(check(Retention { count: Some(9), ..old }, Some(99_999)));
     }
 }

@@ -1,21 +1,21 @@
-//! Events that a service had when the daemon before this one ended. It may still be at work on them, and what it answered
-//! reaches nobody: so they are sent again once nobody would wait for that answer any more.
+//! Tracks events that were in flight when the previous daemon stopped. The service may still be
+//! processing them, but its responses are lost, so each event is resent once its lease expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_delivery::{Checkpoint, DeliveryAttempt, DeliveryLease};
 use synod_store::Position;
 
-/// Events that a service had when the daemon before this one ended.
+/// The leases that a push subscription took over from the previous daemon.
 #[derive(Debug, Default)]
 pub(super) struct InheritedLeases {
     leases: BTreeMap<Position, DeliveryLease>,
-    /// Those whose turn has come again.
+    /// Attempts that wait for their event's lease to expire.
     waiting: BTreeMap<Position, DeliveryAttempt>,
 }
 
-/// What others were at work on when the daemon before this one ended. Its clock may have been ahead: nobody has an event
-/// for longer than `timeout_ms` from now on.
+/// Returns the leases in a checkpoint. Each is clamped to `timeout_ms` from now, because the
+/// previous daemon's clock may have run ahead.
 pub(super) fn stored_leases(
     checkpoint: &Checkpoint,
     now_ms: u64,
@@ -43,7 +43,7 @@ impl InheritedLeases {
         Self { leases: leases.collect(), waiting: BTreeMap::new() }
     }
 
-    /// Keeps an event that the service may be at work on. Says whether it does.
+    /// Queues the attempt if its event is still leased. Returns whether it was queued.
     pub(super) fn try_defer(&mut self, now_ms: u64, sent: DeliveryAttempt) -> bool {
         let is_leased =
             self.leases.get(&sent.position).is_some_and(|lease| lease.until_ms > now_ms);
@@ -59,7 +59,7 @@ impl InheritedLeases {
         self.leases.values_mut().for_each(|lease| postpone(lease, ahead_ms));
     }
 
-    /// An event that is to be sent again now.
+    /// Removes and returns a queued attempt whose lease has expired.
     pub(super) fn pop_expired(&mut self, now_ms: u64) -> Option<DeliveryAttempt> {
         let is_expired = |position: &&Position| self.leases[position].until_ms <= now_ms;
         let position = *self.waiting.keys().find(is_expired)?;
@@ -73,7 +73,7 @@ impl InheritedLeases {
         self.waiting.remove(&position);
     }
 
-    /// Only these instances are there.
+    /// Expires the leases whose holders have all exited.
     pub(super) fn set_live_instances(&mut self, live_instances: &BTreeSet<String>) {
         for lease in self.leases.values_mut() {
             if !lease.holders.iter().any(|holder| live_instances.contains(holder)) {
@@ -82,17 +82,17 @@ impl InheritedLeases {
         }
     }
 
-    /// When the next one is to be sent again, and which.
+    /// Returns the expiry time and position of the next attempt to resend.
     pub(super) fn next_expiry(&self) -> Option<(u64, Position)> {
         self.waiting.keys().map(|position| (self.leases[position].until_ms, *position)).min()
     }
 
-    /// What the next daemon has to know, if this one ends.
+    /// Returns the leases to save for the next daemon.
     pub(super) fn leases(&self) -> impl Iterator<Item = (Position, &DeliveryLease)> {
         self.leases.iter().map(|(position, lease)| (*position, lease))
     }
 
-    /// The subscription begins anew, and comes to each event again.
+    /// Drops the queued attempts, which a restarted subscription produces again.
     pub(super) fn reset(&mut self) {
         self.waiting.clear();
     }
@@ -128,7 +128,7 @@ mod tests {
             (None, Some((10, Position::new(1))))
         );
         assert_eq!((inherited.pop_expired(10), inherited.pop_expired(10)), (Some(sent(1)), None));
-        assert!(!inherited.try_defer(11, sent(1)), "once is enough");
+        assert!(!inherited.try_defer(11, sent(1)), "an event is deferred only once");
         inherited.set_live_instances(&["old", "new"].map(String::from).into());
         assert_eq!(inherited.pop_expired(11), None);
         inherited.set_live_instances(&["new"].map(String::from).into());

@@ -1,4 +1,4 @@
-//! What waits because no instance of its service is there.
+//! Holds back events while their service has no instance.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,19 +9,19 @@ use synod_store::Position;
 
 const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 
-/// What waits because no instance of its service is there. One event asks from time to time; the others follow when
-/// it arrives.
+/// Events that wait for an instance of their service. One is sent periodically as a probe, and the
+/// others follow once it gets through.
 #[derive(Debug, Default)]
 pub(super) struct OutageQueue {
     waiting: BTreeMap<Position, DeliveryAttempt>,
     backoff: Duration,
-    /// When to ask next; `None` while one does.
+    /// The time of the next probe, or `None` while a probe is in flight.
     next_probe_ms: Option<u64>,
     reason: Option<String>,
 }
 
 impl OutageQueue {
-    /// Nobody was there to take an event.
+    /// Queues an attempt that found no instance, and schedules a probe.
     pub(super) fn on_unavailable(&mut self, now_ms: u64, sent: DeliveryAttempt, reason: String) {
         self.waiting.insert(sent.position, sent);
         self.reason = Some(reason);
@@ -30,12 +30,12 @@ impl OutageQueue {
             Some(now_ms + u64::try_from(self.backoff.as_millis()).expect("at most a second"));
     }
 
-    /// Somebody is there: all that waited can go.
+    /// Ends the outage and returns the queued attempts.
     pub(super) fn release_all(&mut self) -> impl Iterator<Item = DeliveryAttempt> + use<> {
         std::mem::take(self).waiting.into_values()
     }
 
-    /// Keeps an event that can't go now. Says whether it does.
+    /// Queues the attempt if the service is unavailable. Returns whether it was queued.
     pub(super) fn try_defer(&mut self, sent: DeliveryAttempt) -> bool {
         if self.reason.is_some() {
             self.waiting.insert(sent.position, sent);
@@ -43,13 +43,13 @@ impl OutageQueue {
         self.reason.is_some()
     }
 
-    /// The event that asks now, if it is time.
+    /// Removes and returns the attempt to send as a probe, if a probe is due.
     pub(super) fn take_probe(&mut self, now_ms: u64) -> Option<DeliveryAttempt> {
         self.next_probe_ms.take_if(|probe_ms| *probe_ms <= now_ms)?;
         self.waiting.pop_first().map(|(_, sent)| sent)
     }
 
-    /// They are to be sent elsewhere now.
+    /// Makes the next probe due at once, for example because the target has changed.
     pub(super) fn probe_now(&mut self) {
         self.next_probe_ms = self.next_probe_ms.map(|_| 0);
     }

@@ -1,4 +1,4 @@
-//! Events that are fetched by whoever wants them, each under a lease until it is acknowledged.
+//! Pull delivery: consumers fetch events and hold each under a lease until they acknowledge it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,93 +9,90 @@ use tokio::sync::oneshot;
 
 use crate::event::CloudEvent;
 
-/// Somebody who wants events.
 #[derive(Debug)]
 pub(crate) struct PullRequest {
     pub(crate) subscription: String,
-    /// The most events at once.
+    /// The maximum number of events to return.
     pub(crate) count_max: usize,
-    /// How long to wait for the first one.
+    /// The time to wait for the first event.
     pub(crate) wait_ms: u64,
-    /// The id of the instance that pulls, if it is one.
+    /// The id of the requesting instance, if the client is one.
     pub(crate) instance: Option<String>,
-    /// The events; dropped when there is no such subscription.
+    /// Receives the events. Dropped if the subscription does not exist.
     pub(crate) reply: oneshot::Sender<Vec<PulledEvent>>,
 }
 
 #[derive(Clone, Debug)]
 pub struct PulledEvent {
-    /// The event, with its position, which acknowledges it.
+    /// The event. Its `position` attribute identifies it in the acknowledgement.
     pub event: Arc<CloudEvent>,
-    /// Counts the attempts since the daemon began, from 1.
+    /// The attempt's number since the daemon started, from 1.
     pub attempt: u32,
 }
 
-/// What became of events that were pulled.
+/// Acknowledges pulled events.
 #[derive(Debug)]
 pub(crate) struct AckRequest {
     pub(crate) subscription: String,
     pub(crate) acks: Vec<(Position, Ack)>,
-    /// The id of the instance that says so, if it is one.
+    /// The id of the requesting instance, if the client is one.
     pub(crate) instance: Option<String>,
-    /// Those whose lease had ended; dropped when there is no such subscription.
+    /// Receives the positions whose lease had expired. Dropped if the subscription does not exist.
     pub(crate) reply: oneshot::Sender<Vec<Position>>,
 }
 
-/// What became of an event that was pulled.
+/// The outcome that a consumer reports for a pulled event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ack {
-    /// It failed, and is tried again.
+    /// Processing failed, and the event is retried.
     Failed,
-    /// It will never be taken.
+    /// The consumer rejects the event permanently.
     Rejected,
-    /// It is done.
     Accepted,
 }
 
-/// What is there to be pulled, and who has what.
+/// The ready events, leases and waiting requests of a pull subscription.
 #[derive(Debug, Default)]
 pub(super) struct PullQueue {
     ready: BTreeMap<Position, DeliveryAttempt>,
     leased: BTreeMap<Position, PullLease>,
-    /// Those who wait, and until when.
+    /// The waiting requests and their deadlines.
     waiters: VecDeque<(PullRequest, u64)>,
-    /// The instances that were there when it was last looked.
     live_instances: Arc<BTreeSet<String>>,
 }
 
-/// Somebody is at work on an event.
+/// The lease on a pulled event.
 #[derive(Debug)]
 struct PullLease {
-    /// The attempt. None while the subscription, which began anew, has not come to the event again.
+    /// The attempt, or `None` after a restart until delivery reaches the event again.
     sent: Option<DeliveryAttempt>,
     claim: DeliveryLease,
-    /// Whether the instance that has it has been seen. News of one that is new may be late.
+    /// Whether the holder has appeared in `live_instances`. A new instance may pull before it does.
     holder_seen: bool,
-    /// What became of it meanwhile.
+    /// An acknowledgement that arrived while `sent` was `None`.
     ack: Option<Ack>,
 }
 
-/// What an acknowledgement is about.
+/// The effect of an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AckResult {
-    /// An event of which somebody else may be in charge.
+    /// The sender holds no lease on the event. Another consumer may.
     NotHolder,
-    /// An attempt.
+    /// The acknowledgement ends this attempt.
     Applied(DeliveryAttempt),
-    /// One that the subscription has yet to come to again.
+    /// The acknowledgement is applied when delivery reaches the event again.
     Deferred,
 }
 
 impl PullQueue {
-    /// Who has an event keeps it, also when the daemon is another one by now.
+    /// Creates a queue with the leases that the previous daemon granted.
     pub(super) fn new(claim: impl Iterator<Item = (Position, DeliveryLease)>) -> Self {
         let lease = |claim| PullLease { sent: None, claim, holder_seen: true, ack: None };
         let leased = claim.map(|(position, claim)| (position, lease(claim)));
         Self { leased: leased.collect(), ..Self::default() }
     }
 
-    /// Only these instances are there. What others had is offered anew.
+    /// Expires the leases whose holders have exited.
     pub(super) fn set_live_instances(&mut self, live_instances: &Arc<BTreeSet<String>>) {
         self.live_instances = Arc::clone(live_instances);
         for PullLease { claim, holder_seen, .. } in self.leased.values_mut() {
@@ -108,22 +105,22 @@ impl PullQueue {
         }
     }
 
-    /// What the next daemon has to know, if this one ends.
+    /// Returns the leases to save for the next daemon.
     pub(super) fn leases(&self) -> impl Iterator<Item = (Position, &DeliveryLease)> {
         self.leased.iter().map(|(position, lease)| (*position, &lease.claim))
     }
 
-    /// Whether somebody has an event.
     pub(super) fn is_leased(&self, position: Position) -> bool {
         self.leased.contains_key(&position)
     }
 
-    /// Whether nobody has any.
+    /// Returns whether no event is leased.
     pub(super) fn is_idle(&self) -> bool {
         self.leased.is_empty()
     }
 
-    /// An event may be pulled. If somebody has it already, it stays theirs; answers what became of it, if they have said so.
+    /// Offers an event. If it is already leased, the holder keeps it, and any deferred
+    /// acknowledgement is returned.
     pub(super) fn on_ready(&mut self, sent: DeliveryAttempt) -> Option<Ack> {
         let Some(lease) = self.leased.get_mut(&sent.position) else {
             self.ready.insert(sent.position, sent);
@@ -146,7 +143,7 @@ impl PullQueue {
         self.waiters.push_back((pull, deadline_ms));
     }
 
-    /// Somebody says what became of an event. Only that it is done counts from one who has it no more.
+    /// Handles an acknowledgement. From a consumer that has lost its lease, only a success counts.
     pub(super) fn on_ack(
         &mut self,
         position: Position,
@@ -166,7 +163,8 @@ impl PullQueue {
             self.leased.remove(&position);
             return AckResult::Applied(sent);
         }
-        // Its lease has ended, perhaps with the daemon that gave it, and nobody has it since.
+        // The lease has expired or was lost in a daemon restart, and the event has not been pulled
+        // since.
         let offered = self.ready.get(&position).copied();
         match offered.filter(|_| ack == Ack::Accepted) {
             Some(sent) => {
@@ -198,25 +196,27 @@ impl PullQueue {
         self.leased.remove(&position);
     }
 
-    /// An event whose lease has ended, and why.
+    /// Removes an expired lease, and returns its attempt with the failure reason.
     pub(super) fn pop_expired(&mut self, now_ms: u64) -> Option<(DeliveryAttempt, String)> {
         loop {
-            // Also of an event that was acknowledged, and to which the subscription has not come again by then.
+            // This includes leases with a deferred acknowledgement that delivery did not reach in
+            // time.
             let is_expired = |lease: &PullLease| lease.claim.until_ms <= now_ms;
             let expired = self.leased.iter().find(|(_, lease)| is_expired(lease));
             let (&position, PullLease { claim, .. }) = expired?;
             let reason = match claim.holders.first().filter(|_| claim.until_ms == 0) {
-                Some(holder) => format!("was pulled by {holder}, which has ended"),
+                Some(holder) => format!("was pulled by {holder}, which has exited"),
                 None => "was pulled and not acknowledged in time".to_owned(),
             };
-            // One that nobody has come to again is ready as soon as somebody does.
+            // An event without an attempt becomes ready when delivery reaches it again.
             if let Some(sent) = self.release(position) {
                 return Some((sent, reason));
             }
         }
     }
 
-    /// The next one who gets events, and which. Those who have waited long enough get none.
+    /// Leases ready events to the oldest waiting request. If none is ready, returns a timed-out
+    /// request with no events.
     pub(super) fn serve(
         &mut self,
         now_ms: u64,
@@ -244,13 +244,13 @@ impl PullQueue {
         Some((pull, sent))
     }
 
-    /// When a lease ends, or somebody has waited long enough.
+    /// Returns the next time at which a lease expires or a request times out.
     pub(super) fn next_wakeup_ms(&self) -> Option<u64> {
         let leases = self.leased.values().map(|lease| lease.claim.until_ms);
         leases.chain(self.waiters.iter().map(|(_, deadline_ms)| *deadline_ms)).min()
     }
 
-    /// The subscription begins anew. Who has an event keeps it, and who waits goes on waiting.
+    /// Drops the attempts when the subscription restarts. Leases and waiting requests remain.
     pub(super) fn reset(&mut self) {
         self.ready.clear();
         self.leased.values_mut().for_each(|lease| lease.sent = None);

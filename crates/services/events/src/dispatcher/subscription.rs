@@ -1,4 +1,4 @@
-//! One subscription.
+//! Drives the [`Delivery`] state machine of one subscription.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,24 +25,24 @@ use crate::storage::DeadLetter;
 use crate::transport::PushResult;
 use crate::type_filter::TypeFilter;
 
-/// A checkpoint as the store has it.
+/// A checkpoint and its version in the store.
 #[derive(Clone, Debug)]
 pub(crate) struct VersionedCheckpoint {
     pub(crate) version: Revision,
     pub(crate) checkpoint: Checkpoint,
 }
 
-/// How a subscription stands.
+/// The in-memory status of a subscription.
 #[derive(Clone, Debug)]
 pub(crate) struct LiveStatus {
     pub(crate) name: String,
-    /// The types of events that it looks for, or is about to.
+    /// The event type patterns of the newest manifest, which may not be in effect yet.
     pub(crate) on: Vec<String>,
     pub(crate) checkpoint: Checkpoint,
-    /// Up to where events were looked at, and how many of them are not finished.
+    /// The last position that was scanned. `open` counts the unfinished events up to it.
     pub(crate) read: Position,
     pub(crate) open: u64,
-    /// Why nothing is sent now.
+    /// The reason why pending events are not being sent.
     pub(crate) wait_reason: Option<String>,
     pub(crate) failure: Option<DeliveryFailure>,
     /// The last failure of each unfinished event.
@@ -50,32 +50,33 @@ pub(crate) struct LiveStatus {
     pub(crate) in_flight: Vec<InFlightEvent>,
 }
 
-/// An event that somebody has and has not answered yet. Times are in milliseconds since the Unix epoch.
+/// An event that a consumer has received but not acknowledged. Times are in milliseconds since the
+/// Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "AtWork"))]
 pub struct InFlightEvent {
-    /// Where the event is.
+    /// The event's position.
     pub position: u64,
-    /// The instances of which one has it, as far as that is known.
+    /// The instances that may have the event. Empty if unknown.
     pub by: Vec<String>,
-    /// Since when.
+    /// The time at which the event was sent.
     pub since_ms: u64,
-    /// When it is tried again at the latest.
+    /// The deadline after which the event is retried.
     pub until_ms: u64,
 }
 
-/// The last time that an event was not taken.
+/// The most recent failed delivery attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "DeliveryFailure"))]
 pub struct DeliveryFailure {
-    /// Where the event is.
+    /// The event's position.
     pub position: u64,
-    /// What the service said.
+    /// The service's response, or the error.
     pub reason: String,
-    /// Counts the attempts since the daemon began, from 1.
+    /// The attempt's number since the daemon started, from 1.
     pub attempt: u32,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the failure, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
@@ -83,26 +84,24 @@ pub(super) struct SubscriptionState {
     name: Arc<str>,
     spec: Arc<Subscription>,
     types: TypeFilter,
-    /// The attribute that has the keys.
+    /// The event attribute that holds the ordering key.
     key_attribute: Option<String>,
     stored: VersionedCheckpoint,
     delivery: Delivery,
     writer: CheckpointWriter,
-    /// Attempts that no answer has come for, and who may have them.
+    /// Pushes that await a response.
     in_flight: BTreeMap<Position, (DeliveryAttempt, DeliveryLease)>,
     outage: OutageQueue,
     inherited: InheritedLeases,
     pulls: PullQueue,
-    /// Who serves it now, and whether that is somebody new.
     consumers: Consumers,
     consumers_changed: bool,
     pending_read: Option<PageRequest>,
-    /// The same for what some keys lack.
     pending_backlog_read: Option<PageRequest>,
-    /// Nothing new is sent, since all begins anew once nothing is on its way: two deliveries of one event never
-    /// overtake each other.
+    /// Nothing new is sent. Delivery restarts only once nothing is in flight, so that two
+    /// deliveries of one event never overlap.
     is_draining: bool,
-    /// The subscription is there no longer: what is on its way is the last.
+    /// The subscription was removed, and is dropped once it has drained.
     is_retired: bool,
     last_failure: Option<DeliveryFailure>,
     /// The last failure of each unfinished event.
@@ -149,7 +148,7 @@ impl SubscriptionState {
         }
     }
 
-    /// Takes note of what the manifest and the store say now, and of who serves.
+    /// Applies the current manifest, stored checkpoint and instances.
     pub(super) fn reconcile(
         &mut self,
         spec: &Subscription,
@@ -157,7 +156,7 @@ impl SubscriptionState {
         view: &DispatchView,
     ) {
         if *self.spec != *spec {
-            // What is sent to another address, or treated otherwise, goes on.
+            // A new address or policy needs no restart.
             self.is_draining |=
                 self.spec.on != spec.on || self.spec.to.is_some() != spec.to.is_some();
             if self.spec.to != spec.to {
@@ -173,11 +172,12 @@ impl SubscriptionState {
         self.inherited.set_live_instances(&view.live_instances);
         self.pulls.set_live_instances(&view.live_instances);
         self.stored = stored.clone();
-        // It was put back while something was on its way: two deliveries of one event never overtake each other.
+        // A subscription that is re-added while it drains keeps its state, so that two deliveries
+        // of one event never overlap.
         self.is_retired = false;
     }
 
-    /// The subscription is there no longer, or not for the moment.
+    /// Stops a subscription that was removed, possibly only temporarily.
     pub(super) fn retire(&mut self) {
         if !self.is_retired {
             self.stop(true);
@@ -185,12 +185,12 @@ impl SubscriptionState {
         }
     }
 
-    /// Whether it is there no longer.
     pub(super) fn is_retired(&self) -> bool {
         self.is_retired
     }
 
-    /// Sends nothing new any more. Those who have events may go on with them.
+    /// Stops sending. With `keep_leases`, the checkpoint records which events consumers are still
+    /// processing.
     pub(super) fn stop(&mut self, keep_leases: bool) {
         self.is_draining = true;
         self.delivery.prepare_stop();
@@ -199,28 +199,26 @@ impl SubscriptionState {
         self.writer.on_stop(self.delivery.read_position(), lease);
     }
 
-    /// What others are at work on.
+    /// Returns the leases of all events in flight.
     fn leases(&self) -> impl Iterator<Item = (Position, &DeliveryLease)> {
         let pushed = self.in_flight.iter().map(|(position, (_, lease))| (*position, lease));
         pushed.chain(self.inherited.leases()).chain(self.pulls.leases())
     }
 
-    /// Whether something is on its way, or has to be stored.
+    /// Returns whether a push is in flight or progress is unsaved.
     pub(super) fn is_busy(&self) -> bool {
         !self.in_flight.is_empty() || self.writer.is_busy()
     }
 
-    /// The first event that may still be sent.
     pub(super) fn first_open(&self) -> Option<Position> {
         self.delivery.first_open()
     }
 
-    /// Whether an event may still be sent.
     pub(super) fn is_open(&self, position: Position) -> bool {
         self.delivery.is_open(position)
     }
 
-    /// Does what is due. Says when something will be.
+    /// Runs the work that is due and returns the next wakeup time.
     pub(super) fn tick(&mut self, now_ms: u64, context: &mut DispatchContext) -> Option<u64> {
         self.apply_external_changes(now_ms, context);
         if self.is_draining {
@@ -260,7 +258,7 @@ impl SubscriptionState {
         others.into_iter().chain([retry_at_ms, save_ms, due_ms]).flatten().min()
     }
 
-    /// Does what others have decided, if they have. Where they have moved the position, all begins anew.
+    /// Applies an operator's changes to the stored checkpoint. A moved position triggers a restart.
     fn apply_external_changes(&mut self, now_ms: u64, context: &mut DispatchContext) {
         if !self.writer.is_behind(self.stored.version) {
             return;
@@ -296,10 +294,12 @@ impl SubscriptionState {
         self.step(now_ms, DeliveryInput::Abandoned(position), context);
     }
 
-    /// Goes on from what the manifest and the store say now, if it has to and nothing is on its way.
+    /// Restarts delivery from the current manifest and checkpoint, if they require it and nothing
+    /// is in flight.
     pub(super) fn restart_if_needed(&mut self) {
         let is_moved = self.writer.is_moved(&self.stored);
-        // Told here, and not only in the turn that follows: nothing may come that would bring another one.
+        // Detect a move here and not only in the following `tick`, because no further wakeup may
+        // come.
         self.is_draining |=
             is_moved || (self.key_attribute != self.spec.key && !self.delivery.has_backlog());
         let is_busy = !self.in_flight.is_empty() || self.writer.is_writing();
@@ -321,7 +321,7 @@ impl SubscriptionState {
         (self.pending_read, self.pending_backlog_read, self.is_draining) = (None, None, false);
     }
 
-    /// Asks for the events that are wanted. Says when to ask again.
+    /// Starts the reads that the delivery needs. Returns the retry time if reads are backing off.
     fn start_reads(&mut self, now_ms: u64, context: &mut DispatchContext) -> Option<u64> {
         let next_page = match self.delivery.next_read() {
             NextRead::After(after) => Some(PageRequest { after, long_poll: true }),
@@ -346,7 +346,7 @@ impl SubscriptionState {
         retry_at_ms
     }
 
-    /// A page was read, or can't be.
+    /// Handles a completed read. `response` is `None` if the read failed.
     pub(super) fn on_read(
         &mut self,
         now_ms: u64,
@@ -363,7 +363,8 @@ impl SubscriptionState {
         };
         let mut records = Vec::new();
         for record in &response.records {
-            // What was begun, or is tried again by somebody's decision, is finished also when its type left `on`.
+            // An event that is open, or that an operator retried, is delivered even if its type no
+            // longer matches `on`.
             let is_open = self.delivery.is_open(record.position);
             if !is_open && !self.types.matches(&record.record.kind) {
                 continue;
@@ -373,7 +374,7 @@ impl SubscriptionState {
                 self.key_attribute.as_ref().map(|attribute| event_key(&cached.event, attribute));
             records.push(MatchedRecord { position: record.position, key });
         }
-        // Also when what was wanted is not kept any more.
+        // Advance even if the requested event was removed.
         let to = if page.long_poll { response.next } else { response.next.max(page.after.next()) };
         if has_gap && let Some((first, last)) = self.removed_range(page, &records, to) {
             self.on_removed(now_ms, first, last);
@@ -387,7 +388,7 @@ impl SubscriptionState {
         }
     }
 
-    /// The first and the last event that was wanted of a page and is kept no longer.
+    /// Returns the first and last of the page's needed events that retention has removed.
     fn removed_range(
         &self,
         page: PageRequest,
@@ -442,7 +443,7 @@ impl SubscriptionState {
             match self.pulls.on_ack(position, ack, acks.instance.as_deref()) {
                 AckResult::Applied(sent) => self.on_ack(now_ms, sent, ack, context),
                 AckResult::Deferred => {}
-                // Nobody has had it since its lease ended.
+                // The lease has expired, but the event has not been handed out again.
                 AckResult::NotHolder
                     if ack == Ack::Accepted && self.delivery.is_awaiting_retry(position) =>
                 {
@@ -470,7 +471,7 @@ impl SubscriptionState {
         self.on_outcome(now_ms, sent, outcome, reason.to_owned(), context);
     }
 
-    /// Events that were to be pulled are not kept any more.
+    /// Handles events that retention removed before they could be pulled.
     pub(super) fn on_removed_before_pull(
         &mut self,
         now_ms: u64,
@@ -503,7 +504,6 @@ impl SubscriptionState {
         }
     }
 
-    /// A service answered, or could not.
     pub(super) fn on_push_result(
         &mut self,
         now_ms: u64,
@@ -522,7 +522,7 @@ impl SubscriptionState {
         if *reply == PushResult::EventRemoved {
             self.on_removed(now_ms, sent.position, sent.position);
         }
-        // While nothing new is sent, they are left to whoever goes on.
+        // While draining, the queued events are left for the restart.
         for sent in self.outage.release_all().filter(|_| !self.is_draining).collect::<Vec<_>>() {
             self.push(now_ms, sent, context);
         }
@@ -540,7 +540,7 @@ impl SubscriptionState {
         let DeliveryAttempt { position, attempt } = sent;
         self.writer.on_progress(position);
         if outcome != AttemptOutcome::Accepted {
-            tracing::debug!(subscription = &*self.name, %position, attempt, reason, "not taken");
+            tracing::debug!(subscription = &*self.name, %position, attempt, reason, "delivery failed");
             let failure =
                 DeliveryFailure { position: position.get(), reason, attempt, at_ms: now_ms };
             Arc::make_mut(&mut self.failures).insert(position, failure.clone());
@@ -565,12 +565,12 @@ impl SubscriptionState {
             Arc::make_mut(&mut self.failures).remove(&position);
         }
         for dead in dead {
-            let failure = self.last_failure.clone().expect("it was not taken");
+            let failure = self.last_failure.clone().expect("a dead letter follows a failure");
             tracing::warn!(
                 subscription = &*self.name,
                 position = %dead.position,
                 reason = failure.reason,
-                "an event is given up"
+                "event became a dead letter"
             );
             let cached = context.cache.get(dead.position);
             let dead = DeadLetter {
@@ -588,7 +588,7 @@ impl SubscriptionState {
         }
         let mut acked = Vec::new();
         for sent in send {
-            // Who pulled an event before there was `to` keeps it.
+            // A lease from a pull stays valid after the subscription gains a `to`.
             if self.spec.to.is_none() || self.pulls.is_leased(sent.position) {
                 acked.extend(self.pulls.on_ready(sent).map(|ack| (sent, ack)));
             } else if !self.inherited.try_defer(now_ms, sent) {
@@ -628,7 +628,8 @@ impl SubscriptionState {
             wait_reason: self.wait_reason(),
             failure: self.last_failure.clone(),
             failures: Arc::clone(&self.failures),
-            // What those had who have ended is about to be tried again.
+            // A deadline of zero means that the holder has exited and the event is about to be
+            // retried.
             in_flight: self
                 .leases()
                 .filter(|(_, lease)| lease.until_ms > 0)
@@ -637,11 +638,12 @@ impl SubscriptionState {
         }
     }
 
-    /// Why nothing is sent now, or less than there is.
+    /// Returns the reason why delivery is stopped or limited.
     fn wait_reason(&self) -> Option<String> {
         if let Some((position, _)) = self.in_flight.first_key_value().filter(|_| self.is_draining) {
             return Some(format!(
-                "what was changed holds once event {position} is answered, which is on its way"
+                "the change takes effect once event {position}, which is in flight, gets a \
+                 response"
             ));
         }
         if let Some(reason) = self.outage.reason() {
@@ -651,8 +653,8 @@ impl SubscriptionState {
             let until =
                 humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(until_ms));
             return Some(format!(
-                "event {position} was sent before the daemon was restarted, and may still be in work: it is sent \
-                 again at {until}, or when the service is restarted"
+                "event {position} was sent before the daemon was restarted, and may still be in \
+                 flight: it is sent again at {until}, or when the service is restarted"
             ));
         }
         let is_full = self.key_attribute.is_some() && self.delivery.is_full();
@@ -667,7 +669,7 @@ fn in_flight_event((position, lease): (Position, &DeliveryLease)) -> InFlightEve
 }
 
 fn too_many_keys_reason() -> String {
-    "events of so many keys wait for others that no further ones are looked at".to_owned()
+    "too many keys are blocked, so no further events are read".to_owned()
 }
 
 fn policy(spec: &Subscription) -> DeliveryPolicy {

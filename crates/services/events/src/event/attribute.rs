@@ -1,19 +1,18 @@
-//! What an attribute can be.
+//! Attribute values.
 
 use std::borrow::Cow;
 
-/// The value of an attribute. Times, addresses and bytes are text.
+/// The value of an attribute. Timestamps, URIs and binary values are text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AttributeValue {
     Boolean(bool),
-    /// A whole number; the specification has no larger ones.
+    /// CloudEvents limits integers to 32 bits.
     Integer(i32),
-    /// Anything else.
     Text(Box<str>),
 }
 
 impl AttributeValue {
-    /// The value as it stands in a header.
+    /// Returns the value's string form, as used in headers.
     #[must_use]
     pub fn to_text(&self) -> Cow<'_, str> {
         match self {

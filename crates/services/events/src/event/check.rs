@@ -1,12 +1,14 @@
-//! What the specification allows as names and values of attributes.
+//! Validates attribute names and values against the CloudEvents specification.
 
 use super::{AttributeValue, InvalidEventError};
 
-/// The most attributes, and how long they may be as headers. Services get them so, and many take no more.
+/// Limits on the number and total size of attributes. They are delivered as headers, and many
+/// servers accept no more.
 pub(super) const ATTRIBUTES_MAX: usize = 64;
 const ATTRIBUTES_BYTES_MAX: usize = 16 << 10;
 
-/// Names that [`check_count`] skips: those that are no attributes, and those that Synod may add to an accepted event.
+/// Names that [`check_count`] skips: members that are not attributes, and attributes that Synod may
+/// add to an accepted event.
 const UNCOUNTED: [&str; 8] = [
     "attempt",
     "data",
@@ -30,11 +32,11 @@ pub(super) fn check_count<'a>(
     }
 }
 
-/// Refuses attributes that no service would be given.
+/// Rejects attributes that are too many or too long to deliver as headers.
 pub(super) fn check_size(
     attributes: &[(Box<str>, AttributeValue)],
 ) -> Result<(), InvalidEventError> {
-    // Whatever is not plain is written as three bytes.
+    // A percent-encoded byte takes three.
     let encoded_len = |byte: u8| if byte.is_ascii_graphic() { 1 } else { 3 };
     let len = |(name, value): &(Box<str>, AttributeValue)| {
         name.len() + value.to_text().bytes().map(encoded_len).sum::<usize>()
@@ -46,26 +48,24 @@ pub(super) fn check_size(
     Err(InvalidEventError::TooLarge { count: attributes.len(), bytes })
 }
 
-/// Refuses names that are none.
 pub(super) fn check_name(name: &str) -> Result<(), InvalidEventError> {
     let is_name = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     if name.is_empty() || !is_name {
         return Err(InvalidEventError::attribute(
             name,
-            "can't be called that: names are made of the letters a to z and digits; what else belongs to the event \
-             goes into `data`",
+            "has an invalid name: use only the letters a to z and digits, or move the value into \
+             `data`",
         ));
     }
     if name == "data" {
         return Err(InvalidEventError::attribute(
             name,
-            "can't be called that: it is the name of the data",
+            "has an invalid name: it is reserved for the event's data",
         ));
     }
     Ok(())
 }
 
-/// Refuses values that the attribute of that name may not have.
 pub(super) fn check_value(name: &str, value: &AttributeValue) -> Result<(), InvalidEventError> {
     let is_standard = matches!(
         name,
@@ -79,12 +79,11 @@ pub(super) fn check_value(name: &str, value: &AttributeValue) -> Result<(), Inva
             | "type"
     );
     let AttributeValue::Text(text) = value else {
-        let reason = "must be text: put it into quotes";
+        let reason = "must be a string: put it in quotes";
         return if is_standard { Err(InvalidEventError::attribute(name, reason)) } else { Ok(()) };
     };
     if let Some(ch) = text.chars().find(|ch| !is_allowed(*ch)) {
-        let reason =
-            format!("has the character U+{:04X}, which no attribute may have", u32::from(ch));
+        let reason = format!("contains the forbidden character U+{:04X}", u32::from(ch));
         return Err(InvalidEventError::attribute(name, reason));
     }
     if is_standard && text.is_empty() {
@@ -94,29 +93,31 @@ pub(super) fn check_value(name: &str, value: &AttributeValue) -> Result<(), Inva
         ));
     }
     let problem = match name {
-        "datacontenttype" if !is_media_type(text) => "must be a media type, as `application/json`",
+        "datacontenttype" if !is_media_type(text) => {
+            "must be a media type, such as `application/json`"
+        }
         "dataschema" if !is_uri_reference(text) || !text.contains(':') => {
-            "must be a URI, as `https://example.com/order.json`"
+            "must be a URI, such as `https://example.com/order.json`"
         }
         "source" if !is_uri_reference(text) => {
-            "must be a URI reference, as `/orders`: write other characters as their UTF-8 in percent signs (`%20`)"
+            "must be a URI reference, such as `/orders`: percent-encode other characters (`%20`)"
         }
-        "specversion" if **text != *"1.0" => {
-            "must be \"1.0\"; there is no other version that Synod knows"
+        "specversion" if **text != *"1.0" => "must be \"1.0\", the only supported version",
+        "time" if !is_timestamp(text) => {
+            "must be an RFC 3339 timestamp, such as `2026-01-31T08:30:00Z`"
         }
-        "time" if !is_timestamp(text) => "must be a time of RFC 3339, as `2026-01-31T08:30:00Z`",
         _ => return Ok(()),
     };
     Err(InvalidEventError::attribute(name, problem))
 }
 
-/// Neither control characters nor what Unicode calls noncharacters.
+/// Returns false for control characters and Unicode noncharacters.
 fn is_allowed(ch: char) -> bool {
     let code = u32::from(ch);
     !ch.is_control() && !(0xfdd0..=0xfdef).contains(&code) && code & 0xfffe != 0xfffe
 }
 
-/// Whether a content type begins as one: `type/subtype`, perhaps with parameters.
+/// Returns whether `text` is `type/subtype`. Parameters are not checked.
 fn is_media_type(text: &str) -> bool {
     let essence = text.split(';').next().unwrap_or_default().trim();
     let is_token = |part: &str| {
@@ -126,7 +127,7 @@ fn is_media_type(text: &str) -> bool {
     essence.split_once('/').is_some_and(|(kind, subtype)| is_token(kind) && is_token(subtype))
 }
 
-/// RFC 3986, as far as characters go.
+/// Checks the character set of RFC 3986, but not its grammar.
 fn is_uri_reference(text: &str) -> bool {
     let bytes = text.as_bytes();
     let is_escape = |index: usize| {
@@ -138,7 +139,7 @@ fn is_uri_reference(text: &str) -> bool {
     })
 }
 
-/// RFC 3339 §5.6, `date-time`.
+/// Returns whether `text` is a `date-time` of RFC 3339 §5.6.
 fn is_timestamp(text: &str) -> bool {
     let Some((date, rest)) = text.split_at_checked(10) else { return false };
     let Some((clock, rest)) = rest.split_at_checked(9) else { return false };
@@ -159,7 +160,7 @@ fn is_timestamp(text: &str) -> bool {
     is_date && is_clock && has_digits && is_zone
 }
 
-/// The numbers of a text that looks like `shape`, in which `0` is a digit.
+/// Parses the numbers in `text` if it matches `shape`, where `0` stands for a digit.
 fn parse_numbers(text: &str, shape: &str) -> Option<[u32; 3]> {
     let fits = |(found, expected): (u8, u8)| {
         if expected == b'0' { found.is_ascii_digit() } else { found == expected }

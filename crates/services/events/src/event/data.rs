@@ -1,4 +1,4 @@
-//! What an event carries.
+//! The payload of an event.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -19,7 +19,7 @@ pub enum EventData {
 }
 
 impl EventData {
-    /// The bytes that the content type describes.
+    /// Returns the bytes that the content type describes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match self {
@@ -67,7 +67,7 @@ impl EventData {
         )))
     }
 
-    /// From the body of a message that says of which type it is.
+    /// Parses a message body according to its content type.
     pub(super) fn from_bytes(
         content_type: Option<&str>,
         bytes: &[u8],
@@ -76,7 +76,7 @@ impl EventData {
             return Ok(Self::None);
         }
         let Some(content_type) = content_type else {
-            // Some publishers take JSON for granted, and so do readers.
+            // Some publishers and consumers assume JSON without declaring it.
             let value = serde_json::from_slice::<&RawValue>(bytes);
             return Ok(value
                 .map_or_else(|_| Self::Binary(bytes.into()), |json| Self::Json(json.to_owned())));
@@ -85,7 +85,7 @@ impl EventData {
             DataEncoding::Json => match serde_json::from_slice::<&RawValue>(bytes) {
                 Ok(value) => Ok(Self::Json(value.to_owned())),
                 Err(error) => Err(InvalidEventError::data(format!(
-                    "is not the JSON that its content type promises: {error}"
+                    "has a JSON content type but is not valid JSON: {error}"
                 ))),
             },
             DataEncoding::Base64 => Ok(Self::Binary(bytes.into())),
@@ -96,7 +96,7 @@ impl EventData {
         }
     }
 
-    /// From the member `data` of a JSON event.
+    /// Parses the `data` member of a JSON event.
     pub(super) fn from_member(
         content_type: Option<&str>,
         value: &RawValue,
@@ -109,18 +109,19 @@ impl EventData {
         match serde_json::from_str::<Option<String>>(value.get()) {
             Ok(text) => Ok(text.map_or(Self::None, |text| Self::Text(text.into()))),
             Err(_) => Err(InvalidEventError::data(
-                "must be a text, because `datacontenttype` is not JSON: leave that out, or send bytes as `data_base64`",
+                "must be a string, because `datacontenttype` is not JSON: omit that attribute, \
+                 or send bytes as `data_base64`",
             )),
         }
     }
 
-    /// From the member `data_base64` of a JSON event.
+    /// Decodes the `data_base64` member of a JSON event.
     pub(super) fn from_base64(value: &RawValue) -> Result<Self, InvalidEventError> {
         let text = serde_json::from_str::<String>(value.get()).ok();
         match text.and_then(|text| STANDARD.decode(text).ok()) {
             Some(bytes) => Ok(Self::Binary(bytes.into())),
             None => Err(InvalidEventError::data(
-                "is not base64 (RFC 4648 §4, with padding), though it is in `data_base64`",
+                "in `data_base64` is not valid base64 (RFC 4648 §4, with padding)",
             )),
         }
     }
@@ -133,7 +134,7 @@ impl PartialEq for EventData {
     }
 }
 
-/// How data of a content type stands in a JSON event.
+/// The representation of data in a JSON event.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DataEncoding {
     Json,
@@ -158,7 +159,8 @@ impl DataEncoding {
         let is_text = kind.eq_ignore_ascii_case("text")
             || has_format("xml")
             || has_format("x-www-form-urlencoded");
-        // Text in another character set would no longer be what its type says.
+        // Text in another charset stays binary, because as UTF-8 it would not match its content
+        // type.
         let is_utf8 =
             charset(content_type).is_none_or(|charset| charset.eq_ignore_ascii_case("utf-8"));
         if is_text && is_utf8 { Self::Text } else { Self::Base64 }

@@ -1,4 +1,4 @@
-//! Why something is no event.
+//! Event validation errors.
 
 use std::borrow::Cow;
 
@@ -6,37 +6,36 @@ use thiserror::Error as ThisError;
 
 use super::check::ATTRIBUTES_MAX;
 
-/// Why something is no event, and what to do about it.
+/// The reason why an event is invalid, with a hint on how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum InvalidEventError {
-    /// An attribute is missing, or is not as it must be.
+    /// An attribute is missing or invalid.
     #[error("attribute `{name}` {reason}")]
     Attribute {
         name: String,
-        /// What is wrong, and the remedy.
+        /// The problem and its fix.
         reason: Cow<'static, str>,
     },
-    /// The data is not as it must be.
     #[error("the event's data {reason}")]
     Data {
-        /// What is wrong, and the remedy.
+        /// The problem and its fix.
         reason: Cow<'static, str>,
     },
-    /// One event of several is wrong, so that none was taken.
+    /// One event is invalid, so the whole batch is rejected.
     #[error("event {number} of the batch: {reason}")]
     InBatch {
-        /// Which one, from 1.
+        /// The event's index, from 1.
         number: usize,
-        /// What is wrong with it.
         reason: Box<InvalidEventError>,
     },
     /// The attributes are too many, or too long.
     #[error(
-        "the event has {count} attributes of {bytes} bytes, and may have 64 of 16384: what is long goes into `data`"
+        "the event has {count} attributes of {bytes} bytes, but the limit is 64 attributes and \
+         16384 bytes: move long values into `data`"
     )]
     TooLarge {
         count: usize,
-        /// How long they are in a request's head.
+        /// The size of the attributes as headers.
         bytes: usize,
     },
     #[error(
@@ -46,11 +45,11 @@ pub enum InvalidEventError {
     Missing { names: String },
     #[error("the event has more than {ATTRIBUTES_MAX} attributes: move some of them into `data`")]
     TooManyAttributes,
-    /// The whole is not JSON, or not the kind of JSON that it must be.
+    /// The input is not JSON, or has the wrong JSON type.
     #[error("{expected}: {reason}")]
     Json {
         expected: &'static str,
-        /// What is wrong, and where.
+        /// The parser's error, with its location.
         reason: String,
     },
 }
@@ -70,10 +69,10 @@ impl InvalidEventError {
             return Self::Missing { names: names.join(", ") };
         };
         let example = match *name {
-            "id" => "a text that is different for each event of its source",
-            "source" => "where it happened, as `/orders`",
+            "id" => "a string that is unique within the event's source",
+            "source" => "the event's origin, such as `/orders`",
             "specversion" => "\"1.0\"",
-            _ => "what happened, as `order.placed`",
+            _ => "the kind of event, such as `order.placed`",
         };
         Self::attribute(name, format!("is missing: give {example}"))
     }

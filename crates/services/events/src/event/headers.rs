@@ -1,26 +1,25 @@
-//! Events in HTTP messages: the binary form, and which form a message has.
+//! Events in HTTP messages: content mode detection and the binary mode.
 
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
 use super::check::{check_count, check_name, check_value};
 use super::{AttributeValue, CloudEvent, EventData, InvalidEventError};
 
-/// The headers that are attributes begin so.
+/// The prefix of headers that carry attributes.
 const PREFIX: &str = "ce-";
 
-/// What an HTTP message brings.
+/// The events in an HTTP message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum EventMessage {
-    /// Any number of events, which belong together.
     Batch(Vec<CloudEvent>),
     One(CloudEvent),
 }
 
 impl EventMessage {
-    /// Reads a message in any of the forms. Its content type tells which.
+    /// Parses a message in the mode that its content type selects.
     ///
     /// # Errors
-    /// When it brings no events.
+    /// Fails if the format is unsupported or an event is invalid.
     pub fn parse(headers: &HeaderMap, body: &[u8]) -> Result<Self, InvalidEventError> {
         let content_type = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
         let essence =
@@ -32,7 +31,7 @@ impl EventMessage {
         };
         let has_attributes = headers.keys().any(|name| name.as_str().starts_with(PREFIX));
         if essence.eq_ignore_ascii_case(b"application/json") && !has_attributes {
-            // As any tool sends it. The body says whether it is one event or several.
+            // Generic tools send plain JSON. An array is a batch.
             return match body.trim_ascii_start().first() {
                 Some(b'[') => CloudEvent::batch_from_json(body).map(Self::Batch),
                 _ => CloudEvent::from_json(body).map(Self::One),
@@ -48,7 +47,7 @@ impl EventMessage {
         } else {
             Err(InvalidEventError::attribute(
                 "datacontenttype",
-                "names a format of events that Synod can't read: send `application/cloudevents+json` or \
+                "names an unsupported event format: send `application/cloudevents+json` or \
                  `application/cloudevents-batch+json`",
             ))
         }
@@ -56,10 +55,10 @@ impl EventMessage {
 }
 
 impl CloudEvent {
-    /// Reads an event whose attributes are headers, and whose data is the body.
+    /// Parses an event in binary mode, where attributes are headers and the data is the body.
     ///
     /// # Errors
-    /// When it is no event.
+    /// Fails if the event is invalid.
     pub fn from_headers(headers: &HeaderMap, body: &[u8]) -> Result<Self, InvalidEventError> {
         check_count(headers.keys().filter_map(|name| name.as_str().strip_prefix(PREFIX)))?;
         let mut attributes = Vec::with_capacity(8);
@@ -70,7 +69,7 @@ impl CloudEvent {
             if name == "datacontenttype" {
                 return Err(InvalidEventError::attribute(
                     name,
-                    "is the header `content-type` in this form",
+                    "must be sent as the `content-type` header in binary mode",
                 ));
             }
             let value = AttributeValue::from(
@@ -81,7 +80,7 @@ impl CloudEvent {
             if attributes.iter().any(|(existing, _): &(Box<str>, _)| **existing == *name) {
                 return Err(InvalidEventError::attribute(
                     name,
-                    "is there twice: send one such header",
+                    "appears twice: send one such header",
                 ));
             }
             if name == "specversion" {
@@ -108,7 +107,7 @@ impl CloudEvent {
         Ok(Self { data, ..event })
     }
 
-    /// The attributes as headers. [`body`](Self::body) has the data.
+    /// Returns the attributes as headers. [`body`](Self::body) returns the data.
     #[must_use]
     pub fn headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::with_capacity(self.attributes.len() + 1);
@@ -116,7 +115,7 @@ impl CloudEvent {
         for (name, value) in self.attributes.iter().filter(|(name, _)| **name != *"datacontenttype")
         {
             let name = HeaderName::try_from(format!("{PREFIX}{name}"))
-                .expect("letters and digits are a header's name");
+                .expect("attribute names are valid header names");
             headers.insert(name, encode(&value.to_text()));
         }
         if let Some(value) = self.content_type().and_then(|value| HeaderValue::from_str(value).ok())
@@ -127,8 +126,8 @@ impl CloudEvent {
     }
 }
 
-/// CloudEvents 1.0.2, HTTP binding §3.1.3.2: what is not printable ASCII, spaces, quotes and percent signs are the
-/// bytes of their UTF-8, each as `%XX`.
+/// Percent-encodes spaces, quotes, percent signs and all bytes outside printable ASCII (CloudEvents
+/// 1.0.2, HTTP binding §3.1.3.2).
 fn encode(text: &str) -> HeaderValue {
     let mut out = Vec::with_capacity(text.len());
     for byte in text.bytes() {
@@ -173,13 +172,15 @@ fn decode(value: &[u8]) -> Result<String, &'static str> {
             let byte = u8::try_from(digit(pair[0])? * 16 + digit(pair[1])?).ok()?;
             Some((byte, after))
         });
-        // Some publishers send percent signs as they are.
+        // Some publishers do not escape percent signs.
         let (byte, after) = pair.unwrap_or((b'%', after));
         decoded.push(byte);
         rest = after;
     }
     String::from_utf8(decoded).or_else(|error| match value.is_ascii() {
-        true => Err("is not UTF-8: write each other byte of its UTF-8 as `%XX`"),
+        true => {
+            Err("is not valid UTF-8: percent-encode each non-ASCII byte of its UTF-8 form as `%XX`")
+        }
         // Python's HTTP clients send text in Latin-1, where each character is a byte.
         false => Ok(error.as_bytes().iter().copied().map(char::from).collect()),
     })
@@ -211,7 +212,7 @@ mod tests {
             match (decode(input.as_bytes()), expected) {
                 (Ok(actual), Ok(expected)) => assert_eq!(actual, expected),
                 (Err(actual), Err(word)) => assert!(actual.contains(word), "{actual}"),
-                (actual, expected) => panic!("{input}: {actual:?} and not {expected:?}"),
+                (actual, expected) => panic!("{input}: got {actual:?}, expected {expected:?}"),
             }
         }
     }

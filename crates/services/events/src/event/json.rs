@@ -10,28 +10,29 @@ use serde_json::value::RawValue;
 use super::check::{ATTRIBUTES_MAX, check_count, check_name, check_value};
 use super::{AttributeValue, CloudEvent, EventData, InvalidEventError};
 
-/// How each event that we write begins. [`write_record_json`](super::write_record_json) adds attributes behind it.
+/// The prefix of every serialized event. [`write_record_json`](super::write_record_json) inserts
+/// attributes after it.
 pub(super) const JSON_PREFIX: &str = r#"{"specversion":"1.0""#;
-/// What follows if the event has a time.
+/// Follows [`JSON_PREFIX`] directly if the event has a time.
 pub(super) const TIME_KEY: &str = r#","time":"#;
 
-const EXPECTED_OBJECT: &str = "an event in this form is one JSON object";
-const EXPECTED_ARRAY: &str = "a batch of events is a JSON array";
+const EXPECTED_OBJECT: &str = "a structured event must be one JSON object";
+const EXPECTED_ARRAY: &str = "a batch of events must be a JSON array";
 
 impl CloudEvent {
-    /// Reads one JSON object: `application/cloudevents+json`.
+    /// Parses one JSON object (`application/cloudevents+json`).
     ///
     /// # Errors
-    /// When it is no event.
+    /// Fails if the event is invalid.
     pub fn from_json(bytes: &[u8]) -> Result<Self, InvalidEventError> {
         let members = serde_json::from_slice::<RawMembers<'_>>(bytes);
         members.map_err(|error| json_error(EXPECTED_OBJECT, &error))?.into_event()
     }
 
-    /// Reads a JSON array of events: `application/cloudevents-batch+json`.
+    /// Parses a JSON array of events (`application/cloudevents-batch+json`).
     ///
     /// # Errors
-    /// When one of them is no event.
+    /// Fails if any event is invalid.
     pub fn batch_from_json(bytes: &[u8]) -> Result<Vec<Self>, InvalidEventError> {
         let events = serde_json::from_slice::<Vec<RawMembers<'_>>>(bytes);
         let events =
@@ -52,7 +53,7 @@ impl CloudEvent {
         out
     }
 
-    /// Writes the event with those attributes whose names `keep` likes.
+    /// Writes the event with the attributes whose names `keep` accepts.
     pub(super) fn write_json(&self, out: &mut Vec<u8>, keep: impl Fn(&str) -> bool) {
         out.extend_from_slice(JSON_PREFIX.as_bytes());
         if let Some(time) = self.text("time").filter(|_| keep("time")) {
@@ -100,10 +101,11 @@ fn write_name(out: &mut Vec<u8>, name: &str) {
 }
 
 fn write_text(out: &mut Vec<u8>, text: &str) {
-    serde_json::to_writer(out, text).expect("text is written to memory");
+    serde_json::to_writer(out, text).expect("writing to a Vec succeeds");
 }
 
-/// The members of an object, in their order, and not looked into: the data, which is most of it, is scanned once.
+/// The members of a JSON object, in order. Values stay unparsed, so that the data, usually the
+/// largest, is scanned only once.
 struct RawMembers<'a>(Vec<(String, &'a RawValue)>);
 
 impl RawMembers<'_> {
@@ -146,7 +148,7 @@ impl RawMembers<'_> {
         let data = match (data, base64.filter(|value| value.get() != "null")) {
             (Some(data), Some(_)) if data.get() != "null" => {
                 return Err(InvalidEventError::data(
-                    "is there twice: leave out `data` or `data_base64`",
+                    "appears twice: leave out `data` or `data_base64`",
                 ));
             }
             (Some(value), None) => EventData::from_member(event.text("datacontenttype"), value)?,
@@ -158,21 +160,31 @@ impl RawMembers<'_> {
 }
 
 fn duplicate_error(name: &str) -> InvalidEventError {
-    InvalidEventError::attribute(name, "is there twice: give it once")
+    InvalidEventError::attribute(name, "appears twice: give it once")
 }
 
-/// The value of an attribute; none for `null`, which means that it is not there.
+/// Parses the value of an attribute. Returns `None` for `null`, which means that the attribute is
+/// absent.
 fn parse_value(name: &str, value: &RawValue) -> Result<Option<AttributeValue>, InvalidEventError> {
     let text = value.get();
     let value = match text.as_bytes()[0] {
-        b'"' => serde_json::from_str::<String>(text).map(AttributeValue::from).map_err(|error| error.to_string()),
+        b'"' => serde_json::from_str::<String>(text)
+            .map(AttributeValue::from)
+            .map_err(|error| error.to_string()),
         b'f' => Ok(AttributeValue::Boolean(false)),
         b'n' => return Ok(None),
         b't' => Ok(AttributeValue::Boolean(true)),
-        b'[' if name == "tags" => Err("must be one text with commas, as \"bob,vienna\"".into()),
-        b'[' | b'{' => Err("must be text, a number or a boolean: what has parts goes into `data`".into()),
+        b'[' if name == "tags" => {
+            Err("must be a comma-separated string, such as \"bob,vienna\"".into())
+        }
+        b'[' | b'{' => {
+            Err("must be a string, a number or a boolean: move arrays and objects into `data`"
+                .into())
+        }
         _ => text.parse().map(AttributeValue::Integer).map_err(|_| {
-            "must be a whole number of 32 bits, because CloudEvents has no others: put it into quotes".into()
+            "must be a 32-bit integer, the only number type of CloudEvents: put other numbers in \
+             quotes"
+                .into()
         }),
     };
     value.map(Some).map_err(|reason| InvalidEventError::attribute(name, reason))

@@ -1,7 +1,8 @@
-//! Events as records of the store.
+//! Converts between events and store records.
 //!
-//! The body of a record is the event as JSON, without what the store knows better: its position, its revision in the
-//! stream, and its time when the publisher gave none. Readers get these as attributes.
+//! A record's body is the event as JSON, without the attributes that the store assigns: the
+//! position, the revision in the stream, and the time if the publisher set none. These are added on
+//! reading.
 
 use std::fmt::Display;
 use std::io::Write;
@@ -12,14 +13,15 @@ use synod_store::{Bytes, StoredRecord, StreamRecord};
 use super::json::{JSON_PREFIX, TIME_KEY};
 use super::{AttributeValue, CloudEvent, InvalidEventError};
 
-/// Attributes that the store gives. What a publisher says of them is of another place, so it is dropped.
+/// Attributes that the store assigns. A publisher's values refer to another record, so they are
+/// dropped.
 const STORE_ASSIGNED: [&str; 2] = ["position", "revision"];
 
 /// The store rejects a record with more tags.
 const TAGS_MAX: usize = 16;
 
 impl CloudEvent {
-    /// The record to append to [`stream`](Self::stream).
+    /// Returns the record to append to [`stream`](Self::stream).
     #[must_use]
     pub fn to_record(&self) -> StreamRecord {
         let mut body = Vec::with_capacity(256 + self.body().len());
@@ -45,10 +47,10 @@ impl CloudEvent {
         }
     }
 
-    /// The event of a record, with `position`, `revision` and `time`.
+    /// Parses the event in a record, and adds `position`, `revision` and `time`.
     ///
     /// # Errors
-    /// When the record is something else.
+    /// Fails if the record is not an event.
     pub fn from_record(appended: &StoredRecord) -> Result<Self, InvalidEventError> {
         let mut event = Self::from_json(&appended.record.body)?;
         if event.value("time").is_none() {
@@ -65,23 +67,24 @@ impl CloudEvent {
     }
 }
 
-/// Writes the event of a record as JSON, with what the store knows of it, without reading it. Writes nothing and
-/// returns false when the record is something else.
+/// Writes a record's event as JSON with the store-assigned attributes, without parsing it. Writes
+/// nothing and returns false if the record is not an event.
 pub fn write_record_json(appended: &StoredRecord, out: &mut Vec<u8>) -> bool {
     let Some(rest) = appended.record.body.strip_prefix(JSON_PREFIX.as_bytes()) else {
         return false;
     };
     out.extend_from_slice(JSON_PREFIX.as_bytes());
     if !rest.starts_with(TIME_KEY.as_bytes()) {
-        write!(out, r#"{TIME_KEY}"{}""#, format_time(appended)).expect("memory takes it");
+        write!(out, r#"{TIME_KEY}"{}""#, format_time(appended)).expect("writing to a Vec succeeds");
     }
     let (position, revision) = (appended.position.get(), appended.revision.get());
-    write!(out, r#","position":"{position}","revision":"{revision}""#).expect("memory takes it");
+    write!(out, r#","position":"{position}","revision":"{revision}""#)
+        .expect("writing to a Vec succeeds");
     out.extend_from_slice(rest);
     true
 }
 
-/// The agreed time, to the microsecond: more is more than some clients read.
+/// Formats the record's time with microseconds, because some clients cannot parse more digits.
 fn format_time(appended: &StoredRecord) -> impl Display {
     let time = UNIX_EPOCH + Duration::from_nanos(appended.time.as_nanos());
     humantime::format_rfc3339_micros(time)

@@ -23,9 +23,10 @@ impl JsonSchema for CloudEvent {
                 "specversion": text("Always `1.0`."),
                 "id": text("Identifies the event, together with `source`."),
                 "source": text("The publisher, as a URI reference."),
-                "type": text("What happened, such as `order.placed`."),
+                "type": text("The kind of event, such as `order.placed`."),
                 "subject": text("The event's stream. Without it, `source` is the stream."),
-                "time": text("When it happened, by RFC 3339. The default is when it was stored."),
+                "time": text("The time of the event, in RFC 3339 format. Defaults to the time it was \
+                     stored."),
                 "datacontenttype": text("The media type of the data."),
                 "dataschema": text("The URI of the data's schema."),
                 "data": { "description": "The data, if it is JSON or text." },
@@ -33,8 +34,8 @@ impl JsonSchema for CloudEvent {
                 "correlationid": text("Groups events that belong together. It is also a tag."),
                 "tags": text("More tags, separated by commas."),
                 "notbefore": text("Makes the event a timer: it is appended at this time."),
-                "answers": text("The position of the event that this one answers."),
-                "position": text("Set by Synod: the event's place among all of the app."),
+                "answers": text("The position of the event that this one replies to."),
+                "position": text("Set by Synod: the event's position among all events of the app."),
                 "revision": text("Set by Synod: the event's place in its stream."),
             },
         })

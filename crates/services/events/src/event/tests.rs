@@ -1,4 +1,5 @@
-//! Golden messages, written after the examples of CloudEvents 1.0.2: JSON format §3.2, HTTP binding §3.1.4.
+//! Golden messages based on the examples of CloudEvents 1.0.2: JSON format §3.2, HTTP binding
+//! §3.1.4.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use synod_store::{Bytes, KeyspaceId, Position, Revision, StoredRecord};
@@ -18,7 +19,7 @@ fn header_map(headers: &[(&str, &str)]) -> HeaderMap {
     headers.iter().map(pair).collect()
 }
 
-/// The headers of an event, by name, and its body.
+/// Renders an event's sorted headers and its body.
 fn render_binary(event: &CloudEvent) -> String {
     let headers = event.headers();
     let mut lines: Vec<_> = headers
@@ -42,7 +43,7 @@ fn binary_mode_round_trips() {
     let xml = "ce-flag: true\nce-id: B234-1234-1234\nce-number: 5\nce-source: /mycontext\nce-specversion: 1.0\n\
                ce-time: 2018-04-05T17:31:00Z\nce-type: com.example.someevent\ncontent-type: application/xml\n\n\
                <much wow=\"xml\"/>";
-    // JSON without a content type says what it is once it has left its envelope.
+    // The implied JSON content type becomes explicit in binary mode.
     let string = "ce-id: 8\nce-source: /orders\nce-specversion: 1.0\nce-type: t\ncontent-type: application/json\n\n\
                   \"I'm just a string\"";
     for (text, expected) in [(XML, Some(xml)), (STRING, Some(string)), (BYTES, None), (JSON, None)]
@@ -77,7 +78,7 @@ fn content_type_selects_mode() {
     ));
     assert!(
         matches!(read("application/json", JSON), Ok(EventMessage::One(_))),
-        "as any tool sends it"
+        "plain JSON is accepted"
     );
     let batch = format!("[{JSON},{XML}]");
     assert!(

@@ -1,7 +1,8 @@
-//! Which keyspace is an app's.
+//! Opens and resets the keyspace of an app.
 //!
-//! It is `app/<app>`, until somebody has the app begin anew: then it is `app/<app>/2`, and so on. The note at `events/<app>`
-//! says which one. What was in the others is deleted, but for the last file of events, which the store never removes.
+//! The keyspace is `app/<app>` at first, `app/<app>/2` after a reset, and so on. The key
+//! `events/<app>` holds the current generation. Earlier generations are emptied, except for their
+//! last file of events, which the store never removes.
 
 use std::sync::Arc;
 
@@ -15,18 +16,19 @@ use synod_store::{
 use super::{APPS_PREFIX, AppKeyspaces, QUOTA_BYTES};
 
 impl AppKeyspaces {
-    /// Whether an app has one, also if it was taken down.
+    /// Returns whether the app has a keyspace, even if it is down.
     ///
     /// # Errors
-    /// When the store can't be asked.
+    /// Fails if the store fails.
     pub async fn exists(&self, app: &str) -> Result<bool, Error> {
         Ok(self.read_generation(app).await?.1.is_some())
     }
 
-    /// That of an app. The store is asked, since another daemon may have had the app begin anew.
+    /// Opens or creates the app's keyspace. Bypasses the cache, because another daemon may have
+    /// reset the app.
     ///
     /// # Errors
-    /// When the store can't make it now.
+    /// Fails if the store cannot create the keyspace.
     pub async fn open(&self, app: &str) -> Result<KeyspaceId, Error> {
         let (key, entry) = self.read_generation(app).await?;
         let generation =
@@ -45,10 +47,10 @@ impl AppKeyspaces {
         Ok(id)
     }
 
-    /// Gives an app that does not run a new one. What it had published and kept is gone.
+    /// Gives a stopped app a new keyspace, and deletes its events and keys.
     ///
     /// # Errors
-    /// When the store fails. Then it may be done or not.
+    /// Fails if the store fails. The reset may still have taken effect.
     pub async fn reset(&self, app: &str) -> Result<(), Error> {
         let keyspace = self.open(app).await?;
         let (key, Some(entry)) = self.read_generation(app).await? else { return Ok(()) };
@@ -63,7 +65,7 @@ impl AppKeyspaces {
         let delete_all = Op::Delete(DeleteRange::new(keyspace, KeyRange::all()));
         self.store.txn(Txn::new(vec![delete_all])).await?;
         let retention = Some(RecordRetention { records: 1, ..RecordRetention::default() });
-        // One byte: no event fits any more.
+        // A quota of one byte admits no further event.
         let purge = Command::SetRetention { keyspace, quota_bytes: Some(1), retention };
         self.store.apply_once(RequestOrigin::default(), purge).await.map(drop)
     }

@@ -1,7 +1,8 @@
 //! Space for work that has already started.
 //!
-//! New work is admitted up to [`ADMISSION_LIMIT`]. A running saga still grows with each response, so no fixed reserve is
-//! enough for all of them. The store's quota is therefore raised when such a write does not fit.
+//! New work is admitted up to [`ADMISSION_LIMIT`]. A running saga still grows with each response,
+//! so no fixed reserve is enough for all of them. The store's quota is therefore raised when such a
+//! write does not fit.
 
 use synod_keyspace::{Command, Error as Refused, RequestOrigin};
 use synod_store::{Error, KeyspaceId, Store, Txn, TxnResponse};
@@ -18,15 +19,16 @@ impl AppKeyspaces {
     /// Returns how many bytes of new work an app's keyspace still admits.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn free_bytes(store: &dyn Store, keyspace: KeyspaceId) -> Result<u64, Error> {
         Ok(ADMISSION_LIMIT.saturating_sub(store.stats(keyspace).await?.live_bytes))
     }
 
-    /// Commits a transaction that continues or undoes admitted work, even if the app's keyspace is full.
+    /// Commits a transaction that continues or undoes admitted work, even if the app's keyspace is
+    /// full.
     ///
     /// # Errors
-    /// When the store fails, or rejects the transaction for another reason.
+    /// Fails if the store fails, or rejects the transaction for another reason.
     pub async fn commit_reserved(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
         for _ in 0..RAISES_MAX {
             match store.txn(txn.clone()).await {

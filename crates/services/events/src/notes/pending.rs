@@ -15,7 +15,7 @@ impl Subscriptions {
     /// Describes the events that are not delivered yet. `app` is `None` for an app that is down.
     ///
     /// # Errors
-    /// When the store fails, or a value in it can't be read.
+    /// Fails if the store fails or a stored value cannot be decoded.
     pub async fn pending_notes(
         &self,
         keyspace: KeyspaceId,
@@ -47,14 +47,15 @@ impl Subscriptions {
     /// Counts the events that are scheduled for later.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn count_delayed(&self, keyspace: KeyspaceId) -> Result<u64, Error> {
         let mut request = RangeRequest::new(keyspace, KeyRange::prefix(TIMERS_PREFIX));
         request.count_only = true;
         Ok(self.store.range(request, Consistency::Linearizable).await?.count as u64)
     }
 
-    /// Describes the subscriptions that an app left behind when it went down, if `now` may have renamed one.
+    /// Describes the subscriptions that an app left behind when it went down, if the manifest `app`
+    /// may have renamed one.
     pub(super) async fn replaced_while_down(
         &self,
         keyspace: KeyspaceId,

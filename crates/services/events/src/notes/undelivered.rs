@@ -100,7 +100,8 @@ impl Subscriptions {
         Ok(self.count_matching(keyspace, after, END, is_excluded).await?.non_empty())
     }
 
-    /// The events after a position and up to another that a subscription is about. Not all of very many are counted.
+    /// Counts the events in `(after, to]` that match the subscription. A large count is a lower
+    /// bound.
     pub(crate) async fn count_subscribed(
         &self,
         keyspace: KeyspaceId,

@@ -1,4 +1,4 @@
-//! The transaction that gives a subscription the place of the one that filled another directory.
+//! The transaction that replaces a subscription's state with that of its rebuild.
 
 use synod_controller::{RangeListing, list};
 use synod_store::{
@@ -11,10 +11,11 @@ use crate::storage::{
     checkpoint_key, copy_key, dead_letters_prefix, decode_checkpoint, encode_checkpoint,
 };
 
-/// The most dead letters that are taken over. A program that refuses more events than that is no successor.
+/// The maximum number of dead letters to carry over. A rebuild with more is aborted.
 pub(super) const DEAD_LETTERS_MAX: usize = 100;
 
-/// What has to be done together, if nothing of it has changed; `None` when there are too many dead letters.
+/// Returns the conditions and operations of the cutover, or `None` if there are too many dead
+/// letters.
 pub(super) async fn cutover_txn(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -47,8 +48,8 @@ pub(super) async fn cutover_txn(
         ops.extend(copies.map(|copy| delete(keyspace, copy)));
         ops.push(Op::Put(Put::new(keyspace, &*keys[0], encode_checkpoint(&next))));
     }
-    // The dead letters of the old directory go. A transaction writes each key once, so these are the gaps between
-    // those that come.
+    // Delete the old directory's dead letters. A transaction may write each key only once, so
+    // delete the gaps between the new ones.
     let mut from = dead_letters_prefix(base).into_bytes();
     for letter in dead {
         let position = &letter.key[dead_letters_prefix(&rebuild).len()..];

@@ -1,4 +1,4 @@
-//! What is delivered while read models are rebuilt.
+//! Decides which subscriptions are served while read models are rebuilt.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,7 +11,6 @@ use crate::app_view::DispatchView;
 use crate::consumers::{Consumers, live_instance_id};
 use crate::rebuild_subscription::rebuild_spec;
 
-/// The app and its services as they stand now.
 pub(super) fn build_view(
     app: &App,
     services: &[ServiceStatus],
@@ -25,10 +24,11 @@ pub(super) fn build_view(
     DispatchView { app: Arc::new(served_app(app, services, paused)), consumers, live_instances }
 }
 
-/// The app with the subscriptions that are served now. `ripe` are the services whose next directory lacks only what
-/// the present one was told last: that one is told nothing more.
+/// Returns the app with the subscriptions to serve now, including those of rebuilds. `paused` lists
+/// the services in a cutover, whose active instance receives no events.
 ///
-/// Nor is anybody while two directories take requests: which of the two an event would reach is left to the gateway.
+/// A service also receives none while instances of two directories serve requests, because the
+/// gateway could route an event to either.
 fn served_app(app: &App, services: &[ServiceStatus], paused: &BTreeSet<String>) -> App {
     let mut served = app.clone();
     for base in app.subscriptions.values() {
@@ -47,7 +47,7 @@ fn served_app(app: &App, services: &[ServiceStatus], paused: &BTreeSet<String>) 
     served
 }
 
-/// Where the instance that fills the directory takes events.
+/// Returns the address of the instance that builds `directory`.
 fn find_standby(service: &ServiceStatus, directory: u32, to: &Listener) -> Option<SocketAddr> {
     let standbys = service.instances.iter().filter(|report| report.instance.directory == directory);
     standbys.filter_map(|report| report.status.as_ref()).find_map(|status| {
@@ -56,7 +56,7 @@ fn find_standby(service: &ServiceStatus, directory: u32, to: &Listener) -> Optio
     })
 }
 
-/// Whether requests may still reach an instance of a directory that was current before.
+/// Returns whether requests may still reach an instance of an earlier directory.
 fn serves_old_directory(service: &ServiceStatus) -> bool {
     let current = service.directories.current;
     service.instances.iter().any(|InstanceReport { instance, status }| {

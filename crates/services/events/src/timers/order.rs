@@ -13,7 +13,7 @@ use super::due_ms;
 const BEFORE_INDEX: &str = r#"{"index"#;
 const AFTER_INDEX: &str = r#"":null,"#;
 
-/// Adds to a [`timer_put`](super::timer_put) its index among the timers of its transaction.
+/// Tags a [timer](super::timer_put) with its index among the timers of its transaction.
 #[must_use]
 pub fn with_batch_index(mut timer: Put, index: usize) -> Put {
     if index > 0

@@ -1,4 +1,4 @@
-//! An app with subscriptions, and services that the tests play.
+//! Runs the delivery service for one app, whose services the test simulates.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -25,30 +25,30 @@ pub(crate) fn http_status(status: u16) -> PushResult {
     PushResult::Response { status, retry_after: None, text: format!("it is {status}") }
 }
 
-/// 2023-11-14T22:13:20Z, when each test begins.
+/// 2023-11-14T22:13:20Z, the start time of every test.
 const START_MS: u64 = 1_700_000_000_000;
 
-/// What is left when a daemon has ended.
+/// The state that survives a daemon restart.
 pub(crate) struct StoppedHarness {
     store: Arc<dyn Store>,
     started: Instant,
 }
 
 impl StoppedHarness {
-    /// Sets the clock to so long after the beginning.
+    /// Sets the wall clock to `elapsed` after [`START_MS`].
     pub(crate) fn set_clock(&mut self, elapsed: Duration) {
         self.started = Instant::now() - elapsed;
     }
 }
 
-/// An event that a service has to answer.
+/// A push that awaits the test's response.
 pub(crate) struct PendingPush {
     pub(crate) request: PushRequest,
     reply: oneshot::Sender<PushResult>,
 }
 
 impl PendingPush {
-    /// What tells deliveries apart: `SUBSCRIPTION EVENT ATTEMPT`.
+    /// Returns `SUBSCRIPTION EVENT ATTEMPT`.
     pub(crate) fn label(&self) -> String {
         let PushRequest { subscription, attempt, event, .. } = &self.request;
         format!("{} {} {attempt}", subscription.name, event.id())
@@ -62,29 +62,29 @@ impl PendingPush {
 pub(crate) struct EventsHarness {
     pub(crate) store: Arc<dyn Store>,
     started: Instant,
-    /// How far the wall clock has been set forward.
+    /// The amount by which the wall clock has been set forward.
     pub(crate) ahead_ms: Arc<AtomicU64>,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) app: App,
-    /// How many instances ended by themselves before the next one that [stands](Self::stand).
+    /// The restart count that [`set_instance`](Self::set_instance) records.
     pub(crate) crashes: u32,
     deliveries: mpsc::UnboundedReceiver<PendingPush>,
     tasks: Tasks,
 }
 
 impl EventsHarness {
-    /// An app with a service `mail` and these subscriptions.
+    /// Starts an app with a service `mail` and the additional `manifest` text.
     pub(crate) async fn new(manifest: &str) -> Self {
         let store: Arc<dyn Store> = Arc::new(MemoryStore::new());
         Self::restart(StoppedHarness { store, started: Instant::now() }, manifest).await
     }
 
-    /// The same over what an earlier one left.
+    /// Like `new`, with the store and clock of a stopped harness.
     pub(crate) async fn restart(state: StoppedHarness, manifest: &str) -> Self {
         let text =
             format!("app = 'shop'\n[service.mail]\nrun = 'x'\nports.http = 'auto'\n{manifest}");
-        let app =
-            parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).expect("a manifest");
+        let app = parse(&text, Path::new("/app.toml"), &ManifestOptions::default())
+            .expect("valid manifest");
         let StoppedHarness { store, started } = state;
         let ahead_ms = Arc::new(AtomicU64::new(0));
         let ahead = Arc::clone(&ahead_ms);
@@ -118,8 +118,8 @@ impl EventsHarness {
         let (orphan_after_ms, force, on_save) = (None, false, false);
         let app = self.app.clone();
         let apply = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
-        Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("it is applied");
-        self.subscriptions.activate(&self.app).await.expect("they begin");
+        Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("apply app");
+        self.subscriptions.activate(&self.app).await.expect("activate subscriptions");
     }
 
     pub(crate) async fn keyspace(&self) -> KeyspaceId {
@@ -133,12 +133,12 @@ impl EventsHarness {
         let append = Append::new(self.keyspace().await, event.stream(), vec![event.to_record()]);
         let response = self.store.txn(Txn::new(vec![Op::Append(append)])).await.unwrap();
         let OpResponse::Append { positions, .. } = &response.responses[0] else {
-            panic!("appended")
+            panic!("expected an append response")
         };
         positions[0].get()
     }
 
-    /// Has the instance of a service that owns this directory, and began now, stand so.
+    /// Stores the instance of `service` that owns `directory`, with this status.
     pub(crate) async fn set_instance(
         &self,
         service: &str,
@@ -186,13 +186,12 @@ impl EventsHarness {
         StatusWriter::new(self.store.clone()).write(&[update]).await.unwrap();
     }
 
-    /// The next event that a service is sent.
     pub(crate) async fn next_push(&mut self) -> PendingPush {
         let next = tokio::time::timeout(Duration::from_secs(24 * 3600), self.deliveries.recv());
-        next.await.expect("one comes").expect("the deliveries go on")
+        next.await.expect("timed out waiting for a push").expect("the delivery service is running")
     }
 
-    /// Takes so many events, and says which.
+    /// Accepts the next `count` pushes and returns their labels.
     pub(crate) async fn accept(&mut self, count: usize) -> Vec<String> {
         let mut names = Vec::new();
         for _ in 0..count {
@@ -207,18 +206,18 @@ impl EventsHarness {
     pub(crate) async fn assert_idle(&mut self) {
         let unexpected =
             tokio::time::timeout(Duration::from_secs(60), self.deliveries.recv()).await;
-        // A daemon that has ended sends nothing, either.
+        // A closed channel also counts as idle.
         let unexpected = unexpected.ok().flatten().map(|unexpected| unexpected.label());
         assert_eq!(unexpected, None);
     }
 
-    /// Tells the daemon to end. It waits a little for what is on its way.
+    /// Starts a graceful shutdown without waiting for it to finish.
     pub(crate) async fn start_shutdown(&self) {
         self.tasks.cancel();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
-    /// Ends the deliveries as a daemon does that is told to end.
+    /// Shuts down gracefully.
     pub(crate) async fn stop(self) -> StoppedHarness {
         let overdue = self.tasks.shutdown(Duration::from_secs(10)).await;
         assert!(overdue.0.is_empty(), "{overdue:?}");

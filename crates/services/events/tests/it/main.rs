@@ -1,4 +1,4 @@
-//! Events over a store in memory, on a clock that runs as fast as nothing else happens.
+//! Tests of event delivery, with an in-memory store and tokio's paused clock.
 
 mod checkpoints;
 mod harness;

@@ -1,4 +1,4 @@
-//! Events that are fetched by whoever wants them.
+//! Pull delivery: leases and acknowledgements.
 
 use std::time::Duration;
 
@@ -39,10 +39,10 @@ async fn workers_share_events() {
     };
     assert_eq!(ack(1, Ack::Accepted).await.unwrap(), []);
     assert_eq!(ack(2, Ack::Failed).await.unwrap(), []);
-    assert_eq!(ack(1, Ack::Accepted).await.unwrap(), [Position::new(1)], "it is done already");
+    assert_eq!(ack(1, Ack::Accepted).await.unwrap(), [Position::new(1)], "already acknowledged");
     assert_eq!(names(&pull(5, 9).await.unwrap()), ["job/2 2"]);
     assert_eq!(ack(2, Ack::Rejected).await.unwrap(), []);
-    // Nobody acknowledged the third one.
+    // The third event was never acknowledged.
     assert_eq!(names(&pull(5, 60).await.unwrap()), ["job/3 2"]);
     let dead = harness.subscriptions.dead_letters("shop", "jobs", Position::ZERO, 9).await.unwrap();
     assert_eq!((dead.len(), dead[0].position), (1, 2));
@@ -61,7 +61,7 @@ async fn lease_survives_retry_of_other_event() {
         assert_eq!(names(&pull(9).await.unwrap()), [format!("job/{subject} 1")]);
     }
     assert_eq!(ack(1, Ack::Rejected).await.unwrap(), []);
-    // Another event is tried again, and only that.
+    // Only the retried event is offered again.
     let first = Position::new(1);
     harness
         .subscriptions
@@ -71,7 +71,7 @@ async fn lease_survives_retry_of_other_event() {
     assert_eq!(names(&pull(9).await.unwrap()), ["job/1 1"]);
     assert!(pull(9).await.unwrap().is_empty());
     assert_eq!(ack(2, Ack::Accepted).await.unwrap(), []);
-    // This one comes too late, and nobody else has the event yet.
+    // A late acknowledgement counts as long as no other worker has pulled the event.
     tokio::time::sleep(Duration::from_secs(40)).await;
     assert_eq!(ack(1, Ack::Accepted).await.unwrap(), []);
     assert!(pull(60).await.unwrap().is_empty());
@@ -82,7 +82,7 @@ async fn reoffers_event_when_holder_exits() {
     let manifest = SHARED.replace("30s", "9h").replace("1s", "2s");
     let mut harness = EventsHarness::new(&manifest).await;
     harness.set_instance("mail", 0, Phase::Running, true).await;
-    // It is known, and no other news come before it ends.
+    // Let the dispatcher see the instance. No other update arrives before it exits.
     sleep(Duration::from_secs(9)).await;
     harness.publish("job", "1").await;
     let spec = harness.app.subscriptions["jobs"].clone();
@@ -99,7 +99,7 @@ async fn reoffers_event_when_holder_exits() {
             harness = EventsHarness::restart(harness.stop().await, &manifest).await;
         }
         let pull = |instance| harness.subscriptions.pull("shop", &spec, 5, hour, instance);
-        assert!(pull(None).await.unwrap().is_empty(), "it is there");
+        assert!(pull(None).await.unwrap().is_empty(), "the holder is still running");
         let exited = Instant::now();
         harness.set_instance("mail", 0, Phase::Exited, false).await;
         assert_eq!(pull(None).await.unwrap().len(), 1);
@@ -122,7 +122,7 @@ async fn stale_worker_cannot_fail_another_lease() {
     };
     harness.publish("job", "1").await;
     assert_eq!(names(&pull("first").await.unwrap()), ["job/1 1"]);
-    assert_eq!(names(&pull("second").await.unwrap()), ["job/1 2"], "the first one was too slow");
+    assert_eq!(names(&pull("second").await.unwrap()), ["job/1 2"], "the first lease expired");
     assert_eq!(ack(Ack::Failed, "first").await.unwrap(), [Position::new(1)]);
     assert_eq!(ack(Ack::Rejected, "first").await.unwrap(), [Position::new(1)]);
     assert_eq!(ack(Ack::Accepted, "second").await.unwrap(), []);
@@ -145,7 +145,7 @@ async fn does_not_push_leased_event() {
     let spec = harness.app.subscriptions["jobs"].clone();
     let accepted = vec![(Position::new(1), Ack::Accepted)];
     assert_eq!(harness.subscriptions.ack("shop", &spec, accepted.clone(), None).await.unwrap(), []);
-    assert_eq!(harness.accept(1).await, ["jobs job/2 2"], "nobody acknowledged it");
+    assert_eq!(harness.accept(1).await, ["jobs job/2 2"], "the event was never acknowledged");
     assert!(pulled.elapsed() >= Duration::from_secs(30));
     harness.assert_idle().await;
     let error = harness.subscriptions.ack("shop", &spec, accepted, None).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Who is told of which events, and when.
+//! Push delivery: ordering, retries, dead letters and replay.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,13 +29,13 @@ async fn delivers_in_order_per_key() {
     );
     assert_eq!(first.request.event.attribute("position").as_deref(), Some("1"));
     second.reply(OK);
-    // What fails is tried again, and what follows waits.
+    // A failed event is retried before the next event of its key.
     first.reply(http_status(500));
     assert_eq!(harness.accept(2).await, ["a order.placed/1 2", "a order.paid/1 1"]);
     harness.assert_idle().await;
     let status = &harness.subscriptions.list(&harness.app).await.unwrap()[0];
     assert_eq!((status.position, status.lag, status.open), (4, 0, 0));
-    assert_eq!(status.failure.as_ref().unwrap().reason, "answered 500: it is 500");
+    assert_eq!(status.failure.as_ref().unwrap().reason, "returned 500: it is 500");
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,7 +64,7 @@ async fn waits_indefinitely_for_unavailable_service() {
     let started = tokio::time::Instant::now();
     while started.elapsed() < Duration::from_secs(3600) {
         let delivery = harness.next_push().await;
-        assert_eq!(delivery.label(), "a order.placed/1 1", "nobody was asked");
+        assert_eq!(delivery.label(), "a order.placed/1 1", "a probe does not count as an attempt");
         delivery.reply(unavailable());
     }
     harness.publish("order.placed", "2").await;
@@ -81,7 +81,7 @@ async fn holds_rejected_event_until_resolved() {
     let subscriptions = harness.subscriptions.clone();
     let dead = || subscriptions.dead_letters("shop", "a", Position::ZERO, 10);
     let letter = dead().await.unwrap().remove(0);
-    assert_eq!((letter.position, letter.reason.as_str()), (1, "answered 422: it is 422"));
+    assert_eq!((letter.position, letter.reason.as_str()), (1, "returned 422: it is 422"));
     assert!(letter.event.get().contains(r#""type":"order.placed""#), "{}", letter.event);
     let status = &subscriptions.list(&harness.app).await.unwrap()[0];
     assert_eq!((status.held.as_slice(), status.dead), (&[1][..], 1));
@@ -117,7 +117,7 @@ async fn seeks_by_position_and_time() {
     harness.accept(3).await;
     assert_eq!(seek(SeekTarget::Time(u64::MAX)).await.unwrap(), 3);
     assert_eq!(seek(SeekTarget::End).await.unwrap(), 3);
-    // Else a slip would leave out what waits.
+    // Otherwise a mistyped position would skip pending events.
     let error = seek(SeekTarget::After(Position::new(4))).await.unwrap_err();
     assert!(matches!(error, SubscriptionError::FuturePosition { .. }), "{error}");
 }
@@ -135,7 +135,7 @@ async fn replay_keeps_undelivered_events() {
     let (subscriptions, spec) =
         (harness.subscriptions.clone(), harness.app.subscriptions["a"].clone());
     let seek = async |target| {
-        // What came last is noted by then.
+        // Wait until the last outcome is checkpointed.
         sleep(Duration::from_secs(1)).await;
         let SeekResult { position, open, skipped, .. } =
             subscriptions.seek("shop", &spec, target).await.unwrap();
@@ -147,7 +147,7 @@ async fn replay_keeps_undelivered_events() {
     assert_eq!([first.label(), second.label()], ["a order.placed/bad 1", "a order.placed/good 1"]);
     first.reply(http_status(500));
     second.reply(OK);
-    // An event that comes again is no dead letter any more.
+    // Replaying an event deletes its dead letter.
     assert_eq!(seek(SeekTarget::After(Position::new(1))).await, (1, 1, 0, 0));
     for _ in 0..3 {
         harness.next_push().await.reply(http_status(500));

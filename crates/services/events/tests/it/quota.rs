@@ -1,4 +1,4 @@
-//! An app that is full.
+//! An app whose keyspace is full.
 
 use synod_events::{AppKeyspaces, SeekTarget};
 use synod_keyspace::Error as Refused;
@@ -24,7 +24,7 @@ async fn full_app_still_delivers_each_event_once() {
     };
     assert!(matches!(full, Error::Rejected(Refused::QuotaExceeded { .. })), "{full}");
     assert!(count > 50, "{count}");
-    // Also dead letters leave room for positions.
+    // Dead letters must not use the space that is reserved for checkpoints.
     let more = Put::new(keyspace, "keys/more", value);
     harness.store.txn(Txn::new(vec![Op::Put(more)])).await.unwrap();
     harness.publish("order", "1").await;
@@ -36,9 +36,9 @@ async fn full_app_still_delivers_each_event_once() {
     let dead =
         async || subscriptions.dead_letters("shop", "a", Position::ZERO, 9).await.unwrap().len();
     let reason = subscriptions.list(&harness.app).await.unwrap().remove(0).wait_reason.unwrap();
-    assert!(reason.contains("no room for its dead letters"), "{reason}");
+    assert!(reason.contains("no space for dead letters"), "{reason}");
     assert_eq!(dead().await, 0);
-    // Whoever goes on elsewhere keeps them, too.
+    // A seek keeps the unsaved dead letters.
     let spec = &harness.app.subscriptions["a"];
     subscriptions.seek("shop", spec, SeekTarget::End).await.unwrap();
     harness.assert_idle().await;
@@ -48,7 +48,7 @@ async fn full_app_still_delivers_each_event_once() {
     harness.assert_idle().await;
     assert_eq!(dead().await, 1);
     let put = [Op::Put(Put::new(keyspace, "keys/0", "small"))];
-    keyspaces.admit(keyspace, &put).await.expect("there is room again");
+    keyspaces.admit(keyspace, &put).await.expect("space was freed");
     let mut harness = EventsHarness::restart(harness.stop().await, manifest).await;
     harness.assert_idle().await;
 }

@@ -1,4 +1,4 @@
-//! A read model gets all events again, beside the one that serves.
+//! Rebuilding a read model while its active instance keeps serving.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn replays_all_events_then_cuts_over() {
         let to = delivery.request.subscription.to.clone().unwrap();
         assert_eq!((to.port.as_str(), to.path.as_str()), ("127.0.0.1:9", "/events"));
         if event == "order/2" {
-            // Published meanwhile, and told to the present one at once.
+            // An event published during the rebuild reaches the active instance at once.
             harness.publish("order", "4").await;
             let active = harness.next_push().await;
             assert_eq!(active.label(), "list order/4 1");
@@ -47,13 +47,13 @@ async fn replays_all_events_then_cuts_over() {
         }
         delivery.reply(OK);
     }
-    assert_eq!(directories(&jobs).await.current, 0, "it does not know all yet");
+    assert_eq!(directories(&jobs).await.current, 0, "the standby has not caught up");
     assert_eq!(harness.accept(1).await, ["list@1 order/4 1"]);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let after = directories(&jobs).await;
     assert_eq!((after.current, after.next, after.previous), (1, None, Some(0)));
 
-    // While either of them may get a request, so may either get an event.
+    // No event is sent while both instances serve, because it could reach either.
     harness.set_instance("list", 1, Phase::Running, true).await;
     harness.publish("order", "5").await;
     harness.assert_idle().await;
@@ -78,7 +78,7 @@ async fn resumes_after_daemon_restart() {
     assert_eq!(directories(&jobs).await.current, 1);
     let dead =
         harness.subscriptions.dead_letters("shop", "list", Default::default(), 9).await.unwrap();
-    assert_eq!(dead.len(), 1, "what it refused is the subscription's business now");
+    assert_eq!(dead.len(), 1, "the subscription inherits the rebuild's dead letters");
     assert_eq!(dead[0].position, 2);
     harness.stop().await;
 }
@@ -92,7 +92,7 @@ async fn aborted_rebuild_stops_delivery() {
     harness.publish("order", "4").await;
     let mut names = harness.accept(2).await;
     names.sort();
-    assert_eq!(names, ["list order/4 1", "list@1 order/2 1"], "one was on its way");
+    assert_eq!(names, ["list order/4 1", "list@1 order/2 1"], "one event was in flight");
     harness.assert_idle().await;
     let list = harness.subscriptions.list(&harness.app).await.unwrap();
     assert_eq!(list[0].position, 4);

@@ -1,4 +1,4 @@
-//! Who is at work on an event goes on with it while the daemon is restarted.
+//! Leases across daemon restarts.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ async fn pull_lease_survives_restart() {
     assert_eq!(pull(&harness, minutes(1)).await, [""; 0]);
     let accepted = vec![(Position::new(1), Ack::Accepted)];
     assert_eq!(harness.subscriptions.ack("shop", &spec, accepted, None).await.unwrap(), []);
-    assert_eq!(pull(&harness, minutes(60)).await, ["job/2"], "nobody acknowledged it");
+    assert_eq!(pull(&harness, minutes(60)).await, ["job/2"], "the event was never acknowledged");
     assert!(pulled.elapsed() >= minutes(10));
 }
 
@@ -51,7 +51,7 @@ async fn resends_after_lease_expires_or_instance_exits() {
         harness.assert_idle().await;
         let status = &harness.subscriptions.list(&harness.app).await.unwrap()[0];
         assert!(
-            status.wait_reason.as_ref().unwrap().contains("may still be in work"),
+            status.wait_reason.as_ref().unwrap().contains("may still be in flight"),
             "{status:?}"
         );
         if is_replaced {

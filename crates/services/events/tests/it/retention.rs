@@ -1,4 +1,4 @@
-//! What becomes of events that `[events]` removes before they are delivered.
+//! Events that retention (`[events]`) removes before they are delivered.
 
 use std::time::Duration;
 
@@ -19,13 +19,12 @@ pub(crate) async fn drop_before(harness: &EventsHarness, below: u64) {
     harness.store.apply_once(RequestOrigin::default(), command).await.unwrap();
 }
 
-/// How many events there are copies of.
 async fn count_copies(harness: &EventsHarness) -> usize {
     let request = RangeRequest::new(harness.keyspace().await, KeyRange::prefix("copies/"));
     harness.store.range(request, Consistency::Linearizable).await.unwrap().kvs.len()
 }
 
-/// Which events the subscription missed.
+/// Returns the events that the subscription missed.
 async fn removed(harness: &EventsHarness) -> Option<RemovedEvents> {
     harness.subscriptions.list(&harness.app).await.unwrap().remove(0).removed
 }
@@ -51,7 +50,7 @@ async fn retries_dead_letter_after_event_is_removed() {
     };
     retry(&harness, 2).await;
     retry(&harness, 1).await;
-    // The next daemon goes on with it.
+    // The second event stays in flight, and the next daemon redelivers it.
     let [first, in_flight] = [harness.next_push().await, harness.next_push().await];
     assert_eq!([first.label(), in_flight.label()], ["a order.placed/1 1", "a order.placed/2 1"]);
     first.reply(http_status(422));
@@ -80,7 +79,11 @@ async fn copies_failing_and_in_flight_events() {
     let in_flight = harness.next_push().await;
     harness.accept(1).await;
     sleep(Duration::from_millis(500)).await;
-    assert_eq!(count_copies(&harness).await, 1, "the daemon may be killed, too");
+    assert_eq!(
+        count_copies(&harness).await,
+        1,
+        "a failing event is copied before shutdown, in case of a crash"
+    );
     drop_before(&harness, 3).await;
     let mut harness = EventsHarness::restart(harness.stop().await, &manifest).await;
     let mut delivered = harness.accept(2).await;
@@ -108,7 +111,7 @@ async fn reports_events_removed_before_delivery() {
         assert_eq!(harness.accept(1).await, ["a order.placed/3 1"]);
         for _ in 0..2 {
             harness.assert_idle().await;
-            let removed = removed(&harness).await.expect("it is said");
+            let removed = removed(&harness).await.expect("the loss is reported");
             assert_eq!((removed.first, removed.last), (accepted + 1, accepted + 2));
             harness = EventsHarness::restart(harness.stop().await, KEYED).await;
         }
@@ -117,7 +120,7 @@ async fn reports_events_removed_before_delivery() {
         harness.subscriptions.seek("shop", &spec, start).await.unwrap();
         assert_eq!(harness.accept(1).await, ["a order.placed/3 1"]);
         harness.assert_idle().await;
-        assert_eq!(removed(&harness).await, None, "whoever moves it gets what is there");
+        assert_eq!(removed(&harness).await, None, "a seek clears the report");
     }
 }
 

@@ -50,7 +50,7 @@ async fn skipped_event_becomes_retryable_dead_letter() {
 
         let mut harness = EventsHarness::restart(harness.stop().await, &manifest).await;
         harness.assert_idle().await;
-        assert_eq!(dead(&harness).await, ["1 skipped: answered 500: it is 500"]);
+        assert_eq!(dead(&harness).await, ["1 skipped: returned 500: it is 500"]);
         harness
             .subscriptions
             .resolve_dead_letter("shop", "a", Position::new(1), DeadLetterResolution::Retry)
@@ -67,7 +67,7 @@ async fn skip_releases_held_key_and_keeps_dead_letter() {
     assert_eq!(blocked(&harness).await.unwrap().cause, BlockCause::Held);
     skip(&harness, None).await.unwrap();
     assert_eq!(harness.accept(1).await, ["a job/2 1"]);
-    assert_eq!(dead(&harness).await, ["1 answered 422: it is 422"]);
+    assert_eq!(dead(&harness).await, ["1 returned 422: it is 422"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,12 +93,12 @@ async fn skip_by_position_affects_only_that_event() {
     harness.next_push().await.reply(http_status(500));
     harness.next_push().await.reply(http_status(404));
     let reason = blocked(&harness).await.unwrap().reason;
-    assert_eq!(reason, "event 1, attempt 1: answered 500: it is 500");
+    assert_eq!(reason, "event 1, attempt 1: returned 500: it is 500");
     assert_eq!(skip(&harness, Some(2)).await.unwrap(), 2);
     assert!(matches!(skip(&harness, Some(2)).await, Err(SubscriptionError::NothingToSkip { .. })));
     assert_eq!(harness.accept(1).await, ["a job/1 2"]);
     harness.assert_idle().await;
-    assert_eq!(dead(&harness).await, ["2 skipped: answered 404: it is 404"]);
+    assert_eq!(dead(&harness).await, ["2 skipped: returned 404: it is 404"]);
 }
 
 #[tokio::test(start_paused = true)]

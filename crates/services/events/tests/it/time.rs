@@ -1,4 +1,4 @@
-//! Events that come later, again and again, or as an answer.
+//! Delayed events, schedules and replies.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ async fn delayed_event_fires_on_time_without_blocking_others() {
     harness.publish("order.placed", "7").await;
     assert_eq!(harness.accept(2).await, ["a order.placed/7 1", "a first 1"]);
     assert_eq!(started.elapsed().as_secs(), 3600);
-    // Nobody is there when the next one is due.
+    // The daemon is down when the second event comes due.
     let state = harness.stop().await;
     tokio::time::sleep(Duration::from_secs(9000)).await;
     let mut harness = EventsHarness::restart(state, ALL).await;
@@ -51,7 +51,8 @@ async fn schedule_follows_overlap_policy() {
         let mut harness = EventsHarness::new(&schedule(overlap)).await;
         let first = harness.next_push().await;
         assert_eq!(first.label(), "a 2023-11-14T23:00:00Z 1");
-        // The next times come while it is not finished. The extra second avoids a tie with the second one.
+        // Two more times pass while the first event is unfinished. The extra second avoids a tie
+        // with the later one.
         tokio::time::sleep(Duration::from_secs(2 * 3600 + 1)).await;
         first.reply(OK);
         let mut delivered = Vec::new();

@@ -1,4 +1,4 @@
-//! What becomes of events when a subscription or its service changes, or somebody decides.
+//! Delivery across manifest updates, new instances and operator actions.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ async fn slow_event_blocks_only_its_key() {
         .await
         .unwrap();
     assert_eq!(harness.accept(1).await, ["a order.3/bad 1"]);
-    // Where events are sent, and how many at once, holds from the next one on.
+    // A new target and concurrency apply from the next event on.
     let spec = harness.app.subscriptions.get_mut("a").unwrap();
     spec.to.as_mut().unwrap().path = "/mails".into();
     spec.concurrency = 2;
@@ -40,7 +40,7 @@ async fn slow_event_blocks_only_its_key() {
     assert_eq!(next.label(), "a order.4/new 1");
     assert_eq!(next.request.subscription.to.as_ref().unwrap().path, "/mails");
     next.reply(OK);
-    // For other events it begins anew, and says for what it waits.
+    // A new `on` restarts delivery, and the status names the event that the restart waits for.
     harness.app.subscriptions.get_mut("a").unwrap().on = vec!["stock".into()];
     harness.apply().await;
     harness.assert_idle().await;
@@ -48,7 +48,11 @@ async fn slow_event_blocks_only_its_key() {
     harness.assert_idle().await;
     let status = &harness.subscriptions.list(&harness.app).await.unwrap()[0];
     assert!(
-        status.wait_reason.as_ref().unwrap().contains("once event 1 is answered"),
+        status
+            .wait_reason
+            .as_ref()
+            .unwrap()
+            .contains("once event 1, which is in flight, gets a response"),
         "{status:?}"
     );
     slow.reply(OK);
@@ -74,7 +78,7 @@ async fn retries_dead_letter_of_unsubscribed_type() {
     resolve(DeadLetterResolution::Retry).await.unwrap();
     assert_eq!(harness.accept(1).await, ["a order.bad/1 1"]);
     harness.assert_idle().await;
-    // Its event does not come again, so the letter is all that is left of the other one.
+    // The replay does not redeliver the other event, so its dead letter must stay.
     let start = SeekTarget::After(Position::ZERO);
     harness.subscriptions.seek("shop", &spec, start).await.unwrap();
     let dead = harness.subscriptions.dead_letters("shop", "a", Position::ZERO, 9).await.unwrap();
@@ -116,7 +120,7 @@ async fn new_version_retries_without_backoff() {
     harness.publish("order.1", "1").await;
     harness.next_push().await.reply(http_status(500));
     let failed = Instant::now();
-    // One that follows a crash does not: the event may be what ended the service.
+    // A restart after a crash keeps the backoff, because the event may have caused the crash.
     harness.crashes = 1;
     harness.set_instance("mail", 1, Phase::Running, true).await;
     harness.assert_idle().await;
@@ -138,7 +142,7 @@ async fn rereads_backlog_after_key_is_released() {
     harness.assert_idle().await;
     let status = harness.subscriptions.list(&harness.app).await.unwrap().remove(0);
     assert_eq!((status.position, status.lag, status.open), (0, 300, 300));
-    // The next daemon knows, too, and so does a manifest with another key.
+    // The backlog survives a daemon restart and a change of `key`.
     let mut harness =
         EventsHarness::restart(harness.stop().await, &HELD.replace("subject", "id")).await;
     harness.publish("order.302", "stuck").await;
@@ -175,33 +179,34 @@ async fn warns_when_update_abandons_events() {
     let mut spec = renamed.subscriptions.remove("a").unwrap();
     assert_eq!(
         notes(&renamed).await,
-        [
-            "subscription a ends and has not delivered 2 events, the first one at position 2: they wait for a \
-          subscription of that name"
-        ]
+        ["subscription a is removed and has not delivered 2 events, the first one at position \
+             2: they wait for a subscription of that name"]
     );
     spec.name = "b".into();
     renamed.subscriptions.insert("b".into(), spec);
-    let [note] = &notes(&renamed).await[..] else { panic!("there is one") };
+    let [note] = &notes(&renamed).await[..] else { panic!("expected one note") };
     assert!(
-        note.ends_with("if b takes its place, `synod event replay b --from 2` delivers them"),
+        note.ends_with("if b replaces it, `synod event replay b --from 2` delivers them"),
         "{note}"
     );
     let mut from_start = before.clone();
     from_start.subscriptions.get_mut("a").unwrap().from = synod_spec::StartAt::Start;
-    let [note] = &notes(&from_start).await[..] else { panic!("there is one") };
+    let [note] = &notes(&from_start).await[..] else { panic!("expected one note") };
     assert!(note.contains("`synod event replay a --from start`"), "{note}");
     in_flight.0.reply(http_status(422));
     sleep(Duration::from_secs(1)).await;
     let notes = harness.subscriptions.update_notes(Some(&before), &renamed).await.unwrap();
-    assert!(notes[0].starts_with("subscription a ends and leaves 1 dead letter:"), "{notes:?}");
+    assert!(
+        notes[0].starts_with("subscription a is removed and leaves 1 dead letter:"),
+        "{notes:?}"
+    );
     drop(in_flight.1);
 
     harness.app = renamed;
     harness.apply().await;
     let notes = harness.subscriptions.update_notes(Some(&harness.app), &before).await.unwrap();
     assert!(
-        notes[0].starts_with("subscription a was there before, and goes on with 2 events"),
+        notes[0].starts_with("subscription a existed before and resumes with 2 events"),
         "{notes:?}"
     );
 }
@@ -219,9 +224,9 @@ async fn replay_past_unkeyed_failure_creates_dead_letter() {
     let moved = harness.subscriptions.seek("shop", &spec, target).await.unwrap();
     assert_eq!((moved.open, moved.dead, moved.skipped), (0, 1, 1));
     assert_eq!(harness.accept(1).await, ["a order.3/1 1"]);
-    // It is kept, and somebody may have it tried again.
+    // The event is kept as a dead letter and can be retried.
     let dead = harness.subscriptions.dead_letters("shop", "a", Position::ZERO, 9).await.unwrap();
-    assert_eq!((dead.len(), &*dead[0].reason), (1, "answered 500: it is 500"));
+    assert_eq!((dead.len(), &*dead[0].reason), (1, "returned 500: it is 500"));
     let first = Position::new(1);
     harness
         .subscriptions

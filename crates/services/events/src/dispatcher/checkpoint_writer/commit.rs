@@ -18,7 +18,7 @@ use crate::storage::{
     encode_value,
 };
 
-/// The most copies that one write deletes.
+/// The maximum number of unused copies that one write deletes.
 const COPY_DELETES_MAX: usize = 500;
 
 /// Replaces the checkpoint `base` of a subscription, if the store still has it at `version`.
@@ -31,7 +31,8 @@ pub(super) struct CheckpointCommit {
 }
 
 impl CheckpointCommit {
-    /// Stores all three, or only the checkpoint if the events do not fit into the app's quota.
+    /// Stores the checkpoint, dead letters and copies, or only the checkpoint if the events exceed
+    /// the app's quota.
     pub(super) async fn run(
         &self,
         mut checkpoint: Checkpoint,
