@@ -1,4 +1,4 @@
-//! What should run on a node: at first all of it, then each change.
+//! Lists and watches the instances that are assigned to a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,30 +11,29 @@ use synod_store::{Error as StoreError, Store};
 use crate::mirror::{JobsMirror, MirrorScope};
 use crate::{AppRecord, StatusWriter};
 
-/// An instance that is assigned to a node, with all that is needed to run it.
+/// An instance that is assigned to a node, with its job and app.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// The instance. Its `desired` says what to do.
     pub instance: Arc<Instance>,
-    /// The job, as it is now.
+    /// The current job, which may be newer than the instance.
     pub job: Arc<Job>,
-    /// The app, as it is now.
     pub app: Arc<AppRecord>,
-    /// The last status written of it, as it was when the assignments were opened or last changed.
+    /// The instance's stored status when the watch was opened or the assignment last changed.
     pub status: Option<InstanceStatus>,
 }
 
 impl Assignment {
-    /// Whether `job` is what the instance was made to run. When not, the instance is about to be
-    /// replaced: one that does not run yet need not be started.
+    /// Whether the instance was created for the current job. If not, it is about to be replaced,
+    /// and need not be started.
     #[must_use]
     pub fn is_current(&self) -> bool {
         let observed = ObservedInstance { instance: &self.instance, status: None };
         observed.is_current(&self.job) || self.is_filling()
     }
 
-    /// Whether the instance is a task that is only stopped for its next version. The control loop stops one that it
-    /// has not seen running, but the program may have started meanwhile, and is then not cut off.
+    /// Whether the instance is a task that is being stopped only to run its next version. The
+    /// control loop stops tasks that it has not seen running, but one that has started in the
+    /// meantime may finish.
     #[must_use]
     pub fn may_finish(&self) -> bool {
         let job = &self.job;
@@ -45,7 +44,8 @@ impl Assignment {
             && !self.is_current()
     }
 
-    /// Whether the instance fills the directory of a rebuild, and gets no requests until that is the current one.
+    /// Whether the instance fills the directory of a rebuild. It gets no requests until that
+    /// directory is current.
     #[must_use]
     pub fn is_filling(&self) -> bool {
         let matches_job = self.instance.version == self.job.version
@@ -58,48 +58,40 @@ impl Assignment {
     }
 }
 
-/// A change of what should run on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AssignmentChange {
-    /// The instance's record is gone: if it runs, it should stop.
-    Removed {
-        app: String,
-        /// The instance.
-        id: String,
-    },
-    /// The instance is new here, or it, its job or its app changed.
+    /// The instance was deleted, and must stop if it is running.
+    Removed { app: String, id: String },
+    /// The instance was assigned to the node, or the instance, its job or its app changed.
     Set(Assignment),
-    /// No job refers to these surroundings of the node any more, and none ever will again.
-    EnvironmentUnused {
-        /// Their id.
-        environment_id: String,
-    },
-    /// An app could not be read whole, and can be again: what runs of it here and is not assigned should
+    /// No job refers to this saved environment any more, and none ever will.
+    EnvironmentUnused { environment_id: String },
+    /// An unreadable app is readable again. Its processes on this node that have no assignment must
     /// stop.
     Readable { app: String },
 }
 
-/// Follows what should run on a node. Instances that are held are assigned to no node yet.
+/// Watches the instances that are assigned to a node. Held instances have no node yet.
 ///
-/// What the agent owes in return: an instance that should stop is waited for until its status says
-/// [`Exited`](synod_placement::Phase::Exited), also if it was never started here.
+/// The agent must report [`Exited`](synod_placement::Phase::Exited) for every instance that should
+/// stop, even if it never started, because the control loop waits for that status.
 pub struct AssignmentWatch {
     store: Arc<dyn Store>,
     node: String,
     mirror: JobsMirror,
     watcher: RangeWatcher,
     known: BTreeMap<(String, String), Assignment>,
-    /// The apps that can't be read whole.
+    /// The apps that contain an unreadable value.
     unreadable: BTreeSet<String>,
-    /// Those of the node's surroundings that jobs refer to.
+    /// The ids of the node's saved environments that jobs refer to.
     environment_ids: BTreeSet<String>,
 }
 
 impl AssignmentWatch {
-    /// All that is assigned to `node` now, and what follows the changes from there on.
+    /// Returns the current assignments of `node`, and a watch for later changes.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn open(
         store: Arc<dyn Store>,
         node: &str,
@@ -115,32 +107,30 @@ impl AssignmentWatch {
         Ok((assignments.known.values().cloned().collect(), assignments))
     }
 
-    /// The statuses of an app's instances, if there is a value in the app that can't be read: a damaged
-    /// one, or one that a later release wrote. What is wanted of it is not known then, and what runs of
-    /// it should go on.
+    /// Returns the statuses of an app's instances if the app has a value that is corrupt or from a
+    /// later release. Its desired state is then unknown, and its instances must keep running.
     #[must_use]
     pub fn statuses_if_unreadable(&self, app: &str) -> Option<&BTreeMap<String, InstanceStatus>> {
         let state = self.mirror.apps.get(app).filter(|state| !state.corrupt.is_empty())?;
         Some(&state.statuses)
     }
 
-    /// Whether these surroundings of the node may still be of use: some job refers to them, or one may
-    /// that can't be read.
+    /// Whether a job refers to this saved environment, or an unreadable job might.
     #[must_use]
     pub fn may_need_environment(&self, environment_id: &str) -> bool {
         !self.unreadable.is_empty() || self.environment_ids.contains(environment_id)
     }
 
-    /// The next changes, never none. When the watch was overtaken by compaction, or the store was away,
-    /// everything is read again and what differs is returned.
+    /// Waits for at least one change. After a compaction or a store outage, rereads everything and
+    /// returns the difference.
     ///
-    /// Changes that come faster than this is called are seen as one, and those of statuses alone are
-    /// not reported. An app in which a value cannot be read stays as it was until it can.
+    /// Changes between two calls are coalesced, and status-only changes are not reported. An app
+    /// with an unreadable value keeps its assignments until it is readable again.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
     ///
     /// # Errors
-    /// When the store stopped.
+    /// Fails if the store has stopped.
     pub async fn next(&mut self) -> Result<Vec<AssignmentChange>, StoreError> {
         loop {
             let changes = self.changes();
@@ -150,13 +140,12 @@ impl AssignmentWatch {
             match self.watcher.try_next().await {
                 Ok(update) => drop(self.mirror.apply(&update)),
                 Err(error @ StoreError::Stopped { .. }) => return Err(error),
-                // It tries again.
+                // The watcher retries.
                 Err(_) => {}
             }
         }
     }
 
-    /// Writes what the agent knows back.
     #[must_use]
     pub fn writer(&self) -> StatusWriter {
         StatusWriter::new(self.store.clone())
@@ -213,7 +202,7 @@ impl AssignmentWatch {
             let instances = state.instances.values().map(|instance| &instance.value);
             for instance in instances.filter(|instance| instance.node.as_ref() == Some(&self.node))
             {
-                // Written in one transaction with the instance, or before it.
+                // The job and the app are written no later than the instance.
                 let Some(job) = state.jobs.get(&instance.service) else { continue };
                 let Some(record) = &state.record else { continue };
                 let assignment = Assignment {

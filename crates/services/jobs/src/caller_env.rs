@@ -1,4 +1,4 @@
-//! Who applies a manifest, as far as it matters to what runs.
+//! Decides when a job takes the environment of the client that applies its manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,39 +9,39 @@ use synod_store::BoxFuture;
 
 use crate::mirror::Versioned;
 
-/// The surroundings of who applies a manifest. The node that is asked keeps them, and compares them with
-/// those that it has kept before: no value of them gets any further.
+/// The environment of the client that applies a manifest. The node that receives the request saves
+/// it and compares it with earlier ones. The values never leave that node.
 pub trait CallerEnvironment: Send + Sync {
-    /// The variables that the manifest names and that are not what they are in `old`, or in the
-    /// daemon's own environment.
+    /// Returns the variables that `service` references and that differ from `old`, or from the
+    /// daemon's environment if `old` is `None`.
     fn changed_references(&self, service: &Service, old: Option<&Surroundings>) -> Vec<String>;
 
-    /// The variables that a person may expect to have changed, whether or not a manifest names them.
+    /// Returns the variables that differ from `old` and may matter to the user, whether or not the
+    /// manifest references them.
     fn changed_variables(&self, old: &Surroundings) -> Vec<String>;
 
-    /// Whether the node still has these, which it once kept.
+    /// Whether the node still has the saved environment `old`.
     fn is_saved(&self, old: &Surroundings) -> bool;
 
-    /// Sees to it that they are there when a job refers to them, also after a power cut. May be called
-    /// again.
+    /// Saves the environment durably, so that jobs can refer to it. Idempotent.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// Fails if the write to disk fails.
     fn save(&self) -> BoxFuture<'_, io::Result<()>>;
 
-    /// What a job refers to them by.
+    /// Returns the reference that jobs store.
     fn reference(&self) -> &Surroundings;
 
-    /// The same caller, with the daemon's variables added where the caller has none of that name.
+    /// Returns this environment merged with the daemon's. The caller's variables take precedence.
     fn with_daemon_environment(&self) -> &dyn CallerEnvironment;
 }
 
-/// Gives a job that takes the place of `old` its surroundings, and says what about them replaces its
-/// instances, if anything does.
+/// Chooses the environment of a job that replaces `old`. Returns the environment changes that
+/// require a restart.
 ///
-/// Only what replaces instances anyway, or what the manifest names, changes the surroundings: a new
-/// terminal is no reason for a restart. `job` arrives with the surroundings of this apply, and `moves` says whether
-/// they are on another node than `old`.
+/// The environment changes only if the instances are replaced anyway, or a referenced variable has
+/// changed: a new terminal is no reason for a restart. On entry, `job` has the environment of this
+/// apply. `moves` is true if that is on another node than `old`.
 pub(crate) fn choose_environment(
     job: &mut Job,
     old: &Job,
@@ -61,7 +61,8 @@ pub(crate) fn choose_environment(
             caller.into_iter().flat_map(|caller| caller.changed_references(&job.spec, previous));
         variables.map(|name| format!("variable {name}")).collect()
     };
-    // Also where it was to end: what others need runs until they are gone, and would stay.
+    // This includes a job that was stopping. Its instances run until their dependents exit, and
+    // would otherwise be reused.
     if !reasons.is_empty() && !is_new {
         job.restart_nonce += 1;
     }
@@ -76,8 +77,8 @@ pub(crate) fn choose_environment(
     reasons
 }
 
-/// Gives a job whose failed instances are tried anew the surroundings of who asked for that: what they lack
-/// may have been there.
+/// Gives the caller's environment to a job whose failed instances are retried, because it may have
+/// a variable that they lacked.
 pub(crate) fn refresh_environment(
     job: Option<Job>,
     old: &Job,
@@ -88,7 +89,7 @@ pub(crate) fn refresh_environment(
     Some(Job { environment: Some(caller.reference().clone()), ..job })
 }
 
-/// What has changed around the caller and does not reach the services that stay as they are.
+/// Returns the caller's changed variables that do not reach the services that keep running.
 pub(crate) fn ignored_variables(
     changed: &[Job],
     stored: &BTreeMap<String, Versioned<Job>>,
@@ -99,7 +100,7 @@ pub(crate) fn ignored_variables(
     let unchanged =
         stored.values().map(|job| &job.value).filter(|job| is_unchanged(&job.spec.name));
     let unchanged = unchanged.filter(|job| job.state == JobState::Run);
-    // Most were made by the same `up`.
+    // Deduplicate, because most jobs share the environment of one `up`.
     let environments: BTreeMap<&str, &Surroundings> = unchanged
         .filter_map(|job| job.environment.as_ref())
         .map(|environment| (environment.id.as_str(), environment))

@@ -1,12 +1,12 @@
-//! The loop that makes instances of jobs.
+//! The control loop, which turns jobs into instances.
 //!
-//! It copies the objects, and on any change reconsiders the jobs that the change may concern:
-//! `core/placement` says what to do, and one transaction per app writes it. That transaction
-//! compares the epoch, the job and each instance that it was reckoned from; when one of them has
-//! changed, nothing is written and everything is read again. After a write the loop reads up to
-//! that write before it thinks again, so it never acts twice on one state.
+//! The loop mirrors the store, and reconciles the jobs that each change may affect.
+//! `core/placement` decides the actions, and one transaction per app writes them. The transaction
+//! is conditional on the epoch and on the jobs and instances that it is based on. If one has
+//! changed, nothing is written and the loop rereads everything. After a write, the loop waits until
+//! the mirror includes it, so it never acts twice on the same state.
 //!
-//! Nothing is remembered: whoever holds the epoch next reads the store and goes on.
+//! The loop has no durable state of its own. The next holder of the epoch resumes from the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,19 +22,19 @@ mod reconciler;
 
 #[derive(Clone)]
 pub struct ControlLoopOptions {
-    /// Who runs it. No two processes that run at the same time share a name; a process that comes
-    /// up again under its name goes on at once, without waiting for its former lease to end.
+    /// The name of this process, unique among running processes. A process that restarts under the
+    /// same name takes over without waiting for its old lease to expire.
     pub holder: String,
-    /// How long another waits for a holder that fell silent. At least 1 s.
+    /// The time after which another loop takes over from an unresponsive holder. At least 1 s.
     pub lease_ttl: Duration,
-    /// How long a node may be away before its instances are replaced elsewhere.
+    /// The time after which the instances of an absent node are replaced elsewhere.
     pub lost_after: Duration,
-    /// The time: milliseconds since the Unix epoch.
+    /// Returns milliseconds since the Unix epoch.
     pub now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl ControlLoopOptions {
-    /// The usual times: a lease of 5 s, and 10 s until a node counts as lost.
+    /// Creates options with the default timeouts.
     #[must_use]
     pub fn new(
         holder: impl Into<String>,
@@ -49,26 +49,24 @@ impl ControlLoopOptions {
     }
 }
 
-/// The loop that makes instances of jobs.
+/// Turns jobs into instances.
 pub struct ControlLoop {
     store: Arc<dyn Store>,
     options: ControlLoopOptions,
 }
 
 impl ControlLoop {
-    /// A loop over `store`; it does nothing until it is run.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, options: ControlLoopOptions) -> Self {
         Self { store, options }
     }
 
-    /// Runs until `cancel` completes; then the epoch is given up for another. While another holds
-    /// it, waits.
+    /// Runs until `cancel` completes, then releases the epoch. Waits while another loop holds it.
     ///
-    /// Cancel safety: when dropped, the epoch stays taken until its lease ends.
+    /// Cancel safety: if the future is dropped, the epoch stays taken until its lease expires.
     ///
     /// # Errors
-    /// When the store stopped.
+    /// Fails if the store has stopped.
     pub fn run(self, cancel: BoxFuture<'static, ()>) -> BoxFuture<'static, Result<(), StoreError>> {
         Box::pin(async move {
             let Self { store, options } = &self;

@@ -1,4 +1,4 @@
-//! Why an operation on apps failed.
+//! The errors of operations on apps.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -8,10 +8,10 @@ use thiserror::Error as ThisError;
 
 use crate::keys::CorruptValueError;
 
-/// Something was asked for by a name that nothing has.
+/// No app or service has the requested name.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub struct NotFoundError {
-    /// What was looked for: `app` or `service`.
+    /// `app` or `service`.
     pub kind: &'static str,
     pub name: String,
     /// The most similar name that exists, if any is similar.
@@ -26,7 +26,7 @@ impl NotFoundError {
     ) -> Self {
         let distance = |known: &String| strsim::damerau_levenshtein(name, known);
         let candidates = known.map(|known| (distance(known), known));
-        // As many slips as a third of the word.
+        // Allow one typo per three characters.
         let candidates = candidates.filter(|(distance, _)| *distance <= name.len().div_ceil(3));
         let nearest = candidates.min().map(|(_, known)| known.clone());
         Self { kind, name: name.to_owned(), nearest }
@@ -43,7 +43,7 @@ impl fmt::Display for NotFoundError {
     }
 }
 
-/// Why an app could not be read.
+/// An error from reading an app.
 #[derive(Clone, Debug, ThisError)]
 pub enum AppReadError {
     /// A value in the store cannot be read.
@@ -56,12 +56,12 @@ pub enum AppReadError {
     Store(#[from] StoreError),
 }
 
-/// Why an app could not be applied. Nothing was changed, unless the store says that it does not
-/// know.
+/// An error from applying a manifest. Nothing was changed, unless the store reports an unknown
+/// outcome.
 #[derive(Clone, Debug, ThisError)]
 pub enum ApplyError {
-    /// Others kept changing the app at the same time.
-    #[error("app `{app}` was changed by others at the same time; try again")]
+    /// Every attempt conflicted with a concurrent write.
+    #[error("app `{app}` was modified concurrently; try again")]
     Conflict { app: String },
     /// A value in the store cannot be read.
     #[error(transparent)]
@@ -75,47 +75,43 @@ pub enum ApplyError {
     DataOnOtherNode { app: String, service: String, node: String },
     /// Another manifest has the app's name.
     #[error(
-        "app `{app}` is already there from {}, so it cannot be applied from {}; \
-         take it down first with `synod down {app}`, rename one of them, or run this one beside it with another \
-         `--data-dir`",
+        "app `{app}` was already applied from {}, so it cannot be applied from {}; take it down \
+         first with `synod down {app}`, rename one of them, or run this one beside it with \
+         another `--data-dir`",
         existing.display(), requested.display()
     )]
     PathConflict {
         app: String,
-        /// The manifest that it was applied from.
+        /// The manifest that the app was applied from.
         existing: PathBuf,
-        /// The manifest that should be applied now.
         requested: PathBuf,
     },
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The app was taken down, and nobody wants it back.
+    /// A file save triggered the apply, but the app has been taken down.
     #[error("app `{app}` was taken down, and a saved file does not start it again")]
     TakenDown { app: String },
-    /// The store takes fewer changes at once than this one needs, as etcd does.
+    /// The transaction exceeds the store's limit on operations, as can happen with etcd.
     #[error(
-        "app `{app}` is too large for this store, which takes {max} changes at once, one for each service and \
-         each of their instances: make several apps of it, or keep it in a store of Synod's own; nothing was \
+        "app `{app}` is too large for this store, which allows {max} changes per transaction \
+         (one per service and instance); split the app, or use Synod's own store; nothing was \
          changed"
     )]
-    TooLarge {
-        app: String,
-        /// What the store takes.
-        max: usize,
-    },
-    /// The caller's surroundings have no room on their node.
+    TooLarge { app: String, max: usize },
+    /// The node could not save the caller's environment.
     #[error(
-        "the data directory cannot keep the environment of this call: {reason}; nothing was changed"
+        "failed to save the caller's environment in the data directory: {reason}; nothing was \
+         changed"
     )]
     SaveEnvironment { reason: String },
 }
 
-/// Why an app could not be taken down, or a service not be restarted or stopped. Nothing was
-/// changed, unless the store says that it does not know.
+/// An error from taking an app down, or from restarting, stopping or rebuilding a service. Nothing
+/// was changed, unless the store reports an unknown outcome.
 #[derive(Clone, Debug, ThisError)]
 pub enum AppChangeError {
-    /// Others kept changing the app at the same time.
-    #[error("app `{app}` was changed by others at the same time; try again")]
+    /// Every attempt conflicted with a concurrent write.
+    #[error("app `{app}` was modified concurrently; try again")]
     Conflict { app: String },
     /// A value in the store cannot be read.
     #[error(transparent)]
@@ -123,7 +119,6 @@ pub enum AppChangeError {
     /// There is no such app or service.
     #[error(transparent)]
     NotFound(#[from] NotFoundError),
-    /// The service's directory can't be filled anew, or not now.
     #[error("{service} cannot be rebuilt: {reason}")]
     CannotRebuild { service: String, reason: String },
     /// The app is being taken down.

@@ -1,11 +1,11 @@
-//! How apps and all that belongs to them are written down: in the store, on a node's disk, in REST.
+//! The serialization of apps and their parts, for the store, a node's disk and REST.
 //!
-//! Each value has a form of its own here, which lists what is written. So a new field or variant of
-//! a value does not compile until it has its place, and what was written before stays readable. The
-//! rules of formats are those of [every layer](synod_controller::Record); an app that holds a value of a
-//! later one stays as it is. A field that is added is not written while it has its default.
+//! Each type has a separate representation that lists its serialized fields. A new field or variant
+//! therefore does not compile until it is listed here, and old data stays readable. Format versions
+//! follow the [rules of all layers](synod_controller::HasRepr), and an app with a value in a later
+//! format is left untouched. A new field is omitted while it has its default.
 //!
-//! `testdata/released` holds what the first release wrote; the tests read it, and write it again.
+//! The tests round-trip the values of earlier releases in `testdata/released`.
 
 mod app;
 mod events;
@@ -25,27 +25,25 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use synod_controller::FIRST_FORMAT;
 use synod_controller::RecordDecodeError;
 
-/// The newest format that this build reads: the second one has services that own directories, and
-/// subscriptions, schedules and sagas, and says which of two instances goes first. The third has `stdin`.
+/// The newest format that this build reads. Format 2 added data directories, subscriptions,
+/// schedules, sagas and the update order. Format 3 added `stdin`.
 pub const NEWEST: u32 = 3;
 
-/// A value that is written down in a form of its own.
+/// A type that is serialized through a separate representation.
 pub trait HasRepr: Sized {
-    /// What is written.
     type Repr: Serialize + DeserializeOwned;
 
     fn to_repr(&self) -> Self::Repr;
 
-    /// The value that was written.
     fn from_repr(repr: Self::Repr) -> Self;
 }
 
-/// What is written of a `T`.
+/// The serialized representation of `T`.
 pub type ReprOf<T> = <T as HasRepr>::Repr;
 
-/// A value with a key in the store.
+/// A value that is stored under its own key.
 pub trait StoredValue: HasRepr {
-    /// The oldest format that can say all of it.
+    /// Returns the oldest format that can represent the value.
     fn format(&self) -> u32 {
         FIRST_FORMAT
     }
@@ -55,7 +53,7 @@ pub trait StoredValue: HasRepr {
     /// A default body would be generic, so each calling crate would compile its own JSON decoder.
     ///
     /// # Errors
-    /// If the bytes are malformed or have a newer format.
+    /// Fails if the bytes are malformed or have a newer format.
     fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError>;
 }
 
@@ -63,28 +61,28 @@ pub(crate) fn encode<T: StoredValue>(value: &T) -> serde_json::Result<Vec<u8>> {
     synod_controller::encode(value.format(), &value.to_repr())
 }
 
-/// The value of bytes in any format up to ours.
+/// Decodes a value in any format up to [`NEWEST`].
 pub(crate) fn decode<T: StoredValue>(bytes: &[u8]) -> Result<T, RecordDecodeError> {
     synod_controller::decode(NEWEST, bytes).map(T::from_repr)
 }
 
-/// Writes a field in its form: `#[serde(with = "synod_jobs::format")]`.
+/// Serializes a field through its representation, for `#[serde(with = "synod_jobs::format")]`.
 ///
 /// # Errors
-/// When the serializer fails.
+/// Fails if the serializer fails.
 pub fn serialize<T: HasRepr, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
     value.to_repr().serialize(serializer)
 }
 
-/// Reads a field in its form: `#[serde(with = "synod_jobs::format")]`.
+/// Deserializes a field through its representation, for `#[serde(with = "synod_jobs::format")]`.
 ///
 /// # Errors
-/// When it is something else.
+/// Fails if the input does not match the representation.
 pub fn deserialize<'de, T: HasRepr, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
     T::Repr::deserialize(deserializer).map(T::from_repr)
 }
 
-/// What is written as it is.
+/// Implements [`HasRepr`] for types that represent themselves.
 macro_rules! plain {
     ($($type:ty),*) => {$(
         impl HasRepr for $type {
@@ -144,8 +142,8 @@ impl<T: HasRepr> HasRepr for BTreeMap<String, T> {
     }
 }
 
-/// The form of a struct: its fields in the order in which they are written. One that the value has
-/// and the list has not, or the other way round, does not compile.
+/// Defines the representation of a struct from its fields, in serialization order. A missing or
+/// extra field is a compile error.
 macro_rules! fields {
     ($value:ident { $($(#[$attribute:meta])* $field:ident: $type:ty),* $(,)? }) => {
         const _: () = {
@@ -175,7 +173,7 @@ macro_rules! fields {
     };
 }
 
-/// The form of an enum without data: a word for each variant.
+/// Defines the representation of a fieldless enum, with a string for each variant.
 macro_rules! words {
     ($value:ident { $($variant:ident = $word:literal),* $(,)? }) => {
         const _: () = {
@@ -205,8 +203,9 @@ macro_rules! words {
     };
 }
 
-/// The JSON Schema of a form, under the name of its value. It is derived for a twin of the form,
-/// because a derived schema has the name of its type, and all forms are called `Form`.
+/// Implements the JSON Schema of a representation under the name of the represented type. The
+/// schema is derived for a twin type, because a derived schema takes its type's name and all
+/// representations are called `Repr`.
 macro_rules! schema {
     ($value:ident, $keyword:tt $body:tt) => {
         #[cfg(feature = "schema")]

@@ -1,7 +1,7 @@
-//! The node that an app runs on.
+//! Determines an app's home node, on which it runs.
 //!
-//! Each job names its node in its surroundings. Jobs that releases up to 0.2.0 applied without surroundings name
-//! none until the next apply; their instances show where they run.
+//! A job's environment reference names its node. Jobs that releases up to 0.2.0 applied without an
+//! environment have no node until the next apply, so their instances determine it.
 
 use synod_placement::{Job, JobState, Surroundings};
 use synod_spec::App;
@@ -10,7 +10,7 @@ use crate::ApplyError;
 use crate::mirror::MirroredApp;
 
 impl MirroredApp {
-    /// The one node that is responsible for the app, unless neither a job nor an instance names any.
+    /// Returns the node that is responsible for the app, if a job or an instance names one.
     pub(crate) fn home(&self) -> Option<&str> {
         let placed = self.instances.values().filter_map(|instance| instance.value.node.as_deref());
         self.home_environment().map(|home| home.node.as_str()).or_else(|| placed.min())
@@ -23,13 +23,14 @@ impl MirroredApp {
         pinned.min_by_key(|job| job.state != JobState::Run)?.environment.as_ref()
     }
 
-    /// The surroundings for jobs that are applied on `node` without any. They keep the app on one node.
+    /// Returns the environment for an apply on `node` that supplies none. It keeps the app on one
+    /// node.
     pub(crate) fn default_environment(&self, node: &str) -> Surroundings {
         let elsewhere = self.home_environment().filter(|home| home.node != node);
         elsewhere.cloned().unwrap_or_else(|| Surroundings::daemon(node))
     }
 
-    /// A node other than `node` on which the job runs.
+    /// Returns a node other than `node` on which the job runs.
     pub(crate) fn other_node<'a>(&'a self, job: &'a Job, node: &str) -> Option<&'a str> {
         if let Some(environment) = &job.environment {
             return Some(environment.node.as_str()).filter(|other| *other != node);

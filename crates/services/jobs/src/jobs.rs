@@ -1,4 +1,4 @@
-//! What people and their tools do with apps.
+//! The client API for managing apps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,13 +28,14 @@ use diff::AppDiff;
 mod diff;
 mod rebuild;
 
-/// How often an operation starts again when others change the same app meanwhile.
+/// The number of attempts for an operation that conflicts with concurrent writes.
 const MAX_ATTEMPTS: usize = 16;
 
-/// Plans, applies, stops and shows apps. Keeps nothing but the store; cheap to clone.
+/// Plans, applies, stops and inspects apps. Caches nothing, and is cheap to clone.
 ///
-/// Each operation is one transaction that compares what it was reckoned from. It says what should
-/// be; [`ControlLoop`](crate::ControlLoop) and the agents make it so, and [`Jobs::watch_status`] tells when.
+/// Each change is one transaction, conditional on the state that it read. It only writes the
+/// desired state. [`ControlLoop`](crate::ControlLoop) and the agents carry it out, and
+/// [`Jobs::watch_status`] reports the progress.
 #[derive(Clone)]
 pub struct Jobs {
     store: Arc<dyn Store>,
@@ -44,43 +45,44 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    /// Works on `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
         Self { store, caller: None, node: None }
     }
 
-    /// The same for somebody whose surroundings instances shall find, too. Without, they find those of
-    /// the daemon that starts them.
+    /// Returns a handle whose applies give instances the caller's environment instead of the
+    /// daemon's.
     #[must_use]
     pub fn with_caller(&self, caller: Arc<dyn CallerEnvironment>) -> Self {
         Self { store: self.store.clone(), caller: Some(caller), node: None }
     }
 
-    /// The same for a request without surroundings that `node` received. A new app runs on that node, with its
-    /// daemon's environment; an existing app stays on its node.
+    /// Returns a handle for a request that `node` received without an environment. A new app runs
+    /// on that node, with its daemon's environment; an existing app stays on its node.
     #[must_use]
     pub fn on_node(&self, node: &str) -> Self {
         Self { store: self.store.clone(), caller: None, node: Some(node.into()) }
     }
 
-    /// What [`Jobs::apply`] would change now.
+    /// Returns the changes that [`Jobs::apply`] would make.
     ///
     /// # Errors
-    /// When the app's name belongs to another manifest, its data is on another node, or the store fails.
+    /// Fails if the app's name belongs to another manifest, its data is on another node, or the
+    /// store fails.
     pub async fn plan(&self, apply: &ApplyParams) -> Result<ApplyPlan, ApplyError> {
         let snapshot = self.read_for_apply(apply).await?;
         Ok(AppDiff::new(apply, &snapshot, self.caller.as_deref(), self.node.as_deref())?.plan)
     }
 
-    /// Makes the manifest the app's truth. Services that did not change are not touched.
+    /// Makes the manifest the app's desired state. Unchanged services are not touched.
     ///
-    /// A service that was stopped is started, and an app that is being taken down stays.
+    /// Starts stopped services, and cancels a removal of the app that is in progress.
     ///
-    /// Cancel safety: when dropped, it may or may not have happened.
+    /// Cancel safety: if the future is dropped, the change may or may not have committed.
     ///
     /// # Errors
-    /// When the app's name belongs to another manifest, its data is on another node, or the store fails.
+    /// Fails if the app's name belongs to another manifest, its data is on another node, or the
+    /// store fails.
     pub fn apply<'a>(
         &'a self,
         apply: &'a ApplyParams,
@@ -116,11 +118,11 @@ impl Jobs {
         })
     }
 
-    /// Takes the app down: its services stop, those that others need last, and then all that is
-    /// kept of it is deleted. Returns at once; [`StatusWatch`] yields `None` when it is done.
+    /// Takes the app down: its services stop in reverse dependency order, and then its keys are
+    /// deleted. Returns immediately. [`StatusWatch`] yields `None` once the app is gone.
     ///
     /// # Errors
-    /// When there is no such app, or the store fails.
+    /// Fails if the app is not found or the store fails.
     pub async fn down(&self, app: &str) -> Result<(), AppChangeError> {
         self.update(app, |record, jobs| {
             record.state = AppState::Remove;
@@ -130,11 +132,11 @@ impl Jobs {
         .await
     }
 
-    /// Replaces the instances of a service, or of all that are not stopped, by new ones, without
-    /// any back-off. Returns the services.
+    /// Replaces the instances of a service, or of all services that are not stopped, without
+    /// backoff. Returns the names of the services.
     ///
     /// # Errors
-    /// When there is no such app or service, the app is being taken down, or the store fails.
+    /// Fails if the app or service is not found, the app is being taken down, or the store fails.
     pub async fn restart(
         &self,
         app: &str,
@@ -143,11 +145,11 @@ impl Jobs {
         self.restart_with_files(app, service, &AppFingerprints::default()).await
     }
 
-    /// The same where the files are known that the new instances run from: else the next [`Jobs::apply`] would
-    /// take those that were edited before for a reason to replace them once more.
+    /// Like [`Jobs::restart`], but also records the current file fingerprints. Otherwise the next
+    /// [`Jobs::apply`] would restart the instances again for edits that they already include.
     ///
     /// # Errors
-    /// As [`Jobs::restart`].
+    /// Fails like [`Jobs::restart`].
     pub async fn restart_with_files(
         &self,
         app: &str,
@@ -181,7 +183,7 @@ impl Jobs {
     /// Stops a service. It stays stopped until it is restarted or its app is applied again.
     ///
     /// # Errors
-    /// When there is no such app or service, the app is being taken down, or the store fails.
+    /// Fails if the app or service is not found, the app is being taken down, or the store fails.
     pub async fn stop(&self, app: &str, service: &str) -> Result<(), AppChangeError> {
         self.update(app, |record, jobs| {
             ensure_not_removing(record)?;
@@ -192,10 +194,10 @@ impl Jobs {
         .await
     }
 
-    /// All apps by name.
+    /// Lists all apps, sorted by name.
     ///
     /// # Errors
-    /// When the store fails, or a value in it cannot be read.
+    /// Fails if the store fails or a value is unreadable.
     pub fn apps(&self) -> BoxFuture<'_, Result<Vec<AppOverview>, AppReadError>> {
         Box::pin(async move {
             let mirror = JobsMirror::load(&*self.store, MirrorScope::All).await?;
@@ -203,7 +205,7 @@ impl Jobs {
             for (name, state) in &mirror.apps {
                 match mirror.app(name) {
                     Ok(_) => {}
-                    // Leftovers without a record are no app.
+                    // Ignore leftover keys without an app record.
                     Err(AppReadError::NotFound(_)) => continue,
                     Err(error) => return Err(error),
                 }
@@ -213,10 +215,10 @@ impl Jobs {
         })
     }
 
-    /// How an app stands.
+    /// Returns an app's status.
     ///
     /// # Errors
-    /// When there is no such app, the store fails, or a value in it cannot be read.
+    /// Fails if the app is not found, the store fails, or a value is unreadable.
     pub fn status<'a>(&'a self, app: &'a str) -> BoxFuture<'a, Result<AppStatus, AppReadError>> {
         Box::pin(async move {
             let snapshot = self.read(app).await?;
@@ -227,10 +229,10 @@ impl Jobs {
         })
     }
 
-    /// What an app's manifest said when it was last applied.
+    /// Returns the last applied manifest of an app.
     ///
     /// # Errors
-    /// When there is no such app, the store fails, or a value in it cannot be read.
+    /// Fails if the app is not found, the store fails, or the value is unreadable.
     pub fn app<'a>(&'a self, app: &'a str) -> BoxFuture<'a, Result<App, AppReadError>> {
         Box::pin(async move {
             let range = KeyRange::key(keys::app(app));
@@ -242,10 +244,10 @@ impl Jobs {
         })
     }
 
-    /// The version of what an app's manifest said when it was last applied.
+    /// Returns the revision at which the app's record last changed.
     ///
     /// # Errors
-    /// When there is no such app, or the store fails.
+    /// Fails if the app is not found or the store fails.
     pub async fn version(&self, app: &str) -> Result<Revision, AppReadError> {
         let mut request = RangeRequest::new(SYNOD, KeyRange::key(keys::app(app)));
         request.keys_only = true;
@@ -256,10 +258,10 @@ impl Jobs {
         }
     }
 
-    /// Follows how an app stands. There need not be such an app yet.
+    /// Watches the status of an app, which need not exist yet.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub fn watch_status<'a>(
         &'a self,
         app: &'a str,
@@ -276,7 +278,7 @@ impl Jobs {
         Ok(AppSnapshot { state, revision: mirror.revision, directories: BTreeMap::new() })
     }
 
-    /// The same with the directories that services of the app had before, if it begins anew.
+    /// Like `read`, but also loads the existing data directories of services that have no job yet.
     async fn read_for_apply(&self, apply: &ApplyParams) -> Result<AppSnapshot, AppReadError> {
         let name = &apply.app.name;
         let mut snapshot = self.read(name).await?;
@@ -301,14 +303,15 @@ impl Jobs {
         Ok(snapshot)
     }
 
-    /// That there is no such app, and which one may be meant.
+    /// Builds the error for a missing app, with the closest existing name.
     async fn not_found(&self, app: &str) -> Result<NotFoundError, StoreError> {
         let mirror = JobsMirror::load(&*self.store, MirrorScope::All).await?;
         let apps = mirror.apps.iter().filter(|(_, state)| state.record.is_some());
         Ok(NotFoundError::new("app", app, apps.map(|(name, _)| name)))
     }
 
-    /// A job may refer to surroundings only once they are there.
+    /// Saves the environments that the changed jobs refer to. They must be on disk before the jobs
+    /// are written.
     async fn save_environments(&self, diff: &AppDiff) -> Result<(), ApplyError> {
         let Some(caller) = &self.caller else { return Ok(()) };
         for caller in [&**caller, caller.with_daemon_environment()] {
@@ -321,7 +324,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// Changes the record and the jobs of an app that is there.
+    /// Edits the record and the jobs of an existing app, and retries on conflicts.
     async fn update(
         &self,
         app: &str,
@@ -352,7 +355,7 @@ impl Jobs {
         Err(AppChangeError::Conflict { app: app.to_owned() })
     }
 
-    /// Whether the change was made; not when others were faster.
+    /// Commits the transaction. Returns false after a conflict.
     async fn commit(&self, change: AppTxn) -> Result<bool, StoreError> {
         if change.puts.is_empty() {
             return Ok(true);
@@ -362,15 +365,15 @@ impl Jobs {
     }
 }
 
-/// What was found of an app, at one revision.
+/// An app's stored state at one revision.
 struct AppSnapshot {
     state: MirroredApp,
     revision: Revision,
-    /// Those of services without a job, by name.
+    /// The data directories of services without a job, by service name.
     directories: BTreeMap<String, DataDirectories>,
 }
 
-/// A transaction in the making: all that it was reckoned from must still be so.
+/// A transaction that commits only if the app is unchanged since a snapshot.
 struct AppTxn {
     compares: Vec<Compare>,
     puts: Vec<Op>,
@@ -380,7 +383,7 @@ impl AppTxn {
     fn new(app: &str, snapshot: &AppSnapshot) -> Self {
         let record = snapshot.state.record.as_ref().map_or(Revision::ZERO, |r| r.revision);
         let mut compares = vec![unchanged(keys::app(app), record)];
-        // Whoever adds a job changes the record too.
+        // Adding a job also changes the record, so its revision covers new jobs.
         for (service, job) in &snapshot.state.jobs {
             compares.push(unchanged(keys::job(app, service), job.revision));
         }
@@ -398,13 +401,14 @@ impl AppTxn {
     }
 }
 
-/// That a key was last written at `revision`; zero means that it is not there.
+/// Returns the condition that a key was last written at `revision`. Zero means that the key is
+/// absent.
 pub(crate) fn unchanged(key: String, revision: Revision) -> Compare {
     let check = KeyCheck::ModRevision(CompareOp::Equal, revision);
     Compare { keyspace: SYNOD, range: KeyRange::key(key), check }
 }
 
-/// Records the files that the job's next instances run from, as far as files were recorded.
+/// Refreshes the fingerprints that were already recorded for the job.
 fn refresh_fingerprints(
     job: &mut Job,
     record: &mut AppRecord,
@@ -429,7 +433,7 @@ fn ensure_not_removing(record: &AppRecord) -> Result<(), AppChangeError> {
     }
 }
 
-/// The service's place in the list. One that is on its way out counts as gone.
+/// Returns the index of a service's job. A job that is being removed counts as missing.
 fn find_job(jobs: &[Job], service: &str) -> Result<usize, NotFoundError> {
     let is_selected = |job: &Job| job.spec.name == service && job.state != JobState::Remove;
     jobs.iter().position(is_selected).ok_or_else(|| {
@@ -442,7 +446,7 @@ impl From<AppReadError> for ApplyError {
     fn from(error: AppReadError) -> Self {
         match error {
             AppReadError::Corrupt(error) => Self::Corrupt(error),
-            AppReadError::NotFound(_) => unreachable!("applying looks for nothing by name"),
+            AppReadError::NotFound(_) => unreachable!("apply does not require the app to exist"),
             AppReadError::Store(error) => Self::Store(error),
         }
     }

@@ -1,7 +1,7 @@
-//! Where each object lives in the store, and its bytes.
+//! The store's key layout and value encoding.
 //!
-//! Keys are paths of names; names are DNS labels, so splitting at `/` is safe. Values are JSON, in
-//! the forms of [`mod@format`].
+//! Keys are paths of names; names are DNS labels, so splitting at `/` is safe. Values are JSON, as
+//! defined in [`mod@format`].
 //!
 //! | key | value | written by |
 //! |---|---|---|
@@ -10,28 +10,28 @@
 //! | `instances/<app>/<id>` | [`Instance`](synod_placement::Instance) | [`ControlLoop`](crate::ControlLoop) |
 //! | `status/<app>/<id>` | [`InstanceStatus`](synod_placement::InstanceStatus) | the node's agent |
 //! | `nodes/<node>` | [`Node`](synod_placement::Node), under the node's lease | the node's agent |
-//! | `directories/<app>/<service>` | which directories a service had when its job vanished | [`ControlLoop`](crate::ControlLoop) |
+//! | `directories/<app>/<service>` | the directory state of a deleted job | [`ControlLoop`](crate::ControlLoop) |
 //! | `loops/jobs` | the holder's name, under its lease | the process whose [`ControlLoop`](crate::ControlLoop) runs |
 //!
-//! What vanishes for good is deleted by the loop: jobs, instances with their status, and apps. Directories stay on
-//! disk, and so does what is known of them.
+//! The control loop deletes removed jobs, instances, statuses and apps. Data directories stay on
+//! disk, so their keys are never deleted.
 
 pub use synod_controller::CorruptValueError;
 use synod_store::{Bytes, KeyValue};
 
 use crate::format::{self, StoredValue};
 
-/// The beginning of the keys of apps.
+/// The key prefix of apps.
 pub const APPS: &str = "apps/";
-/// The beginning of the keys of what is known of the directories of services that are gone.
+/// The key prefix of the directory state of deleted jobs.
 pub const DIRECTORIES: &str = "directories/";
-/// The beginning of the keys of instances.
+/// The key prefix of instances.
 pub const INSTANCES: &str = "instances/";
-/// The beginning of the keys of jobs.
+/// The key prefix of jobs.
 pub const JOBS: &str = "jobs/";
-/// The beginning of the keys of nodes.
+/// The key prefix of nodes.
 pub const NODES: &str = "nodes/";
-/// The beginning of the keys of statuses.
+/// The key prefix of instance statuses.
 pub const STATUS: &str = "status/";
 
 #[must_use]
@@ -39,7 +39,6 @@ pub fn app(app: &str) -> String {
     format!("{APPS}{app}")
 }
 
-/// The key of what is known of the directories of a service that is gone.
 #[must_use]
 pub fn directories(app: &str, service: &str) -> String {
     format!("{DIRECTORIES}{app}/{service}")
@@ -50,7 +49,7 @@ pub fn job(app: &str, service: &str) -> String {
     format!("{JOBS}{app}/{service}")
 }
 
-/// The beginning of the keys of an app's jobs.
+/// Returns the key prefix of an app's jobs.
 #[must_use]
 pub fn jobs(app: &str) -> String {
     format!("{JOBS}{app}/")
@@ -61,19 +60,18 @@ pub fn instance(app: &str, id: &str) -> String {
     format!("{INSTANCES}{app}/{id}")
 }
 
-/// The beginning of the keys of an app's instances.
+/// Returns the key prefix of an app's instances.
 #[must_use]
 pub fn instances(app: &str) -> String {
     format!("{INSTANCES}{app}/")
 }
 
-/// The key of an instance's status.
 #[must_use]
 pub fn status(app: &str, id: &str) -> String {
     format!("{STATUS}{app}/{id}")
 }
 
-/// The beginning of the keys of the statuses of an app's instances.
+/// Returns the key prefix of an app's instance statuses.
 #[must_use]
 pub fn statuses(app: &str) -> String {
     format!("{STATUS}{app}/")
@@ -84,11 +82,10 @@ pub fn node(node: &str) -> String {
     format!("{NODES}{node}")
 }
 
-/// What a key stands for.
+/// A parsed store key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectKey<'a> {
     App {
-        /// Its name.
         app: &'a str,
     },
     Instance {
@@ -100,7 +97,6 @@ pub enum ObjectKey<'a> {
         service: &'a str,
     },
     Node {
-        /// Its name.
         node: &'a str,
     },
     Status {
@@ -111,7 +107,7 @@ pub enum ObjectKey<'a> {
 }
 
 impl<'a> ObjectKey<'a> {
-    /// What `key` stands for; `None` when it is nothing of ours.
+    /// Parses `key`. Returns `None` if it is not the key of one of these objects.
     #[must_use]
     pub fn parse(key: &'a [u8]) -> Option<Self> {
         let key = std::str::from_utf8(key).ok()?;
@@ -131,19 +127,19 @@ impl<'a> ObjectKey<'a> {
     }
 }
 
-/// The bytes of `value`, to be written at `key`.
+/// Encodes `value`. `key` is only used in the error.
 ///
 /// # Errors
-/// When the value has no JSON form, such as a path that is not UTF-8.
+/// Fails if the value cannot be represented in JSON, such as a path that is not UTF-8.
 pub fn encode<T: StoredValue>(key: &str, value: &T) -> Result<Bytes, CorruptValueError> {
     let bytes = format::encode(value).map_err(|error| CorruptValueError::new(key, &error))?;
     Ok(bytes.into())
 }
 
-/// The value that was read.
+/// Decodes a stored value.
 ///
 /// # Errors
-/// When the bytes are not a `T`, or one of a later release; the error names the key.
+/// Fails if the value is malformed or from a later release. The error names the key.
 pub fn decode<T: StoredValue>(kv: &KeyValue) -> Result<T, CorruptValueError> {
     T::decode(&kv.value).map_err(|error| CorruptValueError::new(kv.key.to_text_lossy(), &error))
 }

@@ -1,17 +1,17 @@
-//! Apps, jobs and instances in the store, and the loop that reconciles them.
+//! Apps, jobs and instances in the store, and the control loop that reconciles them.
 //!
-//! A layer: all state is in the store, and every part below may be killed at any moment and go on
-//! elsewhere.
+//! All state is in the store, so each component can be killed at any time and resume elsewhere.
 //!
-//! - [`Jobs`] is for people and their tools: plan and apply a manifest, take an app down, restart
-//!   or stop a service, see how it stands.
-//! - [`ControlLoop`] makes instances of jobs. One loop of a cluster does so at a time: it holds the
-//!   *epoch*, a key under its lease, and every write of it compares that key.
-//! - [`AssignmentWatch`] and [`StatusWriter`] are for a node's agent: what should run here, and what
-//!   became of it.
-//! - [`keys`] says where everything lives, and [`mod@format`] how it is written.
+//! - [`Jobs`] is the client API: plan and apply a manifest, take an app down, restart or stop a
+//!   service, read the status.
+//! - [`ControlLoop`] turns jobs into instances. Only one loop per cluster is active. It holds the
+//!   *epoch*, a key under its lease, and each of its writes is conditional on that key.
+//! - A node's agent reads its instances from [`AssignmentWatch`], and reports their status through
+//!   [`StatusWriter`].
+//! - [`keys`] defines the key layout, and [`mod@format`] the encoding of values.
 //!
-//! What should change is decided by `core/placement`; this crate carries it to the store and back.
+//! `core/placement` makes the decisions. This crate reads their inputs from the store and writes
+//! the results.
 
 mod assignments;
 mod caller_env;

@@ -1,4 +1,4 @@
-//! A copy of the objects in the store at one revision.
+//! An in-memory copy of the apps and nodes in the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(crate) struct Versioned<T> {
     pub(crate) revision: Revision,
 }
 
-/// Everything that is kept of one app.
+/// The stored objects of one app.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MirroredApp {
     pub(crate) record: Option<Versioned<AppRecord>>,
@@ -69,7 +69,7 @@ impl JobsMirror {
         Ok(mirror)
     }
 
-    /// Reads everything in `scope`, for somebody who follows it from there on.
+    /// Reads everything in `scope`, and returns a watcher for later changes.
     pub(crate) async fn load_and_watch(
         store: Arc<dyn Store>,
         scope: MirrorScope<'_>,
@@ -80,7 +80,7 @@ impl JobsMirror {
         Ok((mirror, watcher))
     }
 
-    /// Takes in news; says whether they may be about any object.
+    /// Applies a watch update. Returns whether a mirrored object may have changed.
     pub(crate) fn apply(&mut self, update: &RangeUpdate) -> bool {
         if update.is_snapshot() {
             *self = Self::default();
@@ -91,7 +91,7 @@ impl JobsMirror {
         })
     }
 
-    /// Takes in a version of a key; says whether it is of an object.
+    /// Applies a change of one key. Returns whether the key belongs to a mirrored object.
     pub(crate) fn on_change(&mut self, kind: EventKind, kv: &KeyValue) -> bool {
         let Some(key) = ObjectKey::parse(&kv.key) else { return false };
         let app = match key {
@@ -102,7 +102,7 @@ impl JobsMirror {
             ObjectKey::Node { node } => {
                 let value = (kind == EventKind::Put).then(|| keys::decode::<Node>(kv));
                 if let Some(Err(error)) = &value {
-                    tracing::warn!(%error, "a node's record is not usable; the node counts as gone");
+                    tracing::warn!(%error, "failed to decode a node's record; treating the node as absent");
                 }
                 insert_or_remove(&mut self.nodes, node, value.and_then(Result::ok));
                 return true;
@@ -133,7 +133,7 @@ impl JobsMirror {
         true
     }
 
-    /// The app, if there is one and all that is kept of it can be read.
+    /// Returns the app, if it exists and all its values are readable.
     pub(crate) fn app(&self, app: &str) -> Result<&MirroredApp, AppReadError> {
         let state = self.apps.get(app);
         if let Some(corrupt) = state.and_then(|state| state.corrupt.values().next()) {
@@ -147,7 +147,7 @@ impl JobsMirror {
 }
 
 impl MirroredApp {
-    /// The value that is now at a key, if it can be read.
+    /// Decodes a key's new value, and tracks whether it is corrupt.
     fn decode<T: format::StoredValue>(&mut self, kind: EventKind, kv: &KeyValue) -> Option<T> {
         let key = kv.key.to_text_lossy();
         self.corrupt.remove(&key);
@@ -163,7 +163,7 @@ impl MirroredApp {
             && self.corrupt.is_empty()
     }
 
-    /// The instances of a service, oldest first within a slot.
+    /// Returns the instances of a service by slot, oldest first within a slot.
     pub(crate) fn instances_of(&self, service: &str) -> Vec<ObservedInstance<'_>> {
         let all = self.instances.values().map(|instance| &*instance.value);
         let matching = all.filter(|instance| instance.service == service);
@@ -174,7 +174,7 @@ impl MirroredApp {
         observed
     }
 
-    /// The services that need `service`, directly or through others.
+    /// Returns the services that depend on `service`, directly or indirectly.
     pub(crate) fn dependents(&self, service: &str) -> BTreeSet<&str> {
         let mut dependents = BTreeSet::new();
         let mut stack = vec![service];

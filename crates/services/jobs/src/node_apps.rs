@@ -1,4 +1,4 @@
-//! The apps of a node, for whoever does something for each.
+//! Watches the apps of a node, for components that run one task per app.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use synod_store::{BoxFuture, KeyRange, SYNOD, Store};
 use crate::mirror::{JobsMirror, MirroredApp};
 use crate::{AppRecord, AppState, keys};
 
-/// Follows the apps whose `up` was called on a node, as they were last applied. One that is being taken down is
-/// none of them.
+/// Watches the records of the apps whose home is a given node. Excludes apps that are being taken
+/// down.
 pub struct NodeAppsWatch {
     node: String,
     mirror: JobsMirror,
@@ -19,7 +19,7 @@ pub struct NodeAppsWatch {
 }
 
 impl NodeAppsWatch {
-    /// Follows the apps of `node`. Reads nothing until it is asked.
+    /// Creates the watch. The first call of `next` reads the store.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, node: &str) -> Self {
         let ranges = [keys::APPS, keys::INSTANCES, keys::JOBS].map(KeyRange::prefix);
@@ -28,7 +28,8 @@ impl NodeAppsWatch {
         Self { node: node.to_owned(), mirror, watcher, known }
     }
 
-    /// All of them, at first and then after each change. An app that can't be read stays as it was.
+    /// Returns all apps, immediately on the first call and then after each change. An unreadable
+    /// app keeps its previous record.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
     #[expect(clippy::should_implement_trait, reason = "an asynchronous iterator")]

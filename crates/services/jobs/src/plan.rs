@@ -1,98 +1,100 @@
-//! What applying a manifest would change, row by row: what REST answers, so the words stay.
+//! The changes that applying a manifest makes. These types are REST responses, so their serialized
+//! names are stable.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// How many variables are named that changed to no effect.
+/// The number of ignored variables that a plan prints by name.
 const MAX_LISTED_VARIABLES: usize = 5;
 
-/// What applying a manifest changes.
+/// The changes that applying a manifest makes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Plan"))]
 pub struct ApplyPlan {
     /// The app.
     pub app: String,
-    /// Its services by name, then its routes by name; what stays as it is included.
+    /// The services, then the routes, each sorted by name. Includes unchanged ones.
     pub rows: Vec<PlanRow>,
-    /// Its subscriptions by name, then its schedules, its sagas, and how much of its events is kept. They are apart from the others, because the
-    /// command line of the first release reads this too.
+    /// The subscriptions, schedules, sagas and event retention. They are separate from `rows`,
+    /// which the 0.1.0 command line also reads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<PlanRow>,
-    /// Variables of the caller that are not what they were when services that stay were started, and that
-    /// the manifest does not name.
+    /// The caller's variables that have changed since the unchanged services started, but that the
+    /// manifest does not reference.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "passed_over")]
     pub ignored_variables: Vec<String>,
-    /// Services that stay and have instances that followed a crash, with when the first of those was started, in
-    /// milliseconds since the Unix epoch. What they run from may have been written since it was applied.
+    /// Unchanged services with instances that restarted after a crash, and the earliest such start
+    /// in milliseconds since the Unix epoch. These instances may run files that were edited after
+    /// the last apply.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "started_anew")]
     pub restarted_at_ms: BTreeMap<String, u64>,
-    /// What else a person should know of it, in sentences.
+    /// Further notes for the user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
-/// What becomes of one part of an app.
+/// The change to one object of an app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PlanRow"))]
 pub struct PlanRow {
-    /// What it is.
+    /// The kind of object.
     pub target: PlanTarget,
-    /// Its name.
+    /// The object's name.
     pub name: String,
-    /// What becomes of it.
+    /// The change to the object.
     pub change: PlanChange,
 }
 
-/// What a row is about.
+/// The kind of object that a row describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PlanTarget"))]
 #[serde(rename_all = "kebab-case")]
 pub enum PlanTarget {
-    /// What the manifest says of the app as a whole.
+    /// Settings of the whole app.
     App,
-    /// A way through the gateway.
+    /// A gateway route.
     Route,
-    /// Steps that several services do.
+    /// A saga definition.
     Saga,
-    /// Events that time brings.
+    /// A schedule that publishes events.
     Schedule,
-    /// Something that runs.
+    /// A service or task.
     Service,
-    /// Somebody who is told of events.
+    /// A subscription to events.
     Subscription,
 }
 
-/// What becomes of it.
+/// The change to an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", tag = "action")]
 #[cfg_attr(feature = "schema", schemars(rename = "Change"))]
 pub enum PlanChange {
-    /// It is new.
+    /// The object is new.
     Create,
-    /// It is not in the manifest any more.
+    /// The object is no longer in the manifest.
     Remove,
-    /// The same manifest runs something else.
+    /// The service restarts although its manifest entry is unchanged.
     Restart {
-        /// Why.
+        /// The reason for the restart.
         #[serde(rename = "why")]
         reason: String,
     },
-    /// It was stopped and is started.
+    /// A stopped service starts.
     Start {
-        /// The fields that changed meanwhile, and the file.
+        /// The fields and source files that changed while the service was stopped.
         fields: Vec<String>,
     },
-    /// It stays as it is.
+    /// The object is unchanged.
     Unchanged,
-    /// It changes.
+    /// The object's manifest entry has changed.
     Update {
-        /// The fields that changed, and the file that it runs from.
+        /// The fields and source files that changed.
         fields: Vec<String>,
         /// Whether running instances are replaced.
         restarts: bool,
@@ -100,7 +102,7 @@ pub enum PlanChange {
 }
 
 impl ApplyPlan {
-    /// Whether everything stays as it is.
+    /// Whether the plan changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.changes().next().is_none()
@@ -118,7 +120,6 @@ impl ApplyPlan {
 }
 
 impl fmt::Display for ApplyPlan {
-    /// A line for each change; one that says so when there is none.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {
             write!(f, "app {}: nothing to change", self.app)?;
@@ -137,8 +138,9 @@ impl fmt::Display for ApplyPlan {
         let others = if others > 0 { format!(" and {others} others") } else { String::new() };
         write!(
             f,
-            "\n  {}{others} changed in your shell, not in services that run; name it in the manifest, as in \
-             env.{first} = \"${{env.{first}}}\", and `up` replaces them when it changes",
+            "\n  {}{others} changed in your shell, but not in the running services; reference it \
+             in the manifest, as in env.{first} = \"${{env.{first}}}\", and `up` replaces them \
+             when it changes",
             names.collect::<Vec<_>>().join(", ")
         )
     }
@@ -169,7 +171,9 @@ impl fmt::Display for PlanRow {
                 match (self.target, restarts) {
                     (PlanTarget::Service, true) => f.write_str("; its instances are replaced"),
                     (PlanTarget::Service, false) => f.write_str("; its instances stay"),
-                    (PlanTarget::Saga, _) => f.write_str("; those that run go on as they began"),
+                    (PlanTarget::Saga, _) => {
+                        f.write_str("; running sagas keep their old definition")
+                    }
                     (
                         PlanTarget::App
                         | PlanTarget::Route

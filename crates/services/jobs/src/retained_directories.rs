@@ -1,5 +1,5 @@
-//! What is known of the directories of a service whose job is gone: they stay on disk, and the next job of that
-//! name goes on with the one that was current.
+//! The directory state of a service whose job was deleted. The directories stay on disk, and the
+//! next job of that name continues with the current one.
 
 use serde::{Deserialize, Serialize};
 use synod_controller::RecordDecodeError;
@@ -8,10 +8,9 @@ use synod_spec::{Service, Template};
 
 use crate::format::{HasRepr, StoredValue};
 
-/// Which directories a service had when its job vanished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RetainedDirectories {
-    /// What the manifest named.
+    /// The service's `data` setting.
     pub(crate) data: Template,
     pub(crate) directories: DataDirectories,
 }
@@ -22,7 +21,6 @@ impl StoredValue for RetainedDirectories {
     }
 }
 
-/// The same as it is written.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RetainedDirectoriesRepr {
     data: <Template as HasRepr>::Repr,
@@ -47,19 +45,19 @@ impl HasRepr for RetainedDirectories {
 }
 
 impl RetainedDirectories {
-    /// Those of a service that begins anew. A rebuild that was under way then is not gone on with.
+    /// Returns the directories for a recreated service. Aborts a rebuild that was in progress.
     pub(crate) fn restore_for(self, spec: &Service) -> DataDirectories {
         if spec.data.as_ref() != Some(&self.data) {
             return DataDirectories::default();
         }
         let mut directories = self.directories;
-        directories.abort_rebuild("the service was taken down meanwhile");
+        directories.abort_rebuild("the service was taken down during the rebuild");
         directories
     }
 }
 
-/// Those of a job that takes the place of `old`. Rows that the old program made are of no use to a new one, so
-/// that a rebuild which is under way comes to nothing when the service changes.
+/// Returns the directories for a job that replaces `old`. A change to the service aborts a rebuild
+/// in progress, because the new program cannot use the old program's rows.
 pub(crate) fn inherit_directories(job: &Job, old: &Job) -> DataDirectories {
     if job.spec.data != old.spec.data {
         return DataDirectories::default();
@@ -67,7 +65,7 @@ pub(crate) fn inherit_directories(job: &Job, old: &Job) -> DataDirectories {
     let mut directories = old.directories.clone();
     let identity = |job: &Job| (job.version.clone(), job.restart_nonce, job.spec.instances);
     if identity(job) != identity(old) {
-        directories.abort_rebuild("the service was changed meanwhile");
+        directories.abort_rebuild("the service was changed during the rebuild");
     }
     directories
 }

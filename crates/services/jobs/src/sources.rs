@@ -1,38 +1,39 @@
-//! The files that a service runs from, and which of them changed.
+//! Detects changes to the source files that a service runs from.
 //!
-//! They are compared one by one with what was recorded, and are no part of a job's version. So a
-//! service that was applied by a release which looked at fewer files, or at none, is not replaced by
-//! one that looks at more: what is not recorded yet is recorded, and counts from then on.
+//! Files are compared one by one with their recorded fingerprints, and are not part of a job's
+//! version. An upgrade to a release that tracks more files therefore restarts nothing: new files
+//! are recorded, and compared from then on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The files that a service runs from, with a fingerprint of each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sources {
-    /// Those that the manifest names, by path.
+    /// The files that the manifest names, by path.
     pub files: BTreeMap<String, String>,
-    /// What was found below directories: by directory and kind of file, then by path.
+    /// The files found in directories, by directory and file type, then by path.
     pub trees: BTreeMap<String, BTreeMap<String, String>>,
-    /// The same of files whose effect outlives them, such as the steps of a migration: one that is gone, as on
-    /// another branch, is nothing to do.
+    /// Like `trees`, for files with a lasting effect, such as migration steps. Removing one, for
+    /// example by switching branches, is not a change.
     pub steps: BTreeMap<String, BTreeMap<String, String>>,
-    /// When the youngest of the files was changed, in milliseconds since the Unix epoch, if that is known.
+    /// The newest modification time of the files, in milliseconds since the Unix epoch.
     pub youngest_ms: Option<u64>,
 }
 
-/// The files of an app's services, as somebody found them who has them restarted.
+/// The current fingerprints of an app's files, which a client sends with a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppFingerprints {
-    /// The fingerprint of what is built, by service.
+    /// The build fingerprints, by service.
     pub builds: BTreeMap<String, String>,
-    /// The files that each service runs from.
+    /// The source files, by service.
     pub sources: BTreeMap<String, Sources>,
 }
 
 impl Sources {
-    /// Records `now` of what was recorded before. Any other file is none that was applied.
+    /// Updates the recorded files and trees from `current`. Adds no others, because they were not
+    /// part of the last apply.
     ///
-    /// What is gone, as on another branch, has changed once it is there again.
+    /// A missing file, for example after switching branches, counts as changed when it reappears.
     pub(crate) fn refresh(&mut self, current: &Self) {
         self.youngest_ms = current.youngest_ms;
         for (path, fingerprint) in &mut self.files {
@@ -48,10 +49,10 @@ impl Sources {
         }
     }
 
-    /// The files that differ from those that were recorded, in words; `None` when none does.
+    /// Describes the files that differ from `recorded`, if any.
     ///
-    /// A file or tree that only one of the two lists was not looked at by the other. Within a tree that
-    /// both list, a file that came or went counts, of steps one that came.
+    /// A file or tree that only one side lists is ignored, because the other side did not track it.
+    /// Within a common tree, added and removed files count. In `steps`, removed files do not.
     pub(crate) fn changed_since(&self, recorded: &Self) -> Option<String> {
         let files = self.files.iter();
         let files = files.filter(|(path, fingerprint)| {

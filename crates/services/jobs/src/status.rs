@@ -1,7 +1,7 @@
-//! How an app stands, as one value: what REST answers.
+//! The status of an app, as REST returns it.
 //!
-//! Fields may be added, with a default for a command line that asks an earlier daemon. The rest
-//! stays as it is.
+//! Existing fields are stable. A new field needs a default, because the command line may query an
+//! older daemon.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,17 +22,17 @@ pub struct AppOverview {
     pub app: String,
     /// The absolute path of its manifest.
     pub path: PathBuf,
-    /// What should become of it.
+    /// The desired state.
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<AppState>"))]
     pub state: AppState,
-    /// How each service stands, by name.
+    /// The summary of each service, sorted by name.
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Vec<JobSummary>>"))]
     pub services: Vec<JobSummary>,
 }
 
-/// How an app stands, at one revision of the store.
+/// The status of an app at one revision of the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AppStatus {
@@ -42,7 +42,7 @@ pub struct AppStatus {
     pub path: PathBuf,
     /// Advanced by each apply that changed something.
     pub generation: u64,
-    /// What should become of it.
+    /// The desired state.
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<AppState>"))]
     pub state: AppState,
@@ -59,27 +59,27 @@ pub struct AppStatus {
     pub routes: BTreeMap<String, Route>,
 }
 
-/// How a service stands.
+/// The status of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ServiceStatus {
     /// The service.
     pub name: String,
-    /// Whether it runs on or to completion.
+    /// Whether the service runs continuously or to completion.
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Kind>"))]
     pub kind: Kind,
-    /// What should become of it.
+    /// The desired state.
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<JobState>"))]
     pub desired: JobState,
-    /// How it stands.
+    /// The observed state and instance counts.
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<JobSummary>"))]
     pub summary: JobSummary,
     /// The version that should run.
     pub version: String,
-    /// What must hold before an instance starts.
+    /// The dependencies that must be met before an instance starts.
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Vec<Need>>"))]
     pub needs: Vec<Need>,
@@ -87,11 +87,11 @@ pub struct ServiceStatus {
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Vec<Port>>"))]
     pub ports: Vec<Port>,
-    /// Which directories its instances own, if it has data.
+    /// The data directories, if the service has `data`.
     #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<DataDirectories>"))]
     pub directories: DataDirectories,
-    /// Advanced by each restart, also one for edited files. It is no part of an answer.
+    /// Incremented by each restart, including restarts for edited files. Not serialized.
     #[serde(skip)]
     pub restart_nonce: u64,
     /// The instances by slot, then by age.
@@ -102,15 +102,15 @@ fn is_default(directories: &DataDirectories) -> bool {
     *directories == DataDirectories::default()
 }
 
-/// An instance and what its agent says of it.
+/// An instance and the status that its agent reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceReport {
-    /// What is wanted.
+    /// The desired state.
     #[serde(with = "crate::format")]
     #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Instance>"))]
     pub instance: Instance,
-    /// What is; `None` until its agent has said something.
+    /// The observed state; `None` until the agent has reported one.
     #[serde(default, with = "crate::format")]
     #[cfg_attr(
         feature = "schema",
@@ -120,7 +120,7 @@ pub struct InstanceReport {
 }
 
 impl InstanceReport {
-    /// How it stands in a word, and why, as an instance of a service of this kind.
+    /// Returns a one-word state and its reason. `kind` is the kind of the instance's service.
     #[must_use]
     pub fn state_and_reason(&self, kind: Kind) -> (&'static str, Option<String>) {
         let InstanceReport { instance, status } = self;
@@ -152,7 +152,8 @@ impl InstanceReport {
 }
 
 impl ServiceStatus {
-    /// The instances that take requests, or are to: all but the one that fills the directory of a rebuild.
+    /// Returns the instances that serve requests or will, which excludes the one that fills a
+    /// rebuild's directory.
     pub fn serving(&self) -> impl Iterator<Item = &InstanceReport> {
         let next = self.directories.next;
         self.instances.iter().filter(move |report| Some(report.instance.directory) != next)
@@ -160,7 +161,7 @@ impl ServiceStatus {
 }
 
 impl AppStatus {
-    /// Whether every service is where it should get: ready, done, or stopped as asked.
+    /// Whether every service has reached its desired state: ready, done or stopped.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         use synod_placement::ServiceState::{Done, Ready, Stopped};

@@ -1,4 +1,4 @@
-//! How an app stands, again on every change.
+//! Watches the status of an app.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use synod_store::{BoxFuture, Store};
 use crate::mirror::{JobsMirror, MirrorScope};
 use crate::{AppReadError, AppStatus};
 
-/// Follows how an app stands. Made by [`Jobs::watch_status`](crate::Jobs::watch_status).
+/// Watches the status of an app. Created by [`Jobs::watch_status`](crate::Jobs::watch_status).
 pub struct StatusWatch {
     app: String,
     mirror: JobsMirror,
     watcher: RangeWatcher,
-    /// Whether the state as it is now was not handed out yet.
+    /// Whether `next` has yet to return the current state.
     has_changed: bool,
 }
 
@@ -23,14 +23,13 @@ impl StatusWatch {
         Ok(Self { app: app.to_owned(), mirror, watcher, has_changed: true })
     }
 
-    /// How the app stands: at first as it is, then after each change. Changes that come faster
-    /// than this is called are seen as one. `None` while there is no such app, so also once it is
-    /// gone.
+    /// Returns the app's status, immediately on the first call and then after each change. Changes
+    /// between two calls are coalesced. Returns `None` while the app does not exist.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
     ///
     /// # Errors
-    /// When the store stopped, or when what it holds of the app cannot be read.
+    /// Fails if the store has stopped, or a value of the app is unreadable.
     #[expect(clippy::should_implement_trait, reason = "an asynchronous iterator")]
     pub fn next(&mut self) -> BoxFuture<'_, Result<Option<AppStatus>, AppReadError>> {
         Box::pin(async move {

@@ -1,4 +1,4 @@
-//! What a node's agent writes: statuses of its instances, and the node itself.
+//! The writes of a node's agent: instance statuses and the node's record.
 
 use std::sync::Arc;
 
@@ -14,40 +14,37 @@ use crate::keys::{self, CorruptValueError};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusUpdate {
     pub app: String,
-    /// How it stands.
     pub status: InstanceStatus,
 }
 
-/// Why an agent could not write.
 #[derive(Clone, Debug, ThisError)]
 pub enum StatusWriteError {
-    /// The value has no form in the store.
+    /// The value could not be encoded.
     #[error(transparent)]
     Corrupt(#[from] CorruptValueError),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Writes what a node's agent knows. Cheap to clone.
+/// Writes instance statuses and the node's record. Cheap to clone.
 #[derive(Clone)]
 pub struct StatusWriter {
     store: Arc<dyn Store>,
 }
 
 impl StatusWriter {
-    /// Writes to `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
         Self { store }
     }
 
-    /// Writes the statuses, in one transaction as far as the store allows. One whose instance is
-    /// gone is passed over, so that no status outlives its instance.
+    /// Writes the statuses in as few transactions as the store allows. Skips deleted instances, so
+    /// that no status outlives its instance.
     ///
-    /// Cancel safety: when dropped, some may be written.
+    /// Cancel safety: if the future is dropped, some statuses may have been written.
     ///
     /// # Errors
-    /// When the store fails; some may be written.
+    /// Fails if the store fails. Some statuses may have been written.
     pub async fn write(&self, updates: &[StatusUpdate]) -> Result<(), StatusWriteError> {
         let max_ops = self.store.capabilities().max_ops.max(1);
         for chunk in updates.chunks(max_ops) {
@@ -58,10 +55,10 @@ impl StatusWriter {
         Ok(())
     }
 
-    /// Writes the node under its lease: it vanishes with it.
+    /// Writes the node's record, which expires with `lease`.
     ///
     /// # Errors
-    /// When the store fails, or the lease is gone.
+    /// Fails if the store fails or the lease has expired.
     pub async fn write_node(&self, lease: LeaseId, node: &Node) -> Result<(), StatusWriteError> {
         let key = keys::node(&node.name);
         let value = keys::encode(&key, node)?;

@@ -1,12 +1,11 @@
-//! The version of a job: a digest of all that a running process depends on.
+//! The version of a job: a digest of everything that a running process depends on.
 //!
-//! How many instances there are, what must be up before they start, and how long a restart waits
-//! are the control plane's business: changing them restarts nothing. The build command is not in
-//! the digest either, what it made is.
+//! The instance count, dependencies and restart policy only concern the control plane, so changing
+//! them restarts nothing. The digest includes the build's output but not its command.
 //!
-//! Versions are stored: one that is reckoned otherwise than by the release before restarts every
-//! instance at the first `up` after an upgrade, and runs every finished task again. So the digest is
-//! of the first format, for ever, and a field that was added counts only where it is used.
+//! Versions are stored. If a release computed them differently, the first `up` after the upgrade
+//! would restart every instance and rerun every finished task. The digest therefore always uses
+//! format 1, and includes later fields only if they are set.
 
 use synod_base::Digest;
 use synod_spec::{Health, Service};
@@ -14,9 +13,9 @@ use synod_spec::{Health, Service};
 use crate::format::HasRepr;
 use crate::keys::CorruptValueError;
 
-/// The version that runs `spec` as built with the fingerprint `build`.
+/// Computes the version of `spec` with the build fingerprint `build`.
 pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, CorruptValueError> {
-    // Spelt out, so that a field added to the manifest must be given its place here.
+    // Destructured exhaustively, so that a new manifest field must be handled here.
     let Service {
         name: _,
         kind,
@@ -66,7 +65,7 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
     Ok(text)
 }
 
-/// The first release did not write down whether an interval was given or is the default.
+/// Clears the flag for an explicit probe interval, which release 0.1.0 did not store.
 fn health_in_format_1(health: &Health) -> Health {
     let mut health = health.clone();
     let Health { ready, live, start } = &mut health;
@@ -78,7 +77,7 @@ fn to_json<T: HasRepr>(value: &T) -> serde_json::Result<String> {
     serde_json::to_string(&value.to_repr())
 }
 
-/// The fields in which two specs differ, in the order of the manifest.
+/// Returns the fields in which two specs differ, in manifest order.
 pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
     let Service {
         name,
@@ -131,7 +130,8 @@ mod tests {
 
     use super::*;
 
-    /// What release 50ea954 gave. Another version here is a restart of everything there is.
+    /// The expected versions come from release 50ea954. Changing one restarts every instance after
+    /// an upgrade.
     #[test]
     fn versions_match_first_release() {
         let text = r#"

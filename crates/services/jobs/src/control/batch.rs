@@ -1,4 +1,4 @@
-//! Actions as one transaction.
+//! Collects placement actions into one transaction.
 
 use synod_placement::{Desired, Instance, Job, ReconcileAction};
 use synod_store::{Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, SYNOD};
@@ -8,10 +8,9 @@ use crate::keys::{self, CorruptValueError};
 use crate::mirror::{MirroredApp, Versioned};
 use crate::retained_directories::RetainedDirectories;
 
-/// What a transaction must hold for the loop to get on at all: its guards and one action.
+/// The smallest transaction that lets the loop make progress: its guards and one action.
 const MIN_OPS: usize = 8;
 
-/// A transaction in the making.
 pub(super) struct ActionBatch {
     pub(super) compares: Vec<Compare>,
     pub(super) ops: Vec<Op>,
@@ -19,24 +18,22 @@ pub(super) struct ActionBatch {
 }
 
 impl ActionBatch {
-    /// An empty one that holds only `most` operations.
     pub(super) fn new(max_ops: usize) -> Self {
         Self { compares: Vec::new(), ops: Vec::new(), max_ops: max_ops.max(MIN_OPS) }
     }
 
-    /// Makes everything after this hold only while the job is as it was seen.
+    /// Makes the transaction conditional on the job's revision.
     pub(super) fn guard(&mut self, job: &Versioned<Job>) {
         let key = keys::job(&job.value.app, &job.value.spec.name);
         self.compares.push(unchanged(key, job.revision));
     }
 
-    /// Whether another action surely fits: each takes up to two places in each list, and the epoch is
-    /// compared, too.
+    /// Whether another action fits. Each adds up to two operations or compares, and the epoch needs
+    /// one compare.
     pub(super) fn has_capacity(&self) -> bool {
         self.ops.len().max(self.compares.len() + 1) + 3 <= self.max_ops
     }
 
-    /// Takes in one action on a service of `app`.
     pub(super) fn push(
         &mut self,
         app: &str,
@@ -78,7 +75,7 @@ impl ActionBatch {
         }
     }
 
-    /// Keeps what is known of the directories of a job that vanishes, for the next one of its name.
+    /// Saves the directory state of a deleted job for the next job of the same name.
     fn retain_directories(&mut self, job: &Job) -> Result<(), CorruptValueError> {
         let Some(data) = job.spec.data.clone() else { return Ok(()) };
         let key = keys::directories(&job.app, &job.spec.name);
@@ -88,7 +85,7 @@ impl ActionBatch {
         Ok(())
     }
 
-    /// Deletes all that is left of an app whose jobs are gone.
+    /// Deletes the remaining keys of an app whose jobs are gone.
     pub(super) fn remove_app(&mut self, app: &str, state: &MirroredApp) {
         if let Some(record) = &state.record {
             self.compares.push(unchanged(keys::app(app), record.revision));

@@ -1,5 +1,5 @@
-//! Fixed ports that move from one service of an app to another: the one that is to have a port waits, and
-//! the one that has it gives way once nothing else is waited for.
+//! Hands a fixed port from one service of an app to another. The new owner waits, and the current
+//! holder stops once the port is the new owner's only blocker.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use synod_placement::{Desired, Instance, Job, ObservedInstance, PortHolder};
 
 use crate::mirror::MirroredApp;
 
-/// Who has ports that `job` is to have.
+/// Returns the current holders of the ports that `job` needs.
 pub(super) fn port_holders(state: &MirroredApp, job: &Job) -> Vec<PortHolder> {
     let instances = state.instances.values().map(|stored| {
         let instance = &*stored.value;
@@ -17,7 +17,7 @@ pub(super) fn port_holders(state: &MirroredApp, job: &Job) -> Vec<PortHolder> {
     PortHolder::find_all(job, instances)
 }
 
-/// The ports of `service` for which alone an instance of another one waits.
+/// Returns the ports of `service` that are the only blocker of another service's instance.
 pub(super) fn claimed(state: &MirroredApp, service: &str) -> Vec<u16> {
     let mut claimed = Vec::new();
     for waiting in waiting_instances(state) {
@@ -31,7 +31,7 @@ pub(super) fn claimed(state: &MirroredApp, service: &str) -> Vec<u16> {
     claimed
 }
 
-/// The services that wait for a port, and those that have one for which somebody waits.
+/// Returns the services that wait for a port, and the services that hold those ports.
 pub(super) fn affected_services(state: &MirroredApp) -> BTreeSet<String> {
     let mut services = BTreeSet::new();
     for waiting in waiting_instances(state) {

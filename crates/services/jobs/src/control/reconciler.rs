@@ -1,4 +1,4 @@
-//! The loop while it holds the epoch.
+//! The work of the control loop while it holds the epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,29 +20,29 @@ use crate::AppState;
 use crate::keys::ObjectKey;
 use crate::mirror::{JobsMirror, MirrorScope, MirroredApp};
 
-/// A job: app and service.
+/// An app name and a service name.
 type JobName = (String, String);
 
-/// The loop while it holds the epoch.
+/// The control loop's state for one epoch.
 pub(super) struct JobReconciler<'a> {
     options: &'a ControlLoopOptions,
     epoch: Epoch,
     mirror: JobsMirror,
     watcher: RangeWatcher,
-    /// The most operations in a transaction.
+    /// The store's limit on operations per transaction.
     max_ops: usize,
-    /// What to reconsider: apps, and services of them.
+    /// The services to reconcile, by app.
     dirty: BTreeMap<String, BTreeSet<String>>,
-    /// When to reconsider a job even if nothing changes. The machine's clock may be set back
-    /// meanwhile, so these times are not of that one.
+    /// The times at which to reconcile jobs even if nothing changes. Monotonic, because the wall
+    /// clock may be set back.
     timers: BTreeMap<JobName, Instant>,
-    /// Jobs that wait for room on a node.
+    /// Jobs that wait for capacity on a node.
     unplaced: BTreeSet<JobName>,
-    /// Nodes that have instances and are away, and since when.
+    /// The time at which each node that still has instances disappeared.
     absent_since: BTreeMap<String, Instant>,
-    /// When the next of them counts as lost.
+    /// The time at which the next absent node counts as lost.
     lost_at: Option<Instant>,
-    /// Corrupt keys that were complained about.
+    /// Corrupt keys that have been logged.
     reported: BTreeSet<String>,
 }
 
@@ -72,7 +72,7 @@ impl<'a> JobReconciler<'a> {
         Ok(reconciler)
     }
 
-    /// Reconsiders what changed until the reign ends.
+    /// Reconciles changes until the loop is interrupted.
     pub(super) async fn run(&mut self) -> RoundError {
         loop {
             let result = match self.dirty.keys().next().cloned() {
@@ -85,12 +85,12 @@ impl<'a> JobReconciler<'a> {
         }
     }
 
-    /// Waits for the next thing to happen, and takes note of it.
+    /// Waits for a store update or a timer, and handles it.
     async fn advance(&mut self) -> Result<(), RoundError> {
         let wake = self.timers.values().copied().chain(self.lost_at).min();
-        // The far end of time where nothing is to be waited for.
+        // Without a timer, use a distant deadline.
         let deadline = wake.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400));
-        // Biased, so that what wakes considers the newest state.
+        // Biased, so that timers see the newest state.
         tokio::select! {
             biased;
             update = self.watcher.try_next() => self.on_update(&update?),
@@ -124,14 +124,14 @@ impl<'a> JobReconciler<'a> {
         }
     }
 
-    /// Takes note of a change: updates the copy, and marks the jobs that it may concern.
+    /// Applies a change to the mirror, and marks the jobs that it may affect as dirty.
     fn on_change(&mut self, kind: EventKind, kv: &KeyValue) {
         let Some(key) = ObjectKey::parse(&kv.key) else { return };
         let service = |mirror: &JobsMirror, app: &str, id: &str| {
             let instance = mirror.apps.get(app)?.instances.get(id)?;
             Some(instance.value.service.clone())
         };
-        // A deleted instance is known only before, a new one only after.
+        // A deleted instance is in the mirror only before the change, and a new one only after it.
         let before = match key {
             ObjectKey::Instance { app, id } | ObjectKey::Status { app, id } => {
                 service(&self.mirror, app, id)
@@ -150,7 +150,7 @@ impl<'a> JobReconciler<'a> {
                     self.dirty.entry(app.to_owned()).or_default().extend(affected);
                 }
                 if kind == EventKind::Delete || matches!(key, ObjectKey::Status { .. }) {
-                    // It may have made room.
+                    // The change may have freed capacity.
                     let unplaced = std::mem::take(&mut self.unplaced);
                     unplaced.into_iter().for_each(|name| self.mark_dirty(name));
                 }
@@ -159,7 +159,8 @@ impl<'a> JobReconciler<'a> {
         }
     }
 
-    /// Marks a service, those that wait for it, and those that may stop once it has.
+    /// Marks a service, its direct dependents, and its transitive dependencies, which may stop
+    /// after it.
     fn mark_related(&mut self, app: &str, service: &str) {
         let Some(state) = self.mirror.apps.get(app) else { return };
         let mut affected = BTreeSet::from([service.to_owned()]);
@@ -196,7 +197,7 @@ impl<'a> JobReconciler<'a> {
         apps.iter().for_each(|app| self.mark_app(app));
     }
 
-    /// Reconsiders what is marked of an app, in one transaction.
+    /// Reconciles an app's dirty jobs in one transaction.
     async fn reconcile_app(&mut self, app: &str) -> Result<(), RoundError> {
         let services = self.dirty.remove(app).unwrap_or_default();
         let Some(state) = self.mirror.apps.get(app).cloned() else { return Ok(()) };
@@ -220,7 +221,7 @@ impl<'a> JobReconciler<'a> {
         self.commit(batch).await
     }
 
-    /// Adds what is to do for one job to the batch.
+    /// Adds the actions for one job to the batch.
     fn reconcile_job(
         &mut self,
         batch: &mut ActionBatch,
@@ -286,11 +287,11 @@ impl<'a> JobReconciler<'a> {
         let (app, service) = name;
         tracing::debug!(app, service, ?action, "reconcile");
         if let Err(error) = batch.push(app, service, state, action) {
-            tracing::error!(%error, "an instance cannot be written");
+            tracing::error!(%error, "failed to encode an instance");
         }
     }
 
-    /// Ends instances that belong to no job.
+    /// Stops and removes instances that belong to no job.
     fn remove_orphans(&mut self, batch: &mut ActionBatch, state: &MirroredApp, name: &JobName) {
         for orphan in state.instances_of(&name.1) {
             let ObservedInstance { instance, .. } = orphan;
@@ -310,7 +311,7 @@ impl<'a> JobReconciler<'a> {
         }
     }
 
-    /// Writes the batch, and reads up to it.
+    /// Commits the batch, and waits until the mirror includes it.
     async fn commit(&mut self, batch: ActionBatch) -> Result<(), RoundError> {
         if batch.ops.is_empty() {
             return Ok(());
@@ -322,19 +323,19 @@ impl<'a> JobReconciler<'a> {
         Ok(())
     }
 
-    /// Whether something of the app cannot be read; complains about it once. Such an app is left
-    /// alone: acting on half of what is known could stop what should run.
+    /// Logs each corrupt value of the app once, and returns whether there is any. Such an app is
+    /// skipped, because acting on partial state could stop instances that should run.
     fn report_corrupt(&mut self, state: &MirroredApp) -> bool {
         for (key, error) in &state.corrupt {
             if self.reported.insert(key.clone()) {
-                tracing::error!(%error, "an app is left as it is; delete or repair the value");
+                tracing::error!(%error, "skipping an app with an unreadable value; delete or repair the value");
             }
         }
         !state.corrupt.is_empty()
     }
 
-    /// The nodes with what is on them. One that went away a moment ago is listed, but takes
-    /// nothing new: its instances may well run on, and it may come back.
+    /// Returns the nodes with their load. A node that disappeared recently is listed as ineligible,
+    /// because its instances may still be running and it may return.
     fn node_loads(&mut self) -> Vec<NodeLoad> {
         let now = Instant::now();
         let listed = self.mirror.nodes.values().cloned().map(|node| (node.name.clone(), node));
@@ -380,7 +381,7 @@ impl<'a> JobReconciler<'a> {
     }
 }
 
-/// The services that must be gone before `service` may stop.
+/// Returns the services that must exit before `service` may stop.
 fn stopping_dependents(state: &MirroredApp, service: &str) -> Vec<String> {
     let dependents = state.dependents(service).into_iter();
     let waits_for = dependents.filter(|name| {
@@ -406,7 +407,7 @@ fn task_needs_data(
     })
 }
 
-/// Takes up the room that an action will need.
+/// Reserves the node capacity that an action will use.
 fn reserve_capacity(nodes: &mut [NodeLoad], app: &str, service: &str, action: &ReconcileAction) {
     let node = match action {
         ReconcileAction::Create(instance) => instance.node.as_ref(),

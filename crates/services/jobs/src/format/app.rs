@@ -1,4 +1,4 @@
-//! Apps and their routes.
+//! The serialization of apps and routes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,7 +21,8 @@ impl StoredValue for AppRecord {
     }
 }
 
-/// Events and sagas are of the second format: a daemon of the first release would run the app without them.
+/// Returns the format that an app needs. Events and sagas need format 2, because a 0.1.0 daemon
+/// would run the app without them.
 fn format(app: &App) -> u32 {
     let keeps_all = app.retention == Retention::default();
     let has_events = !app.subscriptions.is_empty() || !app.schedules.is_empty() || !keeps_all;
@@ -29,8 +30,8 @@ fn format(app: &App) -> u32 {
     app.services.values().map(service::format).fold(minimum, u32::max)
 }
 
-/// The body of `POST /v1/apply`. It names its format only past the first: a daemon of the first
-/// release refuses a body with a field that it does not know, and so an app that it would run wrong.
+/// Serializes the body of `POST /v1/apply`. `format` is included only above 1. A 0.1.0 daemon
+/// rejects that unknown field, and thus any app that it would run incorrectly.
 impl Serialize for ApplyParams {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
@@ -59,7 +60,7 @@ fields!(AppRecord {
     app: App,
     #[serde(default)]
     builds: BTreeMap<String, String>,
-    // An earlier release that writes the record again forgets it, and so applies as it always did.
+    // An earlier release drops this field when it rewrites the record, and behaves as before.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     sources: BTreeMap<String, Sources>,
     orphan_after_ms: Option<u64>,
@@ -102,7 +103,7 @@ fields!(Retention { age: Option<Duration>, bytes: Option<u64>, count: Option<u32
 
 type StoredRetention = <Retention as HasRepr>::Repr;
 
-/// An earlier release kept all.
+/// Returns the retention of earlier releases, which kept all events.
 fn all() -> StoredRetention {
     Retention::default().to_repr()
 }

@@ -1,4 +1,4 @@
-//! Who is told of events, and which ones time brings.
+//! The serialization of subscriptions and schedules.
 
 use std::time::Duration;
 

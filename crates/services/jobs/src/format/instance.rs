@@ -1,4 +1,4 @@
-//! Jobs, instances, how they stand, and nodes.
+//! The serialization of jobs, instances, statuses and nodes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -50,7 +50,7 @@ fields!(Job {
     #[serde(rename = "asked_nonce")]
     manual_restart_nonce: u64,
     state: JobState,
-    // The first release passes over it, and gives instances the environment of its daemon as ever.
+    // Release 0.1.0 ignores this field, and gives instances its daemon's environment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "surroundings")]
     environment: Option<Surroundings>,
@@ -62,7 +62,8 @@ fn is_default(repr: &DirectoriesRepr) -> bool {
     *repr == DirectoriesRepr::default()
 }
 
-/// Which directories a service's instances own. What jobs without any were written as is its default.
+/// The data directories of a service. The default applies to jobs that were stored without this
+/// field.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Directories"))]
 #[serde(default)]
@@ -113,7 +114,7 @@ fields!(Instance {
     directory: u32,
     node: Option<String>,
     desired: Desired,
-    // An earlier release passes over it, and leaves it among those that serve.
+    // Earlier releases ignore this field, and keep the instance serving.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "rests")]
     on_standby: bool,
@@ -177,7 +178,7 @@ fields!(Exit {
     unobserved: bool,
 });
 
-/// Why an instance ended.
+/// The reason that an instance exited.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ExitCause"))]
 #[serde(rename_all = "kebab-case")]

@@ -1,4 +1,5 @@
-//! Sagas. Each one that runs has its own copy, so what has its default is left out.
+//! The serialization of saga definitions. Defaults are omitted, because each running saga stores
+//! its own copy.
 
 use std::time::Duration;
 
@@ -65,8 +66,8 @@ impl TryFrom<String> for CallTargetRepr {
             let (port, path) = rest.split_at_checked(rest.find('/')?)?;
             Some([service, port, path].map(str::to_owned))
         });
-        let [service, port, path] =
-            parts.ok_or_else(|| format!("{text:?} is no place of a service"))?;
+        let [service, port, path] = parts
+            .ok_or_else(|| format!("invalid call target {text:?}; expected service:port/path"))?;
         Ok(Self(Listener { service, port, path }))
     }
 }

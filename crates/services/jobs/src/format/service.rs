@@ -1,4 +1,4 @@
-//! Services, as a manifest describes them.
+//! The serialization of service specifications.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -39,8 +39,8 @@ fields!(Service {
     update_order: Option<UpdateOrder>,
 });
 
-/// The oldest format that can say all of a service. Who does not know what the second one added would
-/// run two instances at once on the same files, or one with other rights, variables or probes.
+/// Returns the oldest format that can represent a service. A release that ignored the additions of
+/// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
 pub(super) fn format(service: &Service) -> u32 {
     if service.close_stdin {
         return 3;
@@ -114,7 +114,7 @@ fields!(Probe {
     grace: Duration,
 });
 
-/// How a probe asks.
+/// The check that a probe performs.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ProbeAction"))]
 #[serde(rename_all = "kebab-case")]

@@ -1,4 +1,4 @@
-//! How a service stands, for REST alone.
+//! The serialization of service summaries, which only REST uses.
 
 use synod_placement::{JobSummary, ServiceState};
 use synod_spec::Kind;

@@ -1,4 +1,4 @@
-//! Text with references.
+//! The serialization of templates.
 
 use serde::{Deserialize, Serialize};
 use synod_spec::{EndpointPart, Template, TemplateSegment};

@@ -1,4 +1,4 @@
-//! What a manifest wants of an app, beside what is there.
+//! Compares a manifest with the stored state of its app.
 
 use std::collections::BTreeMap;
 
@@ -19,15 +19,15 @@ use crate::{AppRecord, AppState, ApplyError, ApplyParams, CallerEnvironment, Sou
 
 mod events;
 
-/// What must be written to make a manifest true, and the same for people.
+/// The writes that apply a manifest, and the plan that describes them to the user.
 #[derive(Debug)]
 pub(super) struct AppDiff {
     pub(super) plan: ApplyPlan,
-    /// The app's new record, unless it stays as it is.
+    /// The app's new record, if it changes.
     pub(super) record: Option<AppRecord>,
     /// The jobs that change.
     pub(super) jobs: Vec<Job>,
-    /// The instances that are tried anew, each with the revision that it was found at.
+    /// The failed instances to retry, each with its current revision.
     pub(super) instances: Vec<(Instance, Revision)>,
 }
 
@@ -102,7 +102,7 @@ impl AppDiff {
                 Vec::new()
             };
             if change == PlanChange::Unchanged && !retried.is_empty() {
-                change = PlanChange::Restart { reason: "it failed, and is tried again".to_owned() };
+                change = PlanChange::Restart { reason: "retrying after a failure".to_owned() };
             }
             if let Some(old) = old.filter(|_| !retried.is_empty()) {
                 job = refresh_environment(job, &old.value, caller);
@@ -119,7 +119,7 @@ impl AppDiff {
         for (name, old) in
             existing.iter().filter(|(name, _)| !apply.app.services.contains_key(*name))
         {
-            // On its way out already: nothing new.
+            // Skip jobs that are already being removed.
             if old.value.state != JobState::Remove {
                 self.push_row(PlanTarget::Service, name, PlanChange::Remove);
                 self.jobs.push(Job { state: JobState::Remove, ..(*old.value).clone() });
@@ -175,7 +175,8 @@ impl AppDiff {
             generation: old.map_or(0, |old| old.generation),
             state: AppState::Run,
         };
-        // Also when only jobs change: who adds a job must be seen to have changed the record.
+        // Write the record even if only jobs change, because concurrent writers detect new jobs by
+        // its revision.
         if old != Some(&record) || !self.jobs.is_empty() {
             record.generation += 1;
             self.record = Some(record);
@@ -187,7 +188,8 @@ impl AppDiff {
     }
 }
 
-/// What is built for each service that asks for it: as said now, else as it was.
+/// Returns the fingerprint of each service that has a build, from the request or else from the old
+/// record.
 fn merge_builds(apply: &ApplyParams, old: Option<&AppRecord>) -> BTreeMap<String, String> {
     let built = apply.app.services.iter().filter(|(_, spec)| spec.build.is_some());
     let fingerprint =
@@ -195,7 +197,7 @@ fn merge_builds(apply: &ApplyParams, old: Option<&AppRecord>) -> BTreeMap<String
     built.filter_map(|(name, _)| Some((name.clone(), fingerprint(name)?))).collect()
 }
 
-/// The files that each service runs from: as said now, else as they were.
+/// Returns the source files of each service, from the request or else from the old record.
 fn merge_sources(apply: &ApplyParams, old: Option<&AppRecord>) -> BTreeMap<String, Sources> {
     let known =
         |name| apply.sources.get(name).or_else(|| old.and_then(|old| old.sources.get(name)));
@@ -203,7 +205,7 @@ fn merge_sources(apply: &ApplyParams, old: Option<&AppRecord>) -> BTreeMap<Strin
     names.filter_map(|name| Some((name.clone(), known(name)?.clone()))).collect()
 }
 
-/// What becomes of one service, and its job if that changes.
+/// Returns the change to one service, and its new job if the job changes.
 fn diff_service(
     apply: &ApplyParams,
     spec: &Service,
@@ -229,7 +231,8 @@ fn diff_service(
     };
     if apply.on_save && old.state == JobState::Stop {
         job.directories = inherit_directories(&job, old);
-        // Who stopped it may run it in a debugger. It starts later as it is known from now on.
+        // The user may be running the stopped service in a debugger. Keep it stopped, and store the
+        // new spec for its next start.
         let is_same = old.spec == *spec;
         job.state = JobState::Stop;
         job.environment = if is_same { old.environment.clone() } else { job.environment };
@@ -237,7 +240,7 @@ fn diff_service(
     }
     let file = changed_file(apply, record, &spec.name);
     let replaces = old.version != job.version;
-    // A file is no part of the version, nor is what other services are; see `Sources`.
+    // The version covers neither source files nor other services' addresses; see `Sources`.
     let address = dependency_with_new_address(apply, record, &old.spec, spec);
     let is_outdated = file.is_some() || address.is_some();
     job.restart_nonce += u64::from(is_outdated && !replaces);
@@ -248,7 +251,7 @@ fn diff_service(
         return Ok((PlanChange::Unchanged, None));
     }
     if *old == (Job { environment: old.environment.clone(), ..job.clone() }) {
-        // Only for instances that are yet to come.
+        // The new environment only affects future instances.
         return Ok((PlanChange::Unchanged, Some(job)));
     }
     let is_outdated = is_outdated || !env_changes.is_empty();
@@ -262,7 +265,7 @@ fn diff_service(
             let is_rebuilt = others.is_empty();
             let reason = format!("{} changed", others.join(", "));
             PlanChange::Restart {
-                reason: if is_rebuilt { "it was built anew".to_owned() } else { reason },
+                reason: if is_rebuilt { "its build changed".to_owned() } else { reason },
             }
         }
         JobState::Run => {
@@ -277,13 +280,13 @@ fn diff_service(
     Ok((change, Some(job)))
 }
 
-/// The file that a service runs from and that changed since it was last applied.
+/// Describes the source files of a service that have changed since the last apply.
 fn changed_file(apply: &ApplyParams, record: Option<&AppRecord>, name: &str) -> Option<String> {
     apply.sources.get(name)?.changed_since(record?.sources.get(name)?)
 }
 
-/// The first service that this one needs whose address its instances may not have been told, since they are
-/// told those that the app had when they started.
+/// Returns the first dependency whose address the running instances may lack, because they receive
+/// addresses only at startup.
 fn dependency_with_new_address<'a>(
     apply: &ApplyParams,
     record: Option<&AppRecord>,
@@ -303,7 +306,8 @@ fn dependency_with_new_address<'a>(
     new.needs.iter().find(is_new).map(|need| need.service.as_str())
 }
 
-/// The instances of a service that failed and wait, as if they never had: so they start at once.
+/// Returns the failed instances of a service with their backoff reset, so that they start
+/// immediately.
 fn reset_failed_instances(state: &MirroredApp, service: &str) -> Vec<(Instance, Revision)> {
     let is_failing = |observed: &ObservedInstance<'_>| {
         let ObservedInstance { instance, .. } = observed;
@@ -323,7 +327,7 @@ fn reset_failed_instances(state: &MirroredApp, service: &str) -> Vec<(Instance, 
     retried.collect()
 }
 
-/// When the first instance of a service was started of those that follow one that ended by itself, and may run from
+/// Returns the earliest start time of a service's automatically restarted instances that may run
 /// other files than were applied.
 fn earliest_restart_ms(state: &MirroredApp, service: &str) -> Option<u64> {
     let is_restarted = |observed: &ObservedInstance<'_>| {

@@ -1,4 +1,4 @@
-//! Rebuilds: another directory of a service is filled, and then takes the place of the current one.
+//! Rebuilds of read models: a second data directory is filled, and then replaces the current one.
 
 use std::path::Path;
 
@@ -10,12 +10,12 @@ use super::{AppTxn, Jobs, ensure_not_removing, find_job};
 use crate::{AppChangeError, keys};
 
 impl Jobs {
-    /// Begins to fill another directory of a service beside the current one, and returns its number. `is_there` says
-    /// whether something lies at a path of `node`, which has to be the one where the service runs.
+    /// Starts filling a new data directory of a service, and returns its number. `exists` checks a
+    /// path on `node`, which must be the service's node.
     ///
     /// # Errors
-    /// When the service can't have two instances that own different directories, a rebuild is under way, there is
-    /// no such app or service, or the store fails.
+    /// Fails if the service cannot run a second instance with its own directory, a rebuild is in
+    /// progress, the app or service is not found, or the store fails.
     pub async fn start_rebuild(
         &self,
         app: &str,
@@ -37,13 +37,15 @@ impl Jobs {
             }
             let home = job.environment.as_ref().map(|environment| &environment.node);
             if let Some(home) = home.filter(|home| *home != node) {
-                return Err(reject(format!("it runs on node {home}; ask the daemon there")));
+                return Err(reject(format!(
+                    "it runs on node {home}; run the command on that node"
+                )));
             }
             let spec = &job.spec;
             let is_taken =
                 |number| spec.numbered_data_dir(0, number).is_none_or(|path| exists(&path));
             directory = job.directories.start_rebuild(is_taken).ok_or_else(|| {
-                reject("a rebuild is under way; `synod projection abort` ends it".to_owned())
+                reject("a rebuild is in progress; `synod projection abort` cancels it".to_owned())
             })?;
             Ok(())
         })
@@ -51,11 +53,11 @@ impl Jobs {
         Ok(directory)
     }
 
-    /// Makes the directory of a rebuild the current one, in one transaction with `ops`. `false` when `compares` do
-    /// not hold, or that rebuild is not under way any more: nothing was done then.
+    /// Makes a rebuild's directory the current one, atomically with `ops`. Returns false and
+    /// changes nothing if `compares` fail or that rebuild is no longer in progress.
     ///
     /// # Errors
-    /// When there is no such app or service, or the store fails.
+    /// Fails if the store fails or a value is unreadable.
     pub async fn finish_rebuild(
         &self,
         app: &str,
@@ -76,10 +78,10 @@ impl Jobs {
         Ok(self.commit(change).await?)
     }
 
-    /// Ends the rebuild of a service, and keeps `why`. `false` when none is under way.
+    /// Aborts a service's rebuild and records `reason`. Returns false if none is in progress.
     ///
     /// # Errors
-    /// When there is no such app or service, or the store fails.
+    /// Fails if the app or service is not found, or the store fails.
     pub async fn abort_rebuild(
         &self,
         app: &str,
@@ -96,10 +98,11 @@ impl Jobs {
         Ok(was_in_progress)
     }
 
-    /// Has the directory deleted that was current before the last rebuild. `false` when there is none.
+    /// Marks the directory that the last rebuild replaced for deletion. Returns false if there is
+    /// none.
     ///
     /// # Errors
-    /// When there is no such app or service, or the store fails.
+    /// Fails if the app or service is not found, or the store fails.
     pub async fn prune_rebuild(&self, app: &str, service: &str) -> Result<bool, AppChangeError> {
         let mut was_pruned = false;
         self.update(app, |_, jobs| {
@@ -112,17 +115,18 @@ impl Jobs {
     }
 }
 
-/// Why no second instance of the service can fill another directory, and what to do about it.
+/// Returns the reason that the service cannot be rebuilt, with a suggested fix.
 fn rebuild_blocker(app: &App, job: &Job) -> Option<String> {
     let spec = &job.spec;
     if spec.data.is_none() {
-        let reason = "it keeps nothing; name its directory in `data`. For rows in a shared database, see docs/projections.md";
+        let reason = "it has no data directory; set `data`. For rows in a shared database, see \
+             docs/projections.md";
         return Some(reason.to_owned());
     }
     let mut listeners =
         app.subscriptions.values().filter_map(|subscription| subscription.to.as_ref());
     if !listeners.any(|to| to.service == spec.name) {
-        return Some("no subscription delivers events to it, to make anything of".to_owned());
+        return Some("no subscription delivers events to it".to_owned());
     }
     if job.state != JobState::Run {
         return Some(format!("it is stopped; `synod restart {}` starts it", spec.name));
@@ -130,7 +134,8 @@ fn rebuild_blocker(app: &App, job: &Job) -> Option<String> {
     if spec.instances != 1 {
         let count = spec.instances;
         return Some(format!(
-            "it has {count} instances, and each event reaches only one of them; give it one"
+            "it has {count} instances, and each event reaches only one of them; set `instances = \
+             1`"
         ));
     }
     if let Some(port) = spec.ports.iter().find_map(|port| port.number) {

@@ -1,4 +1,5 @@
-//! An agent without processes: it does at once what it is told, and writes down in which order.
+//! A fake agent that runs no processes. It reports each start and stop immediately, and logs their
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -12,10 +13,10 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::JobsCluster;
 
-/// How many instances an agent takes.
+/// The number of instances that fit on a node.
 pub(crate) const CAPACITY: u32 = 20;
 
-/// What the agent did: `start order` and `stop order`, in order.
+/// The agent's actions in order, such as `start web` and `stop web`.
 pub(crate) type ActionLog = Arc<Mutex<Vec<String>>>;
 
 pub(crate) struct FakeAgent {

@@ -1,4 +1,4 @@
-//! What applying a manifest changes, and what it leaves alone.
+//! The changes that applying a manifest makes.
 
 use std::path::Path;
 
@@ -27,7 +27,7 @@ async fn apply_is_idempotent() {
     let again = cluster.jobs.apply(&shop()).await.unwrap();
     assert!(again.is_empty());
     assert_eq!(again.to_string(), "app shop: nothing to change");
-    assert_eq!(cluster.jobs.status("shop").await.unwrap(), before, "not even a write");
+    assert_eq!(cluster.jobs.status("shop").await.unwrap(), before, "nothing is written");
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,9 +93,12 @@ async fn restarts_when_build_changes() {
     cluster.jobs.apply(&shop).await.unwrap();
     shop.builds.insert("order".into(), "two".into());
     let plan = cluster.jobs.plan(&shop).await.unwrap();
-    assert_eq!(plan.to_string(), "app shop:\n  restart service order: it was built anew");
+    assert_eq!(plan.to_string(), "app shop:\n  restart service order: its build changed");
     shop.builds.clear();
-    assert!(cluster.jobs.plan(&shop).await.unwrap().is_empty(), "not built, so not anew");
+    assert!(
+        cluster.jobs.plan(&shop).await.unwrap().is_empty(),
+        "a missing fingerprint is not a change"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -134,9 +137,9 @@ async fn subscription_and_schedule_changes_restart_nothing() {
     let subscription = "[subscription.told]\non = 'due'\nto = 'mail:/due'\n";
     let both = manifest(&format!("{subscription}{daily}"));
     cluster.jobs.apply(&both).await.unwrap();
-    assert!(cluster.jobs.plan(&both).await.unwrap().is_empty(), "it is read as it was written");
+    assert!(cluster.jobs.plan(&both).await.unwrap().is_empty(), "the stored app round-trips");
     let (_, stored) = cluster.dump("apps/shop").await.remove(0);
-    assert!(stored.starts_with(r#"{"format":2,"#), "the first release would tell nobody: {stored}");
+    assert!(stored.starts_with(r#"{"format":2,"#), "subscriptions need format 2: {stored}");
 
     let changed = manifest(&format!(
         "{subscription}key = 'subject'\n{}",
@@ -230,7 +233,7 @@ async fn concurrent_applies_are_serialized() {
     assert_eq!(status.generation, 4);
     let running = status.services.iter();
     let running = running.filter(|service| service.desired == JobState::Run);
-    assert_eq!(running.count(), 1, "the last one's truth");
+    assert_eq!(running.count(), 1, "the last apply wins");
 }
 
 #[tokio::test(start_paused = true)]
@@ -263,16 +266,19 @@ async fn changed_file_restarts_services_and_reruns_tasks() {
     let before = versions().await;
     edit(&mut shop, "one");
     let plan = cluster.jobs.apply(&shop).await.unwrap();
-    assert!(plan.is_empty(), "what was not recorded is filled in: {plan}");
+    assert!(plan.is_empty(), "recording new files is not a change: {plan}");
     edit(&mut shop, "two");
     let lines = "app shop:\n  restart service api: api.py changed\n  \
                  restart service migrate: api.py changed";
     assert_eq!(cluster.jobs.plan(&shop).await.unwrap().to_string(), lines);
     assert_eq!(cluster.jobs.apply(&shop).await.unwrap().to_string(), lines);
-    assert_eq!(versions().await, before, "an upgrade must find them as they were");
+    assert_eq!(versions().await, before, "source files must not affect versions");
     assert!(cluster.jobs.plan(&shop).await.unwrap().is_empty());
     shop.sources.clear();
-    assert!(cluster.jobs.apply(&shop).await.unwrap().is_empty(), "not looked at, so not changed");
+    assert!(
+        cluster.jobs.apply(&shop).await.unwrap().is_empty(),
+        "omitted sources are not a change"
+    );
     edit(&mut shop, "three");
     shop.app.services.get_mut("api").unwrap().instances = 2;
     let change = cluster.jobs.plan(&shop).await.unwrap().service("api").unwrap().change.clone();

@@ -1,4 +1,4 @@
-//! What an agent is told.
+//! The assignments that an agent receives.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ async fn lists_assignments_then_reports_changes() {
     loop {
         for change in changes.next().await.unwrap() {
             match change {
-                // Only its own agent is sure to see that it is to stop, because all wait for that one.
+                // This watch may miss the stop request, because the loop only waits for the
+                // instance's own agent.
                 AssignmentChange::Set(set) => assert_eq!(set.instance.id, web.instance.id),
                 AssignmentChange::Removed { app, id } => {
                     assert_eq!((app.as_str(), &id), ("shop", &web.instance.id));
@@ -79,10 +80,10 @@ async fn loses_no_change_during_store_outage() {
     cluster.wait_until("shop", AppStatus::is_settled).await;
     store.fail_reads(&unreachable_error(), 3);
     stalled.fail(unreachable_error());
-    // Whoever waits for it does so for other things, too, and begins anew after each.
+    // Callers poll `next` in a `select!`, so it must survive cancellation.
     let moment = std::time::Duration::from_millis(50);
-    tokio::time::timeout(moment, changes.next()).await.expect_err("the store is away");
-    let received = changes.next().await.expect("it came back");
+    tokio::time::timeout(moment, changes.next()).await.expect_err("the store is unreachable");
+    let received = changes.next().await.expect("the store has recovered");
     assert!(matches!(&*received, [AssignmentChange::Set(web)] if web.instance.service == "web"));
 }
 
@@ -93,7 +94,7 @@ async fn status_watch_and_loop_survive_compaction() {
     let store = FaultyStore::new(cluster.store.clone());
     let stalled_loop = store.stall_next_watch();
     let _control = cluster.start_loop_on(store, "a");
-    // Until the loop holds its epoch and watches.
+    // Wait until the loop holds the epoch and has started its watch.
     while cluster.keys("loops/").await.is_empty() {
         tokio::task::yield_now().await;
     }

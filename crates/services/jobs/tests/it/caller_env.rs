@@ -1,4 +1,4 @@
-//! Whose surroundings instances have.
+//! The choice of a job's environment.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use synod_store::BoxFuture;
 use crate::agent::FakeAgent;
 use crate::cluster::{JobsCluster, app, literal, service};
 
-/// One whose variable `TOKEN` has a value, with a node that compares and keeps it.
+/// A caller environment that can report a changed `TOKEN` variable, and counts its saves.
 pub(crate) struct FakeCallerEnv {
     reference: Surroundings,
     is_changed: bool,
@@ -60,7 +60,7 @@ impl CallerEnvironment for FakeCallerEnv {
     }
 }
 
-/// Applies `order` for a caller; returns what changed, the job, and whether the surroundings were kept.
+/// Applies `order` for a caller. Returns the plan, the job, and whether the environment was saved.
 async fn apply(
     cluster: &JobsCluster,
     order: &Service,
@@ -70,7 +70,7 @@ async fn apply(
     let jobs = cluster.jobs.with_caller(caller.clone());
     let request = app("shop", [order.clone()]);
     let planned = jobs.plan(&request).await.unwrap();
-    assert_eq!(caller.saves.load(Ordering::Relaxed), 0, "a plan keeps nothing");
+    assert_eq!(caller.saves.load(Ordering::Relaxed), 0, "planning saves nothing");
     let plan = jobs.apply(&request).await.unwrap();
     assert_eq!(plan, planned);
     (plan, job(cluster).await, caller.saves.load(Ordering::Relaxed) > 0)
@@ -91,13 +91,13 @@ fn environment_id(job: &Job) -> &str {
 async fn environment_changes_only_when_instances_are_replaced() {
     let cluster = JobsCluster::new();
     let mut order = service("order");
-    // As an earlier release left it, or a script that sends no environment.
+    // Apply without an environment, like an earlier release or a script.
     cluster.jobs.apply(&app("shop", [order.clone()])).await.unwrap();
     let before = job(&cluster).await;
     assert_eq!(before.environment, None);
 
     let (plan, filled, saved) = apply(&cluster, &order, FakeCallerEnv::new("a", "laptop")).await;
-    assert!(plan.is_empty() && saved, "it is for instances that are yet to come: {plan}");
+    assert!(plan.is_empty() && saved, "the environment only affects future instances: {plan}");
     assert_eq!((environment_id(&filled), filled.restart_nonce), ("a", before.restart_nonce));
 
     let (plan, same, saved) = apply(&cluster, &order, FakeCallerEnv::new("b", "laptop")).await;
@@ -105,7 +105,7 @@ async fn environment_changes_only_when_instances_are_replaced() {
     assert_eq!(same, filled);
     assert!(plan.to_string().contains("EDITION changed in your shell"), "{plan}");
     cluster.jobs.restart("shop", None).await.unwrap();
-    assert_eq!(environment_id(&job(&cluster).await), "a", "a restart keeps them");
+    assert_eq!(environment_id(&job(&cluster).await), "a", "a restart keeps the environment");
 
     let (plan, changed, _) = apply(&cluster, &order, FakeCallerEnv::changed("c")).await;
     let reason = "variable TOKEN changed".to_owned();
@@ -118,7 +118,7 @@ async fn environment_changes_only_when_instances_are_replaced() {
 
     cluster.jobs.stop("shop", "order").await.unwrap();
     let (_, started, _) = apply(&cluster, &order, FakeCallerEnv::new("e", "laptop")).await;
-    assert_eq!(environment_id(&started), "e", "nothing ran that could have kept them");
+    assert_eq!(environment_id(&started), "e", "a stopped service takes the new environment");
 
     let (plan, moved, _) = apply(&cluster, &order, FakeCallerEnv::new("f", "desktop")).await;
     assert!(plan.to_string().contains("restart service order: the node changed"), "{plan}");
@@ -127,10 +127,11 @@ async fn environment_changes_only_when_instances_are_replaced() {
     order.run.pop();
     let script = app("shop", [order.clone()]);
     cluster.jobs.apply(&script).await.unwrap();
-    assert_eq!(job(&cluster).await.environment, None, "who sends none gets the daemon's");
+    assert_eq!(job(&cluster).await.environment, None, "the daemon's environment is the default");
 }
 
-/// What others need runs until they are gone, and an `up` in that time keeps it.
+/// A service runs until its dependents have exited, so an `up` during `down` could reuse its
+/// instances.
 #[tokio::test(start_paused = true)]
 async fn changed_variable_replaces_service_being_removed() {
     let cluster = JobsCluster::new();
@@ -150,7 +151,7 @@ async fn job_never_refers_to_unsaved_environment() {
     assert!(matches!(result, Err(ApplyError::SaveEnvironment { .. })), "{result:?}");
     assert!(cluster.keys("").await.is_empty());
 
-    // And what is lost is left anew.
+    // A lost environment is replaced without a restart.
     let order = service("order");
     apply(&cluster, &order, FakeCallerEnv::new("lost", "laptop")).await;
     let (plan, job, _) = apply(&cluster, &order, FakeCallerEnv::new("b", "laptop")).await;

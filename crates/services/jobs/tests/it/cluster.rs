@@ -1,4 +1,4 @@
-//! A store, the loop and an agent, in one process.
+//! A test cluster with an in-memory store, and manifest fixtures.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// An upper bound, in the test's own time, on everything that is waited for.
+/// The limit for every wait, on the paused clock.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) struct JobsCluster {
@@ -36,7 +36,7 @@ impl JobsCluster {
         now_ms(self.started)
     }
 
-    /// Starts a loop; dropping or sending what it returns cancels it.
+    /// Starts a control loop. Using or dropping the returned sender cancels it.
     pub(crate) fn start_loop(&self, holder: &str) -> (oneshot::Sender<()>, JoinHandle<()>) {
         self.start_loop_on(self.store.clone(), holder)
     }
@@ -52,12 +52,12 @@ impl JobsCluster {
         let control = ControlLoop::new(store, options);
         let run = async move {
             let cancelled = async { drop(cancelled.await) };
-            control.run(Box::pin(cancelled)).await.expect("the store goes on");
+            control.run(Box::pin(cancelled)).await.expect("the store is running");
         };
         (cancel, tokio::spawn(run))
     }
 
-    /// Waits until the app stands so.
+    /// Waits until the app's status satisfies `predicate`.
     pub(crate) async fn wait_until(
         &self,
         app: &str,
@@ -75,15 +75,14 @@ impl JobsCluster {
         };
         match tokio::time::timeout(TIMEOUT, wait).await {
             Ok(status) => status,
-            Err(_) => panic!("the app never stood so; in the end: {last:#?}"),
+            Err(_) => panic!("timed out waiting for the app; last status: {last:#?}"),
         }
     }
 
-    /// Waits until there is no such app.
     pub(crate) async fn wait_until_removed(&self, app: &str) {
         let mut watch = self.jobs.watch_status(app).await.unwrap();
         let wait = async { while watch.next().await.unwrap().is_some() {} };
-        tokio::time::timeout(TIMEOUT, wait).await.expect("the app goes");
+        tokio::time::timeout(TIMEOUT, wait).await.expect("the app is removed");
     }
 
     pub(crate) async fn put(&self, key: &str, value: &str) {
@@ -91,12 +90,11 @@ impl JobsCluster {
         self.store.txn(Txn::new(vec![Op::Put(put)])).await.unwrap();
     }
 
-    /// All keys that start so.
     pub(crate) async fn keys(&self, prefix: &str) -> Vec<String> {
         self.dump(prefix).await.into_iter().map(|(key, _)| key).collect()
     }
 
-    /// All keys that start so, with their values.
+    /// Returns the keys and values under `prefix`.
     pub(crate) async fn dump(&self, prefix: &str) -> Vec<(String, String)> {
         let request = RangeRequest::new(SYNOD, KeyRange::prefix(prefix));
         let read = self.store.range(request, synod_store::Consistency::Linearizable).await;
@@ -184,7 +182,7 @@ pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> Ap
     }
 }
 
-/// stock and seed, order that needs both, web that needs order.
+/// Returns an app in which `web` needs `order`, which needs `stock` and the task `seed`.
 pub(crate) fn shop() -> ApplyParams {
     use NeedCondition::{Done, Ready};
     let order = needs(service("order"), &[("stock", Ready), ("seed", Done)]);

@@ -1,4 +1,4 @@
-//! Values that nobody of ours wrote.
+//! Corrupt values in the store.
 
 use std::time::Duration;
 
@@ -40,5 +40,5 @@ async fn corrupt_app_is_skipped_and_others_run() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(cluster.dump("instances/shop/").await, before);
     let stops = agent.actions().iter().filter(|line| line.starts_with("stop")).count();
-    assert_eq!(stops, 0, "nothing was stopped for want of knowledge");
+    assert_eq!(stops, 0, "corrupt values must not stop instances");
 }

@@ -1,4 +1,4 @@
-//! One loop at a time, and another when it is gone.
+//! Only one control loop is active, and another takes over when it stops.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ async fn standby_takes_over_when_holder_resigns() {
     first.await.unwrap();
     bring_up(&cluster, "three").await;
     assert_eq!(holder(&cluster).await.unwrap().0, "second");
-    assert!(cluster.now_ms() - before < 1_000, "nobody waited for a lease");
+    assert!(cluster.now_ms() - before < 1_000, "the takeover must not wait for the lease");
 }
 
 #[tokio::test(start_paused = true)]
@@ -44,7 +44,7 @@ async fn standby_takes_over_after_lease_expires() {
     let (_cancel, first) = cluster.start_loop("first");
     bring_up(&cluster, "one").await;
     let _second = cluster.start_loop("second");
-    // Longer than the lease: the first one renews it.
+    // Sleep past the lease's TTL, to check that the first loop renews it.
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(holder(&cluster).await.unwrap().0, "first");
     first.abort();
@@ -62,7 +62,7 @@ async fn restarted_holder_takes_over_immediately() {
     let before = cluster.now_ms();
     let _again = cluster.start_loop("laptop");
     bring_up(&cluster, "two").await;
-    assert!(cluster.now_ms() - before < 1_000, "nobody waited for a lease");
+    assert!(cluster.now_ms() - before < 1_000, "the takeover must not wait for the lease");
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,12 +72,12 @@ async fn stale_loop_is_fenced() {
     let _first = cluster.start_loop("first");
     bring_up(&cluster, "one").await;
     let (_, lease) = holder(&cluster).await.unwrap();
-    // In one go, without letting the first loop run: its epoch ends, another begins.
+    // Replace the epoch without yielding, so that the first loop does not notice.
     assert!(cluster.store.expire(lease));
     cluster.put("loops/jobs", "usurper").await;
     cluster.jobs.apply(&app("two", [service("web")])).await.unwrap();
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert!(cluster.keys("instances/two/").await.is_empty(), "the usurper does nothing");
+    assert!(cluster.keys("instances/two/").await.is_empty(), "the stale loop must not write");
     let delete = synod_store::DeleteRange::new(SYNOD, KeyRange::key("loops/jobs"));
     let release = synod_store::Txn::new(vec![synod_store::Op::Delete(delete)]);
     cluster.store.txn(release).await.unwrap();

@@ -21,7 +21,7 @@ fn database(name: &str) -> Service {
     Service { data: Some(literal("/srv/db")), ..service(name) }
 }
 
-/// The nodes that would deliver the app's events.
+/// Returns the nodes that would deliver the app's events.
 async fn delivering_nodes(cluster: &JobsCluster) -> Vec<&'static str> {
     let mut nodes = Vec::new();
     for node in ["a", "b"] {

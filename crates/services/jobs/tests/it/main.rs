@@ -1,4 +1,5 @@
-//! Apps from manifest to running instances, over a store in memory and on a clock of its own.
+//! Integration tests from manifest to running instances, with an in-memory store and a paused
+//! clock.
 
 mod agent;
 mod apply;

@@ -1,4 +1,4 @@
-//! Two writers at the worst moment: what was reckoned from an older state is not written.
+//! Concurrent writers. A write that is based on stale state must not commit.
 
 use synod_jobs::{AppStatus, Jobs};
 use synod_placement::{JobState, ServiceState};

@@ -1,4 +1,4 @@
-//! Services whose directory is filled anew.
+//! Rebuilds of a service's data directory.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ async fn rebuilt_directory_persists_and_change_aborts_rebuild() {
     assert_eq!(start().await.unwrap(), 1);
     let filled = |status: &AppStatus| status.services[0].instances.len() == 2;
     cluster.wait_until("shop", filled).await;
-    assert!(start().await.unwrap_err().to_string().contains("is under way"));
+    assert!(start().await.unwrap_err().to_string().contains("is in progress"));
     assert!(
         cluster.jobs.apply(&shop(read_model())).await.unwrap().is_empty(),
         "nothing has changed"
@@ -95,7 +95,7 @@ async fn rejects_unsupported_rebuild_with_hint() {
         assert!(error.to_string().contains(hint), "{error}");
     };
     check(service("list"), "`data`").await;
-    check(Service { instances: 2, ..read_model() }, "give it one").await;
+    check(Service { instances: 2, ..read_model() }, "set `instances = 1`").await;
     let mut fixed = read_model();
     fixed.ports[0].number = Some(8080);
     check(fixed, "write \"auto\"").await;

@@ -1,4 +1,4 @@
-//! What the first release stored and said, read by this build: `testdata/released`.
+//! Compatibility with the stored values and REST bodies in `testdata/released`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +27,7 @@ fn read_golden(name: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The lines after a request: its body, then its answer.
+/// Returns the recorded request body and response body.
 fn recorded_exchange(request: &str) -> (String, String) {
     let text = read_golden("rest.txt");
     let mut lines = text.lines().skip_while(|line| *line != request).skip(1);
@@ -35,7 +35,7 @@ fn recorded_exchange(request: &str) -> (String, String) {
     (body.to_owned(), lines.next().unwrap().strip_prefix("< ").unwrap().to_owned())
 }
 
-/// The manifest as it was last applied.
+/// Returns the manifest as it was last applied.
 fn shop() -> ApplyParams {
     let text = read_golden("shop.toml").replace("mark = \"one\"", "mark = \"two\"");
     let path = Path::new("/srv/shop/shop.toml");
@@ -91,12 +91,12 @@ fn rest_bodies_round_trip() {
     check_response::<Vec<AppOverview>>("GET /v1/apps 200");
     check_response::<ApplyPlan>("POST /v1/apply 200");
     check_response::<ApplyPlan>("POST /v1/plan 200");
-    // A daemon of the first release takes what this command line sends.
+    // A 0.1.0 daemon must accept the body that this build sends.
     assert_eq!(serde_json::to_string(&shop()).unwrap(), recorded_exchange("POST /v1/apply 200").0);
 }
 
-/// The jobs' versions are stored: reckoned otherwise, they would restart everything. And the files that
-/// services run from are recorded now, which the first release did not.
+/// Job versions must match the stored ones, and recording source files for the first time must
+/// restart nothing.
 #[tokio::test(start_paused = true)]
 async fn upgrade_restarts_nothing() {
     let cluster = JobsCluster::new();
@@ -105,7 +105,7 @@ async fn upgrade_restarts_nothing() {
         cluster.put(key, value).await;
     }
     let before = cluster.dump("instances/").await;
-    // A minute after the first release wrote it.
+    // Set the clock to a minute after the data was recorded.
     let started = Instant::now();
     let now_ms = move || 1_797_637_680_000 + u64::try_from(started.elapsed().as_millis()).unwrap();
     let control = ControlLoop::new(cluster.store.clone(), ControlLoopOptions::new("new", now_ms));
@@ -115,7 +115,7 @@ async fn upgrade_restarts_nothing() {
     let sources = Sources { files, ..Sources::default() };
     shop.sources = shop.app.services.keys().map(|name| (name.clone(), sources.clone())).collect();
     let plan = cluster.jobs.apply(&shop).await.unwrap();
-    // `up` starts what was stopped, and tries what had failed.
+    // `up` starts stopped services and retries failed ones.
     let changed = plan.rows.iter().filter(|row| row.change != PlanChange::Unchanged);
     let changed: Vec<_> = changed.map(|row| row.name.as_str()).collect();
     assert_eq!(changed, ["flaky", "late", "missing"], "{plan}");
@@ -148,11 +148,11 @@ async fn rejects_newer_format_with_hint() {
     cluster.put(&key, &newer).await;
     let error = cluster.jobs.restart("shop", None).await.unwrap_err().to_string();
     assert!(error.contains("format 999") && error.contains("use the newer one"), "{error}");
-    assert_eq!(cluster.dump(&key).await, [(key, newer)], "nothing is lost by writing it again");
+    assert_eq!(cluster.dump(&key).await, [(key, newer)], "the value must not be overwritten");
 }
 
-/// The first release passes over fields that it does not know, and would start the new instance while
-/// the old one is at its files. So it must not be able to read such a job at all.
+/// Release 0.1.0 ignores unknown fields, and would start a new instance while the old one still
+/// uses the files. It must therefore be unable to read such a job.
 #[tokio::test(start_paused = true)]
 async fn first_release_cannot_read_format_2() {
     let cluster = JobsCluster::new();
@@ -161,14 +161,14 @@ async fn first_release_cannot_read_format_2() {
     database.update_order = Some(UpdateOrder::StopFirst);
     let request = app("shop", [database.clone()]);
     cluster.jobs.apply(&request).await.unwrap();
-    assert!(cluster.jobs.plan(&request).await.unwrap().is_empty(), "it is read as it was written");
+    assert!(cluster.jobs.plan(&request).await.unwrap().is_empty(), "the stored app round-trips");
     for key in ["apps/shop", "jobs/shop/db"] {
         let (_, value) = cluster.dump(key).await.remove(0);
         let value: serde_json::Value = serde_json::from_str(&value).unwrap();
         assert_eq!(value["format"], 2, "{key}");
-        assert!(value["app"].is_null(), "{key} lacks what the first release wants");
+        assert!(value["app"].is_null(), "{key} must lack a field that 0.1.0 requires");
     }
-    assert_eq!(serde_json::to_value(&request).unwrap()["format"], 2, "a field that it refuses");
+    assert_eq!(serde_json::to_value(&request).unwrap()["format"], 2, "0.1.0 rejects this field");
     database.data = None;
     database.update_order = None;
     cluster.jobs.apply(&app("shop", [database])).await.unwrap();

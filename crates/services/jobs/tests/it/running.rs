@@ -1,4 +1,4 @@
-//! Apps that run: brought up, changed, crashed, stopped and taken down.
+//! The lifecycle of apps: start, update, crash, stop and removal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::agent::FakeAgent;
 use crate::cluster::{JobsCluster, app, literal, needs, service, shop, task};
 
 fn instance_ids(status: &synod_jobs::AppStatus, service: &str) -> BTreeSet<String> {
-    let service = status.services.iter().find(|s| s.name == service).expect("it is there");
+    let service = status.services.iter().find(|s| s.name == service).expect("the service exists");
     service.instances.iter().map(|report| report.instance.id.clone()).collect()
 }
 
@@ -78,7 +78,7 @@ async fn clock_rewind_does_not_extend_backoff() {
     };
     cluster.wait_until("shop", waits).await;
     set_back_ms.store(900_000, Ordering::Relaxed);
-    // Whatever happens meanwhile makes the loop look at its clock again.
+    // An unrelated change makes the loop read its clock again.
     cluster.jobs.apply(&app("other", [service("web")])).await.unwrap();
     cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
     let waited = started.elapsed();
@@ -105,7 +105,7 @@ async fn update_only_touches_changed_services() {
         assert_eq!(instance_ids(&before, service), instance_ids(&after, service));
     }
     let replaced = &agent.actions()[4..];
-    assert_eq!(replaced, ["start order", "stop order"], "the new one first");
+    assert_eq!(replaced, ["start order", "stop order"], "the new instance starts first");
     changed.app.services.get_mut("order").unwrap().instances = 3;
     cluster.jobs.apply(&changed).await.unwrap();
     let scaled = cluster
@@ -137,7 +137,7 @@ async fn fixed_port_moves_to_dependency_of_its_holder() {
     let api = needs(api, &[("migrate", NeedCondition::Done)]);
     cluster.jobs.apply(&app("shop", [web, api, task("migrate")])).await.unwrap();
     cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
-    // The holder gives way when nothing else is missing, and not before.
+    // The holder stops only once the port is the last blocker.
     let actions = ["start migrate", "start migrate", "stop web", "start api", "start web"];
     assert_eq!(agent.actions()[1..], actions);
 }
@@ -181,7 +181,7 @@ async fn instance_ids_are_never_reused() {
         for name in ["one", "two"] {
             let status = cluster.wait_until(name, synod_jobs::AppStatus::is_settled).await;
             for id in instance_ids(&status, "web") {
-                assert!(seen.insert(id.clone()), "{id} again");
+                assert!(seen.insert(id.clone()), "{id} was reused");
             }
             cluster.jobs.down(name).await.unwrap();
             cluster.wait_until_removed(name).await;
@@ -278,11 +278,11 @@ async fn apply_retries_failed_instances_immediately() {
     cluster.wait_until("shop", waits_long).await;
     agent.log.lock().unwrap().clear();
     let (applied_ms, plan) = (cluster.now_ms(), cluster.jobs.apply(&shop).await.unwrap());
-    let lines = "app shop:\n  restart service seed: it failed, and is tried again\n  \
-                 restart service web: it failed, and is tried again";
+    let lines = "app shop:\n  restart service seed: retrying after a failure\n  restart service web: \
+         retrying after a failure";
     assert_eq!(plan.to_string(), lines);
     cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
-    assert!(cluster.now_ms() - applied_ms < 100, "nobody waited");
+    assert!(cluster.now_ms() - applied_ms < 100, "the backoff is skipped");
     let actions: BTreeSet<_> = agent.actions().into_iter().collect();
     assert_eq!(actions, ["start seed", "start web"].map(str::to_owned).into());
     assert!(cluster.jobs.apply(&shop).await.unwrap().is_empty());
@@ -316,7 +316,7 @@ async fn apply_does_not_retry_standby_instance() {
         let key = keys::instance("shop", &old.id);
         let value = keys::encode(&key, &old).unwrap();
         cluster.store.txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, value))])).await.unwrap();
-        // One that failed and does not rest is tried again.
+        // A failed instance is retried unless it is on standby.
         assert_eq!(cluster.jobs.apply(&shop).await.unwrap().is_empty(), rests);
     }
 }

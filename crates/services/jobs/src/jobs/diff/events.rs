@@ -1,4 +1,4 @@
-//! What becomes of an app's subscriptions, schedules and sagas, and of its events.
+//! Compares an app's subscriptions, schedules, sagas and event retention.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use synod_spec::{App, Retention, SagaSpec, Schedule, Subscription};
 
 use crate::plan::{PlanChange, PlanRow, PlanTarget};
 
-/// A row for each subscription, then for each schedule and each saga; those that stay as they are included. One more if another part
-/// of the events is kept than before.
+/// Returns a row for each subscription, schedule and saga, in that order and including unchanged
+/// ones. A last row reports a change of retention.
 pub(super) fn rows(new: &App, old: Option<&App>) -> Vec<PlanRow> {
     let old_subscriptions = old.map(|old| &old.subscriptions);
     let subscriptions = compare(&new.subscriptions, old_subscriptions, subscription_fields);
@@ -35,7 +35,7 @@ fn retention_fields(old: Retention, new: Retention) -> Vec<String> {
     fields.into_iter().filter(|(_, differs)| *differs).map(|(field, _)| field.to_owned()).collect()
 }
 
-/// The fields of a part, each with whether two of that name differ in it.
+/// Compares two values, and returns each field's name and whether it differs.
 type CompareFields<T> = fn(&T, &T) -> Vec<(&'static str, bool)>;
 
 fn compare<T: PartialEq>(
