@@ -1,11 +1,11 @@
-//! Stable addresses: where the gateway answers for a whole service or route.
+//! The stable addresses at which the gateway serves services and routes.
 //!
-//! Instances come and go with their ports. What an app is told in its environment must outlive
-//! them, so the gateway listens once per service port and once per route, and records it here.
+//! The addresses in an app's environment must outlive instances and their ports. The gateway
+//! therefore listens once per service port and route, and records the address here.
 //!
-//! Each node's gateway has records of its own, below `node-addresses/<node>/`: two nodes can't always
-//! have the same port. The first release had one record for all, below `addresses/`, and still looks
-//! there; [`AddressStore::shared`] is for it.
+//! Each node has its own records under `node-addresses/<node>/`, because the same port may not be
+//! free on all nodes. Release 0.1.0 reads shared records under `addresses/`; see
+//! [`AddressStore::shared`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,18 +20,18 @@ use crate::Error;
 use crate::keys::{ADDRESSES, NODE_ADDRESSES, check_name};
 use crate::registry::{commit_revision, decode_all};
 
-/// Where the gateway answers for a service's port or a route.
+/// The gateway's address for a service port or a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StableAddress {
     pub host: IpAddr,
     pub port: u16,
-    /// Whether the service's first port was reached there at some time, which is what programs are told as its URL.
+    /// Whether the address has ever served the service's first port, so that programs may have it
+    /// as the service's URL.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_first: bool,
 }
 
 impl StableAddress {
-    /// Host and port in one.
     #[must_use]
     pub fn socket_addr(self) -> SocketAddr {
         SocketAddr::new(self.host, self.port)
@@ -50,7 +50,7 @@ impl fmt::Display for StableAddress {
     }
 }
 
-/// What an address stands for.
+/// The service port or route that an address belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AddressKey {
     Route {
@@ -85,7 +85,7 @@ impl AddressKey {
         }
     }
 
-    /// Refuses names that would make a key mean something else.
+    /// Rejects names that would make the key ambiguous.
     fn validate(&self) -> Result<(), Error> {
         check_name("app", self.app())?;
         match self {
@@ -98,7 +98,7 @@ impl AddressKey {
         Ok(())
     }
 
-    /// Takes apart what stands behind the records' prefix.
+    /// Parses the part of a store key after the prefix.
     fn parse(path: &str) -> Option<Self> {
         let names: Vec<_> = path.split('/').collect();
         match names[..] {
@@ -121,8 +121,7 @@ impl fmt::Display for AddressKey {
 impl VersionedRecord for StableAddress {
     type Key = AddressKey;
 
-    /// Of any node: whoever reads several nodes' records tells them apart by
-    /// [`AddressStore::parse_key`].
+    /// Parses the key of any node. Use [`AddressStore::parse_key`] to distinguish nodes.
     fn parse_key(key: &str) -> Option<AddressKey> {
         let node_path = || key.strip_prefix(NODE_ADDRESSES)?.split_once('/').map(|(_, path)| path);
         AddressKey::parse(key.strip_prefix(ADDRESSES).or_else(node_path)?)
@@ -133,7 +132,6 @@ impl VersionedRecord for StableAddress {
 #[derive(Clone)]
 pub struct AddressStore {
     store: Arc<dyn Store>,
-    /// Above all of them.
     prefix: String,
 }
 
@@ -143,13 +141,13 @@ impl AddressStore {
         Self { store, prefix: format!("{NODE_ADDRESSES}{node}/") }
     }
 
-    /// The addresses that all nodes of the first release share.
+    /// Opens the records that all 0.1.0 nodes share.
     #[must_use]
     pub fn shared(store: Arc<dyn Store>) -> Self {
         Self { store, prefix: ADDRESSES.to_owned() }
     }
 
-    /// Takes the text of a key apart; `None` when it is not one of these.
+    /// Parses a store key. Returns `None` unless it is an address key with this store's prefix.
     #[must_use]
     pub fn parse_key(&self, key: &str) -> Option<AddressKey> {
         AddressKey::parse(key.strip_prefix(&self.prefix)?)
@@ -165,10 +163,10 @@ impl AddressStore {
         KeyRange::prefix(format!("{}{app}", self.prefix))
     }
 
-    /// Where a port of a service is reached; `None` while the gateway has not bound it.
+    /// Returns the address of a service port, or `None` if the gateway has not bound it.
     ///
     /// # Errors
-    /// As [`AddressStore::get`].
+    /// Fails like [`AddressStore::get`].
     pub async fn service(
         &self,
         app: &str,
@@ -178,18 +176,18 @@ impl AddressStore {
         self.get(&AddressKey::service(app, service, port)).await
     }
 
-    /// Where a route is reached; `None` while the gateway has not bound it.
+    /// Returns the address of a route, or `None` if the gateway has not bound it.
     ///
     /// # Errors
-    /// As [`AddressStore::get`].
+    /// Fails like [`AddressStore::get`].
     pub async fn route(&self, app: &str, route: &str) -> Result<Option<StableAddress>, Error> {
         self.get(&AddressKey::route(app, route)).await
     }
 
-    /// Where something is reached; `None` while the gateway has not bound it.
+    /// Returns the address for `key`, or `None` if the gateway has not bound it.
     ///
     /// # Errors
-    /// When the recorded value is [`Error::Corrupt`], a name is bad, or the store fails.
+    /// Fails if the value is corrupt, a name is invalid, or the store fails.
     pub async fn get(&self, key: &AddressKey) -> Result<Option<StableAddress>, Error> {
         let found = list(&*self.store, SYNOD, &[KeyRange::key(self.path(key)?)]).await?;
         let Some(kv) = found.kvs.first() else { return Ok(None) };
@@ -197,10 +195,10 @@ impl AddressStore {
         Ok(Some(address))
     }
 
-    /// Every readable address, or every one of an app; unreadable ones are logged.
+    /// Lists the addresses of one app or of all apps. Logs and skips corrupt values.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn list(
         &self,
         app: Option<&str>,
@@ -209,30 +207,30 @@ impl AddressStore {
         Ok(decode_all::<StableAddress>(&found.kvs, &mut Vec::new()).collect())
     }
 
-    /// Records where something is reached.
+    /// Stores an address.
     ///
     /// # Errors
-    /// When a name is bad or the store fails.
+    /// Fails if a name is invalid or the store fails.
     pub async fn put(&self, key: &AddressKey, address: StableAddress) -> Result<Revision, Error> {
         let put = Put::new(SYNOD, self.path(key)?, address.encode());
         let response = self.store.txn(Txn::new(vec![Op::Put(put)])).await?;
         Ok(commit_revision(&response).expect("a put changes its keyspace"))
     }
 
-    /// Forgets where something was reached; `None` when that was not known.
+    /// Deletes an address. Returns `None` if there was none.
     ///
     /// # Errors
-    /// When a name is bad or the store fails.
+    /// Fails if a name is invalid or the store fails.
     pub async fn remove(&self, key: &AddressKey) -> Result<Option<Revision>, Error> {
         let delete = DeleteRange::new(SYNOD, KeyRange::key(self.path(key)?));
         let response = self.store.txn(Txn::new(vec![Op::Delete(delete)])).await?;
         Ok(commit_revision(&response))
     }
 
-    /// A copy of all addresses, or of those of an app, that stays current.
+    /// Watches the addresses of one app or of all apps.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub fn watch<'a>(
         &'a self,
         app: Option<&'a str>,

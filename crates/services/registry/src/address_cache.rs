@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::{AddressKey, StableAddress};
 
-/// The latest addresses that a [watch](crate::Addresses::watch) has published.
+/// The latest addresses that a [watch](crate::AddressStore::watch) has published.
 #[derive(Clone, Debug)]
 pub struct AddressCache(watch::Receiver<Arc<BTreeMap<AddressKey, StableAddress>>>);
 

@@ -1,21 +1,21 @@
-//! Why the registry could not do something.
+//! The registry's error type.
 
 use crate::{CorruptValueError, RegistrationKey};
 
-/// Why the registry could not do something. Nothing was changed.
+/// An error from a registry operation. Nothing was changed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// A name that cannot be part of a key.
-    #[error("{name:?} cannot be a {what}'s name: use lower-case letters, digits and dashes")]
+    #[error("invalid {what} name {name:?}: use lower-case letters, digits and dashes")]
     InvalidName {
-        /// What was to be named.
+        /// The kind of object, such as `app`.
         what: &'static str,
         name: String,
     },
     /// The value to change cannot be read.
     #[error(transparent)]
     Corrupt(#[from] CorruptValueError),
-    /// There is no registration to change: it was never made, or its lease ended.
+    /// The instance was never registered, or its lease has expired.
     #[error("instance {0} is not registered; register it again")]
     NotRegistered(RegistrationKey),
     #[error(transparent)]

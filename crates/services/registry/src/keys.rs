@@ -1,18 +1,18 @@
-//! Where things lie in the store: `registry/…`, `addresses/…` and `node-addresses/<node>/…`.
+//! The registry's key layout.
 //!
-//! Keys are paths of names. Names hold no slash, which is checked on the way in, so splitting a key
-//! gives back exactly what made it.
+//! Keys are paths of names. Names are validated to contain no slash, so splitting a key is
+//! unambiguous.
 
 use crate::{Error, RegistrationKey};
 
-/// Above all registrations.
+/// The key prefix of registrations.
 pub(crate) const REGISTRY: &str = "registry/";
-/// Above the addresses that nodes of the first release share.
+/// The key prefix of the addresses that 0.1.0 nodes share.
 pub(crate) const ADDRESSES: &str = "addresses/";
-/// Above the nodes with their addresses.
+/// The key prefix of per-node addresses.
 pub(crate) const NODE_ADDRESSES: &str = "node-addresses/";
 
-/// Refuses a name that would make a key mean something else.
+/// Rejects a name that would make a key ambiguous.
 pub(crate) fn check_name(what: &'static str, name: &str) -> Result<(), Error> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if !name.is_empty() && name.chars().all(is_allowed) {

@@ -1,16 +1,14 @@
-//! Who offers which service where: instances registered under leases, and watches over them.
+//! The service registry: instances registered under leases, and watches over them.
 //!
-//! An agent writes one [`Registration`] per running instance, attached to its node's lease, so that
-//! a dead node's instances vanish without anyone tidying up. Readers have three ways in:
-//! [`Registry::list`] for now, [`Registry::changed_since`] for "call me when it differs" (the
-//! blocking query of `GET /v1/services`), and [`Registry::watch`] for a copy that stays current
-//! (the gateway). [`AddressStore`] holds the other half of reachability: the loopback address that
-//! stands for a whole service or route, whichever instances are behind it.
+//! An agent writes one [`Registration`] per running instance and attaches it to its node's lease,
+//! so a dead node's instances expire automatically. [`Registry::list`] reads them once,
+//! [`Registry::changed_since`] is the blocking query of `GET /v1/services`, and [`Registry::watch`]
+//! keeps the gateway's copy current. [`AddressStore`] holds the stable loopback address of each
+//! service and route.
 //!
-//! The registry decides nothing. Whether an instance is healthy is the agent's knowledge, which of
-//! the healthy ones gets a request is the gateway's; this crate only keeps what the one said for
-//! the other. A value that cannot be read is treated as absent and reported by its key, never a
-//! reason to fail the whole answer.
+//! The registry makes no decisions: the agent determines health, and the gateway picks an instance.
+//! In lists and watches, a corrupt value counts as absent and is reported by its key, without
+//! failing the query.
 
 mod address;
 mod address_cache;

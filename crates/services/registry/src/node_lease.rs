@@ -10,13 +10,13 @@ use tokio::sync::watch;
 
 use crate::Error;
 
-/// How long a node's keys outlive it.
+/// The time after which a dead node's keys expire.
 pub const NODE_LEASE_TTL: Duration = Duration::from_secs(10);
 
-/// The lease that all keys of a node hang on.
+/// The lease to which all keys of a node are attached.
 ///
-/// Losing it (a long pause, a store that was restored) takes the node's keys with it. A new lease
-/// is then granted, and whoever [subscribed](NodeLease::subscribe) writes its keys again.
+/// If the lease is lost, for example after a long pause or a restore, the keys are deleted. A new
+/// lease is then granted, and [subscribers](NodeLease::subscribe) must write their keys again.
 pub struct NodeLease {
     store: Arc<dyn Store>,
     ttl: Duration,
@@ -24,32 +24,32 @@ pub struct NodeLease {
 }
 
 impl NodeLease {
-    /// Grants the first lease; [`NODE_LEASE_TTL`] is the usual time to live, 1 s the least.
+    /// Grants the first lease. `ttl` is usually [`NODE_LEASE_TTL`], and at least 1 s.
     ///
     /// # Errors
-    /// When the time to live is out of range or the store fails.
+    /// Fails if `ttl` is out of range or the store fails.
     pub async fn grant(store: Arc<dyn Store>, ttl: Duration) -> Result<Self, Error> {
         let granted = store.lease_grant(None, ttl).await?;
         Ok(Self { store, ttl, current: watch::Sender::new(granted.id) })
     }
 
-    /// The lease to write keys under now.
+    /// Returns the current lease.
     #[must_use]
     pub fn id(&self) -> LeaseId {
         *self.current.borrow()
     }
 
-    /// The lease to write keys under. A change says that the one before is lost, with every key
-    /// under it: write them again.
+    /// Watches the current lease. A change means that the previous lease and its keys were lost.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<LeaseId> {
         self.current.subscribe()
     }
 
-    /// Renews the lease, and replaces it when it is lost, for ever. Run it as a task of its own.
+    /// Renews the lease forever, and replaces it when it is lost. Run this as a separate task.
     ///
-    /// Cancel safety: drop it to stop. The lease then ends by itself unless it is
-    /// [revoked](NodeLease::revoke), so an agent that restarts in time finds its keys still there.
+    /// Cancel safety: dropping the future stops the renewals. Unless it is
+    /// [revoked](NodeLease::revoke), the lease lasts until it expires, so an agent that restarts in
+    /// time keeps its keys.
     pub async fn keep_alive(&self) {
         loop {
             renew(&*self.store, self.id(), self.ttl).await;
@@ -64,16 +64,18 @@ impl NodeLease {
         loop {
             match self.store.lease_grant(None, self.ttl).await {
                 Ok(granted) => return granted.id,
-                Err(error) => tracing::warn!(%error, "the node's lease is lost"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to replace the node's lost lease; retrying")
+                }
             }
             backoff.wait().await;
         }
     }
 
-    /// Ends the lease at once, and with it every key under it.
+    /// Revokes the lease, which deletes its keys.
     ///
     /// # Errors
-    /// When the store fails. A lease that is gone already is no error.
+    /// Fails if the store fails. An expired lease is not an error.
     pub async fn revoke(&self) -> Result<(), Error> {
         match self.store.lease_revoke(self.id()).await {
             Err(StoreError::Rejected(Refusal::LeaseNotFound(_))) => Ok(()),

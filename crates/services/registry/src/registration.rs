@@ -1,4 +1,4 @@
-//! One running instance, as others find it.
+//! The registry entry of a running instance.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,10 +11,10 @@ use synod_store::KeyRange;
 use crate::RegistrationKey;
 use crate::keys::REGISTRY;
 
-/// One running instance: where it listens and whether to send it requests.
+/// A running instance's address, ports and health.
 ///
-/// So it stands in the store, in JSON, and in the answers of REST, as the first release wrote it. Fields
-/// may be added, with a default for registrations of earlier releases; later ones are passed over.
+/// The store and REST use the same JSON, which is compatible with release 0.1.0. A new field needs
+/// a default, and unknown fields are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Registration {
@@ -28,24 +28,23 @@ pub struct Registration {
     pub node: String,
     /// The job's version that it runs.
     pub version: String,
-    /// Where its ports are.
+    /// The IP address that the instance listens on.
     pub address: IpAddr,
     /// Its ports by name.
     pub ports: BTreeMap<String, RegisteredPort>,
     /// Whether to send it requests.
     pub health: InstanceHealth,
-    /// When it was registered, in milliseconds since the Unix epoch.
+    /// The time of registration, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
 
 impl Registration {
-    /// What the registration is known by.
     #[must_use]
     pub fn key(&self) -> RegistrationKey {
         RegistrationKey::new(&self.app, &self.service, &self.instance)
     }
 
-    /// The address and number of a port; `None` when the instance has no port of that name.
+    /// Returns the socket address of the named port, if the instance has it.
     #[must_use]
     pub fn socket_addr(&self, port: &str) -> Option<SocketAddr> {
         self.ports.get(port).map(|port| SocketAddr::new(self.address, port.number))
@@ -56,14 +55,14 @@ impl Registration {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RegisteredPort {
-    /// The number.
+    /// The port number.
     pub number: u16,
-    /// What is spoken there.
+    /// The protocol that the port serves.
     #[serde(with = "ProtocolRepr")]
     pub protocol: Protocol,
 }
 
-/// How a protocol is written down. A new one does not compile until it has its word.
+/// The serialized name of a protocol. A new protocol does not compile until it is listed here.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(
     feature = "schema",
@@ -82,11 +81,11 @@ enum ProtocolRepr {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "RegisteredHealth"))]
 #[serde(rename_all = "kebab-case")]
 pub enum InstanceHealth {
-    /// It is about to end: no new requests, those under way may finish.
+    /// The instance is about to stop. It gets no new requests, and may finish those in flight.
     Draining,
-    /// Its readiness probe fails.
+    /// The instance's readiness probe fails.
     Failing,
-    /// It takes requests.
+    /// The instance accepts requests.
     Passing,
 }
 
@@ -107,23 +106,20 @@ impl VersionedRecord for Registration {
     }
 }
 
-/// Which registrations to see; what is `None` does not narrow.
+/// Selects registrations. A field that is `None` matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegistryFilter {
-    /// Only those of this app.
     pub app: Option<String>,
-    /// Only those of services of this name, in any app unless `app` is given too.
+    /// Matches services of this name in any app, unless `app` is also set.
     pub service: Option<String>,
 }
 
 impl RegistryFilter {
-    /// Everything.
     #[must_use]
     pub fn all() -> Self {
         Self::default()
     }
 
-    /// The instances of all services of an app.
     pub fn app(app: impl Into<String>) -> Self {
         Self { app: Some(app.into()), service: None }
     }
@@ -132,14 +128,13 @@ impl RegistryFilter {
         Self { app: Some(app.into()), service: Some(service.into()) }
     }
 
-    /// Whether the registration is one to see.
     #[must_use]
     pub fn matches(&self, key: &RegistrationKey) -> bool {
         self.app.as_ref().is_none_or(|app| *app == key.app)
             && self.service.as_ref().is_none_or(|service| *service == key.service)
     }
 
-    /// The smallest range of keys that holds all that match.
+    /// Returns the smallest key range that contains all matches.
     pub(crate) fn range(&self) -> KeyRange {
         KeyRange::prefix(match (&self.app, &self.service) {
             (Some(app), Some(service)) => format!("{REGISTRY}{app}/{service}/"),

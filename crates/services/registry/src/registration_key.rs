@@ -4,9 +4,7 @@ use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RegistrationKey {
-    /// The app.
     pub app: String,
-    /// The service.
     pub service: String,
     /// The instance's id.
     pub instance: String,

@@ -1,4 +1,4 @@
-//! Registrations in the store: written by agents, read by everyone.
+//! Reads, writes and watches registrations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +21,11 @@ pub struct Registry {
 /// The registrations that match a filter, as of a revision.
 #[derive(Clone, Debug)]
 pub struct RegistryListing {
-    /// The store's revision when it was read; hand it to [`Registry::changed_since`] next time.
+    /// The revision of the read. Pass it to the next [`Registry::changed_since`].
     pub revision: Revision,
-    /// By app, service and instance.
+    /// Sorted by app, service and instance.
     pub registrations: Vec<Registration>,
-    /// Values that could not be read and are missing above.
+    /// Corrupt values, which `registrations` omits.
     pub corrupt: Vec<CorruptValueError>,
 }
 
@@ -35,11 +35,10 @@ impl Registry {
         Self { store }
     }
 
-    /// Writes a registration, attached to its node's lease: it vanishes when the lease ends.
-    /// One already there is replaced.
+    /// Creates or replaces a registration, which expires with `lease`.
     ///
     /// # Errors
-    /// When a name is bad, the lease is gone, or the store fails.
+    /// Fails if a name is invalid, the lease has expired, or the store fails.
     pub async fn register(
         &self,
         lease: LeaseId,
@@ -51,14 +50,14 @@ impl Registry {
         Ok(commit_revision(&response).expect("a put changes its keyspace"))
     }
 
-    /// Changes the health of a registration and nothing else; it stays on its lease.
+    /// Changes the health of a registration and keeps its lease. Never recreates a deleted
+    /// registration.
     ///
-    /// Returns the revision from which on readers see it, which is an older one when the health
-    /// was that already. Never brings a vanished registration back.
+    /// Returns the revision from which readers see that health, which is an older one if nothing
+    /// changed.
     ///
     /// # Errors
-    /// [`Error::NotRegistered`] when there is none, [`Error::Corrupt`] when it cannot be read;
-    /// also when a name is bad or the store fails.
+    /// Fails if the registration is missing or corrupt, a name is invalid, or the store fails.
     pub async fn set_health(
         &self,
         app: &str,
@@ -80,14 +79,14 @@ impl Registry {
             if let Some(revision) = commit_revision(&response) {
                 return Ok(revision);
             }
-            // Another writer was faster: look again at what it wrote.
+            // A concurrent write came first, so read again.
         }
     }
 
-    /// Removes a registration; `None` when there was none.
+    /// Removes a registration. Returns `None` if there was none.
     ///
     /// # Errors
-    /// When a name is bad or the store fails.
+    /// Fails if a name is invalid or the store fails.
     pub async fn deregister(
         &self,
         app: &str,
@@ -100,10 +99,10 @@ impl Registry {
         Ok(commit_revision(&response))
     }
 
-    /// The registrations that match now.
+    /// Lists the matching registrations.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub fn list<'a>(
         &'a self,
         filter: &'a RegistryFilter,
@@ -120,17 +119,17 @@ impl Registry {
         })
     }
 
-    /// The registrations that match, once anything about them changed after `revision`, or else
-    /// when `wait` is over. This is a blocking query: start with [`Revision::ZERO`], which answers
-    /// at once, and pass on the revision of each answer.
+    /// Lists the matching registrations once one has changed after `revision`, or `wait` has
+    /// elapsed. This is a blocking query: start with [`Revision::ZERO`], which returns immediately,
+    /// then pass the revision of each result.
     ///
-    /// A revision from the future, as after a restore, answers at once, and so does one whose
-    /// history was compacted: whether something changed since can't be known then.
+    /// Also returns immediately for a compacted revision or a future one, as after a restore,
+    /// because changes since then cannot be determined.
     ///
-    /// Cancel safety: it only reads.
+    /// Cancel safety: this method only reads.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub fn changed_since<'a>(
         &'a self,
         filter: &'a RegistryFilter,
@@ -143,7 +142,7 @@ impl Registry {
                 return Ok(listing);
             }
             match tokio::time::timeout(wait, self.wait_for_change(filter, revision)).await {
-                // What was listed before the wait still stands.
+                // Nothing has changed, so the first listing is still current.
                 Err(_elapsed) => Ok(listing),
                 Ok(changed) => {
                     changed?;
@@ -153,10 +152,10 @@ impl Registry {
         })
     }
 
-    /// A copy of the matching registrations that stays current.
+    /// Watches the matching registrations.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub fn watch<'a>(
         &'a self,
         filter: &'a RegistryFilter,
@@ -168,7 +167,7 @@ impl Registry {
         })
     }
 
-    /// Returns once the history after `revision` holds an event of the filter, or is gone.
+    /// Waits until a matching key has changed after `revision`, or that history is compacted.
     async fn wait_for_change(
         &self,
         filter: &RegistryFilter,
@@ -184,7 +183,7 @@ impl Registry {
     }
 }
 
-/// Whether a key belongs to a filter. One that cannot be taken apart does: it is to be reported.
+/// Whether a key matches the filter. A malformed key always matches, so that it gets reported.
 fn key_matches(filter: &RegistryFilter, kv: &KeyValue) -> bool {
     let key = Registration::parse_key(&kv.key.to_text_lossy());
     key.is_none_or(|key| filter.matches(&key))
@@ -201,19 +200,19 @@ fn rewrite(kv: &KeyValue, registration: &Registration) -> Txn {
     Txn::new(vec![Op::Put(Put { lease: LeaseChange::Keep, ..put })]).when(unchanged)
 }
 
-/// The revision at which a transaction changed our keyspace, if it did.
+/// Returns the revision at which a transaction changed the registry's keyspace, if it did.
 pub(crate) fn commit_revision(response: &TxnResponse) -> Option<Revision> {
     response.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD).map(|(_, revision)| *revision)
 }
 
-/// Reads versions of keys, putting aside and reporting those that are not usable.
+/// Decodes values. Corrupt ones are logged and added to `corrupt`.
 pub(crate) fn decode_all<'a, R: VersionedRecord>(
     kvs: impl IntoIterator<Item = &'a Arc<KeyValue>>,
     corrupt: &mut Vec<CorruptValueError>,
 ) -> impl Iterator<Item = (R::Key, R)> {
     kvs.into_iter().filter_map(|kv| {
-        let read =
-            R::result(kv).inspect_err(|corrupt| tracing::warn!(%corrupt, "skipping a value"));
+        let read = R::result(kv)
+            .inspect_err(|corrupt| tracing::warn!(%corrupt, "skipping a corrupt value"));
         read.map_err(|error| corrupt.push(error)).ok()
     })
 }

@@ -48,7 +48,7 @@ async fn addresses_are_listed_and_watched_by_app() {
     addresses.put(&mine, address("[::1]:4")).await.unwrap();
     let changes = watcher.next().await.changes;
     let [RecordChange::Put(key, addr)] = &changes[..] else {
-        panic!("one change, not {changes:?}")
+        panic!("expected one change, got {changes:?}")
     };
     assert_eq!((key, addr.to_string().as_str()), (&mine, "[::1]:4"));
 }

@@ -1,4 +1,4 @@
-//! Reading registrations, once or when they change.
+//! Listings and blocking queries.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::{RegistryFixture, ids};
 
-/// How long a query may wait: less than the lease that the registrations are under lives.
+/// Shorter than the TTL of the registrations' lease.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn shop() -> RegistryFixture {
@@ -73,7 +73,7 @@ async fn skips_and_reports_corrupt_values() {
     assert!(ids(&listing.registrations).contains(&"broken") && listing.revision == rewritten);
 }
 
-/// Runs `write` while a blocking query of the service waits, and returns its answer.
+/// Runs `write` while a blocking query of the service waits, and returns the query's result.
 async fn query_during<F: Future>(fixture: &RegistryFixture, write: F) -> RegistryListing {
     let filter = RegistryFilter::service("shop", "stock");
     let now = fixture.registry.list(&filter).await.unwrap();
@@ -110,7 +110,7 @@ async fn blocking_query_ignores_other_services() {
     let started = Instant::now();
     let listing =
         query_during(&fixture, fixture.register("shop", "stock-next", "stock-next-1-1")).await;
-    assert!(started.elapsed() >= QUERY_TIMEOUT, "it answered after {:?}", started.elapsed());
+    assert!(started.elapsed() >= QUERY_TIMEOUT, "the query returned after {:?}", started.elapsed());
     assert_eq!(ids(&listing.registrations), ["stock-0-1", "stock-1-1"]);
 }
 
@@ -139,7 +139,7 @@ async fn zero_future_and_compacted_revisions_do_not_block() {
     for revision in [Revision::ZERO, Revision::new(newest.get() + 100), Revision::new(2)] {
         let listing =
             fixture.registry.changed_since(&filter, revision, QUERY_TIMEOUT).await.unwrap();
-        assert_eq!(listing.revision, newest, "asked with {revision}");
+        assert_eq!(listing.revision, newest, "queried with revision {revision}");
         assert_eq!(ids(&listing.registrations), ["stock-0-1", "stock-1-1"]);
     }
     assert_eq!(started.elapsed(), Duration::ZERO);

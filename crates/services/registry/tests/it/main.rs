@@ -30,7 +30,7 @@ impl RegistryFixture {
         Self { registry: Registry::new(Arc::new(store.clone())), store, lease }
     }
 
-    /// Registers an instance under the world's lease.
+    /// Registers an instance under the fixture's lease.
     async fn register(&self, app: &str, service: &str, instance: &str) -> Revision {
         self.registry.register(self.lease, &registration(app, service, instance)).await.unwrap()
     }

@@ -1,4 +1,4 @@
-//! The lease of a node, on a clock that runs only while everyone waits.
+//! The lease of a node, on a paused clock.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the first release registered, read by this build: `testdata/released`.
+//! Compatibility with the registrations and addresses in `testdata/released`.
 
 use std::fs;
 use std::path::Path;

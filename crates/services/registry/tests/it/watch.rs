@@ -1,4 +1,4 @@
-//! Copies that stay current.
+//! Watches over registrations.
 
 use proptest::prelude::*;
 use synod_registry::{
@@ -8,7 +8,7 @@ use synod_store::{Revision, SYNOD, Store};
 
 use crate::{RegistryFixture, ids, registration};
 
-/// Changes in brief: `+instance` and `-instance`.
+/// Formats changes as `+instance` and `-instance`.
 fn summarize(changes: &RecordChanges<Registration>) -> Vec<String> {
     let describe = |change: &RecordChange<Registration>| match change {
         RecordChange::Put(key, entry) => {
@@ -54,7 +54,8 @@ async fn reports_difference_after_compaction() {
     fixture.register("shop", "stock", "b").await;
     let mut watcher = fixture.registry.watch(&RegistryFilter::all()).await.unwrap();
 
-    // Nothing here yields to the store's feeder, so all of it is compacted away unseen.
+    // Nothing here yields to the store's watch task, so these changes are compacted before they are
+    // delivered.
     fixture.registry.deregister("shop", "stock", "a").await.unwrap();
     fixture.register("shop", "stock", "c").await;
     let newest = fixture.register("shop", "stock", "c").await;
@@ -66,7 +67,7 @@ async fn reports_difference_after_compaction() {
     assert_eq!(ids(watcher.entries().values()), ["b", "c"]);
 
     fixture.registry.deregister("shop", "stock", "b").await.unwrap();
-    assert_eq!(summarize(&watcher.next().await), ["-b"], "and it watches again");
+    assert_eq!(summarize(&watcher.next().await), ["-b"], "the watch has resumed");
 }
 
 #[tokio::test]
@@ -96,7 +97,7 @@ async fn corrupt_value_is_removed_and_reported() {
     assert_eq!(watcher.corrupt().count(), 0);
 }
 
-/// Something that happens to the store.
+/// An operation of the property test.
 #[derive(Clone, Copy, Debug)]
 enum WatchOp {
     CatchUp,
@@ -121,7 +122,7 @@ fn step() -> impl Strategy<Value = WatchOp> {
     ]
 }
 
-/// Brings a follower up to the store and compares it with a fresh list.
+/// Advances a watcher to revision `to`, and compares it with a fresh listing.
 async fn catch_up(
     fixture: &RegistryFixture,
     filter: &RegistryFilter,
@@ -136,11 +137,11 @@ async fn catch_up(
             match change {
                 RecordChange::Put(key, entry) => drop(replayed.insert(key, entry)),
                 RecordChange::Remove(key) => {
-                    assert!(replayed.remove(&key).is_some(), "{key} was there")
+                    assert!(replayed.remove(&key).is_some(), "{key} was removed but never added")
                 }
             }
         }
-        assert_eq!(replayed, *watcher.entries(), "the changes make the copy");
+        assert_eq!(replayed, *watcher.entries(), "replaying the changes yields the entries");
     }
     let listing = fixture.registry.list(filter).await.unwrap();
     assert!(watcher.entries().values().eq(&listing.registrations));
@@ -159,7 +160,7 @@ async fn run_steps(steps: Vec<WatchOp>) {
                 None
             }
             WatchOp::Compact => {
-                // Refused when that much is compacted already, which changes nothing.
+                // Fails harmlessly if the revision is already compacted.
                 let _ = fixture.store.compact(SYNOD, newest).await;
                 None
             }
@@ -171,7 +172,7 @@ async fn run_steps(steps: Vec<WatchOp>) {
                 fixture.store.expire(fixture.lease);
                 let ttl = std::time::Duration::from_secs(10);
                 fixture.lease = fixture.store.lease_grant(None, ttl).await.unwrap().id;
-                // Only what hangs on the lease changes, if anything, so ask what is newest.
+                // The lease may have had no keys, so query the current revision.
                 let listing = fixture.registry.list(&filter).await.unwrap();
                 Some(listing.revision)
             }
