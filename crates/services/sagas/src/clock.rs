@@ -21,7 +21,8 @@ pub(crate) struct Timebase {
 }
 
 impl Timebase {
-    /// Returns how far the wall clock was set since `earlier`, or `None` if that is of another boot.
+    /// Returns how far the wall clock jumped since `earlier`, or `None` if that is from another
+    /// boot.
     pub(crate) fn jump_ms(self, earlier: Self) -> Option<i64> {
         let jump_ms = self.booted_ms.saturating_sub(earlier.booted_ms);
         let jump_ms = if jump_ms.unsigned_abs() < TOLERANCE_MS { 0 } else { jump_ms };

@@ -1,4 +1,4 @@
-//! What a saga does, as it was when the saga began.
+//! Saga definitions. A running saga keeps the definition that it started with.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +9,13 @@ use synod_jobs::format::HasRepr;
 use synod_saga::{PlanStep, SagaPlan, StepKind};
 use synod_spec::{SagaAction, SagaSpec, SagaStep};
 
-/// What a saga does.
 #[derive(Debug)]
 pub(crate) struct SagaDefinition {
     pub(crate) spec: SagaSpec,
     pub(crate) plan: Arc<SagaPlan>,
-    /// The sagas that it begins, and those that they do. One that is missing is taken from the manifest.
+    /// The transitively nested sagas. A missing one is taken from the manifest.
     pub(crate) nested: BTreeMap<String, SagaSpec>,
-    /// As it is stored.
+    /// The stored encoding.
     pub(crate) json: Box<RawValue>,
 }
 
@@ -30,14 +29,14 @@ pub(crate) struct StoredDefinition {
 }
 
 impl SagaDefinition {
-    /// One that keeps those of `others` that it begins.
+    /// Creates a definition, and copies its nested sagas from `others`.
     pub(crate) fn new(spec: SagaSpec, others: &BTreeMap<String, SagaSpec>) -> Self {
         let nested = collect_nested(&spec, others);
         let stored = StoredDefinition {
             saga: spec.to_repr(),
             nested: nested.values().map(SagaSpec::to_repr).collect(),
         };
-        let json = to_raw_value(&stored).expect("text and numbers have a JSON form");
+        let json = to_raw_value(&stored).expect("the value serializes to JSON");
         Self { plan: Arc::new(build_plan(&spec)), spec, nested, json }
     }
 
@@ -49,13 +48,13 @@ impl SagaDefinition {
         Ok(Self { plan: Arc::new(build_plan(&spec)), spec, nested, json })
     }
 
-    /// Whether both have the same steps, whatever the sagas do that those begin.
+    /// Compares two definitions, ignoring the definitions of their nested sagas.
     pub(crate) fn has_same_spec(&self, other: &Self) -> bool {
         let encode = |definition: &Self| serde_json::to_string(&definition.spec.to_repr()).ok();
         encode(self) == encode(other)
     }
 
-    /// The types of events that its steps wait for.
+    /// Returns the index and event type of each step that waits for an event.
     pub(crate) fn awaited_events(&self) -> impl Iterator<Item = (usize, &str)> {
         self.spec.steps.iter().enumerate().filter_map(|(index, step)| match &step.action {
             SagaAction::Expect(kind) | SagaAction::WaitFor(kind) => Some((index, kind.as_str())),
@@ -63,18 +62,18 @@ impl SagaDefinition {
         })
     }
 
-    /// Whether it only expects events, which need not name it.
+    /// Whether the saga only has `expect` steps, whose events need not carry its id.
     pub(crate) fn is_expect_only(&self) -> bool {
         matches!(self.spec.steps.first(), Some(SagaStep { action: SagaAction::Expect(_), .. }))
     }
 }
 
-/// Definitions that were read before: most sagas have one in common.
+/// Caches decoded definitions, because most sagas share one.
 #[derive(Debug, Default)]
 pub(crate) struct DefinitionCache(BTreeMap<Box<str>, Arc<SagaDefinition>>);
 
 impl DefinitionCache {
-    /// More than so many are forgotten once no saga has them.
+    /// Unused definitions are evicted once the cache reaches this size.
     const CAPACITY: usize = 64;
 
     pub(crate) fn get_or_decode(

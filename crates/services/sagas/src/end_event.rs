@@ -1,4 +1,4 @@
-//! Sagas that have ended: events, each in a stream of its own that nothing else is in.
+//! End events. A saga that has ended is stored as an event in its own stream.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,56 +20,58 @@ use crate::record::{SagaRecord, StepDetails};
 use crate::repr::StageRepr;
 use crate::view::SagaView;
 
-/// The beginning of the types of what sagas publish of themselves.
+/// The type prefix of saga lifecycle events.
 pub(crate) const EVENT_TYPE_PREFIX: &str = "synod.saga.";
 
 pub(crate) fn stream(id: &str) -> String {
     format!("\0sagas/{id}")
 }
 
-/// Needs a saga never to have ended.
+/// Returns an operation that fails if the saga has ever ended.
 pub(crate) fn require_none(keyspace: KeyspaceId, id: &str) -> Op {
     require_count(keyspace, id, Revision::ZERO)
 }
 
-/// Needs a saga to have ended so many times. One that is taken back ends twice.
+/// Returns an operation that fails unless the saga has ended `end_count` times. A saga that is
+/// undone after finishing ends twice.
 pub(crate) fn require_count(keyspace: KeyspaceId, id: &str, end_count: Revision) -> Op {
     let (stream, records) = (stream(id).into(), Vec::new());
     Op::Append(Append { keyspace, stream, expect: AppendCondition::Revision(end_count), records })
 }
 
-/// What the end of a saga is, or that it needs somebody.
+/// Builds the event which reports that a saga has ended or is stuck.
 pub(crate) fn build(view: &SagaView, state: SagaState, at_ms: u64) -> CloudEvent {
     let kind = format!("{EVENT_TYPE_PREFIX}{}", crate::view::state_name(state));
     let (source, id) = (id::source(&view.saga), format!("{}/{kind}/{at_ms}", view.id));
-    // The end of a nested saga must not be taken for the end of the whole.
+    // Only the outermost saga uses the shared subject, so that a nested saga's end is not mistaken
+    // for its end.
     let subject = view.subject.as_deref().filter(|_| id::parent(&view.id).is_none());
     let event = CloudEvent::new(&id, &source, &kind)
         .and_then(|event| event.with("subject", subject.unwrap_or_else(|| id::subject(&view.id))))
         .and_then(|event| event.with("correlationid", view.id.as_str()))
         .and_then(|event| event.with_data("application/json", view.to_json().get().as_bytes()));
-    let event = event.expect("ids and names of sagas are what events may have");
+    let event = event.expect("saga ids and names are valid event attributes");
     // An alert for a stuck saga must not wait for a decision.
     event.mark_restored(view.resumed_ms.is_some() && state != SagaState::Stuck)
 }
 
-/// Appends the end of a saga.
 pub(crate) fn append(keyspace: KeyspaceId, id: &str, event: &CloudEvent) -> Op {
     Op::Append(Append::new(keyspace, stream(id), vec![event.to_record()]))
 }
 
-/// Appends that a saga is stuck. The stream of its subject is the app's, and that of its ends counts them.
+/// Appends a stuck event to a separate stream. The subject's stream belongs to the app, and the
+/// saga's stream must contain only end events, because its revision counts them.
 pub(crate) fn append_stuck(keyspace: KeyspaceId, id: &str, event: &CloudEvent) -> Op {
     Op::Append(Append::new(keyspace, format!("\0stuck/{id}"), vec![event.to_record()]))
 }
 
-/// A saga that has ended, as it was shown then, and how many times it has.
+/// The final view of a saga, and the number of times it has ended.
 pub(crate) struct EndedSaga {
     pub(crate) view: Box<RawValue>,
     pub(crate) end_count: Revision,
 }
 
-/// What a reader needs of what was shown.
+/// The fields of a final view that describe the saga's outcome.
 #[derive(Deserialize)]
 pub(crate) struct EndSummary {
     pub(crate) state: String,
@@ -88,16 +90,16 @@ struct StepResponse {
 }
 
 impl EndSummary {
-    /// What its steps answered: an object by their names.
+    /// Returns the steps' responses as a JSON object keyed by step name.
     pub(crate) fn responses(&self) -> Box<RawValue> {
         let pairs =
             self.steps.iter().filter_map(|step| Some((&step.name, step.response.as_ref()?)));
         let responses: BTreeMap<_, _> = pairs.collect();
-        to_raw_value(&responses).expect("texts are keys")
+        to_raw_value(&responses).expect("a map with string keys serializes to JSON")
     }
 }
 
-/// What it takes to undo a saga that was done.
+/// The fields of a final view that are needed to undo the saga.
 #[derive(Deserialize)]
 struct ArchivedSaga {
     #[serde(rename = "begun_ms")]
@@ -130,7 +132,7 @@ struct ArchivedStep {
 }
 
 impl EndedSaga {
-    /// The saga as it was before it ended.
+    /// Reconstructs the saga's record, so that it can be undone.
     pub(crate) fn to_record(&self, id: &str) -> Result<SagaRecord, CorruptValueError> {
         let corrupt = |error: serde_json::Error| CorruptValueError::new(id, &error);
         let archived: ArchivedSaga = serde_json::from_str(self.view.get()).map_err(corrupt)?;
@@ -149,7 +151,7 @@ impl EndedSaga {
                     response,
                     saga,
                 } = step;
-                // Older ends lack the mark.
+                // Older end events lack `may_be_done`.
                 let may_be_done =
                     may_be_done.unwrap_or(stage == StepStage::Skipped && started_ms.is_some());
                 let restarts = saga.as_deref().map_or(0, id::restarts);
@@ -193,12 +195,11 @@ impl EndedSaga {
     }
 }
 
-/// What a reader needs of what was shown.
 pub(crate) fn parse_summary(view: &RawValue) -> EndSummary {
-    serde_json::from_str(view.get()).expect("what was shown has all that")
+    serde_json::from_str(view.get()).expect("a saga view has all summary fields")
 }
 
-/// The end of a saga; `None` when it has none that is kept.
+/// Reads a saga's latest end. Returns `None` if it has not ended, or retention removed the event.
 pub(crate) async fn read(
     store: &dyn Store,
     keyspace: KeyspaceId,

@@ -1,7 +1,7 @@
-//! Who waits for the end of sagas.
+//! Notifies tasks that wait for a saga to end.
 //!
-//! The conductor of an app sees them all end, and tells those who wait in its process. So nobody else follows a saga
-//! there, and each is woken once.
+//! An app's orchestrator sees all of its sagas end, and notifies the waiters in its process. They
+//! need no watch of their own, and each is woken once.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,21 +9,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use synod_store::KeyspaceId;
 use tokio::sync::oneshot::{Receiver, Sender, channel};
 
-/// Who waits for each saga.
 type WaitersBySaga = HashMap<String, Vec<Sender<()>>>;
 
-/// Those who wait, by the keyspaces whose conductor is here.
+/// The waiters of each keyspace whose orchestrator runs in this process.
 #[derive(Clone, Default)]
 pub(crate) struct EndWaiters(Arc<Mutex<BTreeMap<KeyspaceId, WaitersBySaga>>>);
 
 impl EndWaiters {
-    /// Has those who wait in this keyspace told, as long as what is returned is there.
+    /// Registers a keyspace until the returned notifier is dropped.
     pub(crate) fn notifier(&self, keyspace: KeyspaceId) -> EndNotifier {
         self.lock().insert(keyspace, WaitersBySaga::new());
         EndNotifier { waiters: self.clone(), keyspace }
     }
 
-    /// Tells when a saga ends, or fails when it may have ended unseen. `None` where nobody would tell.
+    /// Returns a receiver that completes when the saga ends, and fails if the end may have been
+    /// missed. Returns `None` if the keyspace has no notifier.
     pub(crate) fn subscribe(&self, keyspace: KeyspaceId, id: &str) -> Option<Receiver<()>> {
         let mut keyspaces = self.lock();
         let (sender, receiver) = channel();
@@ -38,7 +38,7 @@ impl EndWaiters {
     }
 }
 
-/// What tells those who wait in one keyspace.
+/// Notifies the waiters of one keyspace.
 pub(crate) struct EndNotifier {
     waiters: EndWaiters,
     keyspace: KeyspaceId,
@@ -48,12 +48,12 @@ impl EndNotifier {
     pub(crate) fn notify(&self, id: &str) {
         let waiting = self.waiters.lock().get_mut(&self.keyspace).and_then(|all| all.remove(id));
         for sender in waiting.into_iter().flatten() {
-            // Whoever has gone does not mind.
+            // The waiter may have been dropped.
             let _ = sender.send(());
         }
     }
 
-    /// Some may have ended unseen.
+    /// Fails all current waiters, because the watch may have missed an end.
     pub(crate) fn reset(&self) {
         self.waiters.lock().insert(self.keyspace, WaitersBySaga::new());
     }
@@ -75,9 +75,9 @@ mod tests {
     #[test]
     fn waiters_are_notified_or_closed() {
         let waiters = EndWaiters::default();
-        assert!(waiters.subscribe(SYNOD, "a.1").is_none(), "nobody would tell");
+        assert!(waiters.subscribe(SYNOD, "a.1").is_none(), "no notifier is registered");
         let notifier = waiters.notifier(SYNOD);
-        let wait = |id| waiters.subscribe(SYNOD, id).expect("somebody tells");
+        let wait = |id| waiters.subscribe(SYNOD, id).expect("a notifier is registered");
         let (mut first, mut second, mut other) = (wait("a.1"), wait("a.1"), wait("a.2"));
         notifier.notify("a.1");
         assert!(first.try_recv().is_ok() && second.try_recv().is_ok());

@@ -6,48 +6,45 @@ use synod_jobs::AppReadError;
 use synod_store::Error as StoreError;
 use thiserror::Error;
 
-/// Why something could not be done with a saga.
 #[derive(Debug, Error)]
 pub enum SagaError {
-    /// The manifest can't be read.
+    /// The app's manifest could not be read.
     #[error(transparent)]
     App(#[from] AppReadError),
-    /// Others changed it again and again.
-    #[error("saga {id} was changed by others at the same time; try again")]
+    /// Every attempt conflicted with a concurrent write.
+    #[error("saga {id} was modified concurrently; try again")]
     Conflict { id: String },
-    /// It can't be read.
     #[error(transparent)]
     Corrupt(#[from] CorruptValueError),
-    /// It is not kept any more.
-    #[error("saga {id} has ended, and `[events]` of the manifest let its result go")]
+    /// Retention removed the saga's end event.
+    #[error(
+        "saga {id} has ended, and retention (`[events]` in the manifest) has removed its result"
+    )]
     Expired { id: String },
-    /// What the request says is no saga.
+    /// The request's saga definition is invalid.
     #[error("{reason}")]
-    Invalid {
-        /// All that is wrong.
-        reason: String,
-    },
-    /// The decision does not fit.
+    Invalid { reason: String },
+    /// The decision does not apply to the saga's current state.
     #[error("{reason}")]
     NotApplicable { reason: String },
     #[error("there is no saga {id:?}{hint}")]
     NotFound {
         id: String,
-        /// A similar name, if that is known.
+        /// A suggestion to append to the message, or an empty string.
         hint: String,
     },
-    /// The key was used with another input, or other steps.
-    #[error("saga {id} was begun with this key and another input, or other steps")]
+    #[error("saga {id} was already started with this key, but with different input or steps")]
     KeyReused { id: String },
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The input, or an answer, is too long.
-    #[error("the {what} has {len} bytes, and may have {max}: keep it elsewhere, and name it")]
+    #[error(
+        "the {what} has {len} bytes, but the limit is {max}; store the data elsewhere and pass a \
+         reference"
+    )]
     TooLong {
-        /// What is.
+        /// The name of the oversized value, such as `input`.
         what: &'static str,
         len: usize,
-        /// How long it may be.
         max: usize,
     },
 }

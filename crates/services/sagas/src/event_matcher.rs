@@ -1,4 +1,4 @@
-//! Hears the events that sagas of an app wait for, or begin with.
+//! Reads an app's events and matches them to the sagas that wait for them.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +17,9 @@ use crate::id;
 use crate::record::SagaRecord;
 
 const PAGE_BYTES: usize = 256 << 10;
-/// How long the store is asked to wait for news.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Reads what comes after a position, as soon as there is something.
+/// Long-polls for the events after a position. Retries on store errors.
 pub(crate) async fn read_events(
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
@@ -37,26 +36,26 @@ pub(crate) async fn read_events(
                 after = Position::new(oldest.get() - 1);
             }
             Err(error) => {
-                tracing::warn!(%error, "the events that sagas wait for can't be read yet");
+                tracing::warn!(%error, "failed to read events for waiting sagas; retrying");
                 backoff.wait().await;
             }
         }
     }
 }
 
-/// Which sagas expect events that need not name them.
+/// Finds the running sagas that an event may belong to.
 #[derive(Debug, Default)]
 pub(crate) struct EventMatcher {
     /// Every type that a saga has waited for. Events of other types are not decoded.
     kinds: BTreeSet<Vec<u8>>,
-    /// The names of sagas, by the types that they expect.
+    /// The names of expect-only sagas, by event type.
     names: BTreeMap<String, BTreeSet<String>>,
-    /// Those that are called after a correlation: the id that their subject would make, and the one that they have.
+    /// Pairs of the id derived from a saga's subject and its real id, for sagas whose id comes from
+    /// a correlation id.
     aliases: BTreeSet<(String, Arc<str>)>,
 }
 
 impl EventMatcher {
-    /// A saga runs.
     pub(crate) fn add(&mut self, id: &Arc<str>, record: &SagaRecord) {
         let definition = &record.definition;
         self.kinds.extend(definition.awaited_events().map(|(_, kind)| kind.as_bytes().to_vec()));
@@ -66,14 +65,13 @@ impl EventMatcher {
         self.aliases.extend(alias(id, record));
     }
 
-    /// It runs no more.
     pub(crate) fn remove(&mut self, id: &Arc<str>, record: &SagaRecord) {
         if let Some(alias) = alias(id, record) {
             self.aliases.remove(&alias);
         }
     }
 
-    /// An id, and those of the sagas that it is an alias of.
+    /// Returns `id` and the ids for which it is an alias.
     fn with_aliased(&self, id: String) -> Vec<String> {
         let from = self.aliases.range((id.clone(), Arc::<str>::from(""))..);
         let aliased = from.take_while(|(alias, _)| *alias == id);
@@ -82,15 +80,15 @@ impl EventMatcher {
         ids
     }
 
-    /// The sagas that an event may be for: the one that its attribute `correlationid` names, and those that expect such an
-    /// event of the same correlation or subject.
+    /// Returns the sagas that an event may belong to: the one named by its `correlationid`, and the
+    /// expect-only sagas with the same correlation id or subject.
     pub(crate) fn candidates(&self, record: &StoredRecord) -> Vec<(String, CloudEvent)> {
         const ATTRIBUTE: &[u8] = b"correlationid";
         if !self.kinds.contains(&*record.record.kind) {
             return Vec::new();
         }
         let names = self.names.get(&*record.record.kind.to_text_lossy());
-        // Most are for none, and need not be read.
+        // Most events belong to no saga, so avoid decoding them.
         if names.is_none()
             && !record.record.body.windows(ATTRIBUTE.len()).any(|part| part == ATTRIBUTE)
         {
@@ -112,7 +110,7 @@ fn alias(id: &Arc<str>, record: &SagaRecord) -> Option<(String, Arc<str>)> {
     Some((id::from_key(&record.definition.spec.name, subject), Arc::clone(id)))
 }
 
-/// What an event has in common with those that belong to it.
+/// Returns the key that related events share: the `correlationid`, or else the subject.
 pub(crate) fn correlation_key(event: &CloudEvent) -> Option<String> {
     let correlation_id = event.attribute("correlationid").map(Cow::into_owned);
     correlation_id.or_else(|| event.subject().map(str::to_owned))

@@ -1,11 +1,11 @@
-//! What a saga is called.
+//! Builds and parses saga ids.
 
 use synod_store::{Digest, Position};
 
-/// A key with more characters is told by its digest.
+/// Longer keys are replaced by their digest.
 const KEY_LEN_MAX: usize = 100;
 
-/// The id of a saga that began with this key: the same request has the same id. It can stand in a path as it is.
+/// Derives an id from an idempotency key. The id needs no escaping in a URL path.
 pub(crate) fn from_key(saga: &str, key: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte);
     if (1..=KEY_LEN_MAX).contains(&key.len()) && key.bytes().all(is_plain) {
@@ -16,13 +16,13 @@ pub(crate) fn from_key(saga: &str, key: &str) -> String {
     format!("{saga}.~{digest}")
 }
 
-/// An id of which there is no other one. Later ones come later.
+/// Generates a unique id. Ids sort by creation time.
 pub(crate) fn generate(saga: &str, now_ms: u64) -> String {
     let random = synod_sys::random::hex(5).unwrap_or_default();
     format!("{saga}.{now_ms:011x}{random}")
 }
 
-/// The id of the saga that a step begins, after it has begun so many that were undone.
+/// Returns the id of a step's nested saga, after `restarts` earlier ones were undone.
 pub(crate) fn from_step(parent: &str, step: &str, restarts: u32) -> String {
     match restarts {
         0 => format!("{parent},{step}"),
@@ -30,23 +30,23 @@ pub(crate) fn from_step(parent: &str, step: &str, restarts: u32) -> String {
     }
 }
 
-/// How many were begun by the same step before this one.
+/// Returns the number of nested sagas that the same step started before this one.
 pub(crate) fn restarts(id: &str) -> u32 {
     let number = id.rsplit_once('~').and_then(|(_, number)| number.parse::<u32>().ok());
     number.map_or(0, |number| number.saturating_sub(1))
 }
 
-/// The beginning of the ids of all sagas that this one began, and of those that they did.
+/// Returns the id prefix of all sagas nested in `parent`, at any depth.
 pub(crate) fn nested_prefix(parent: &str) -> String {
     format!("{parent},")
 }
 
-/// The saga that began this one, if one did.
+/// Returns the parent's id, if the saga is nested.
 pub(crate) fn parent(id: &str) -> Option<&str> {
     id.rsplit_once(',').map(|(parent, _)| parent)
 }
 
-/// The id of the saga that an event begins. Events of one subject begin one each.
+/// Returns the id of the saga that an event starts. Events with the same subject get different ids.
 pub(crate) fn from_event(saga: &str, subject: Option<&str>, position: Position) -> String {
     let key = subject.map_or_else(|| format!("{saga}."), |subject| from_key(saga, subject));
     format!("{key}~{position}")
@@ -57,12 +57,12 @@ pub(crate) fn is_from_event(id: &str, position: Position) -> bool {
     parent(id).is_none() && id.ends_with(&format!("~{position}"))
 }
 
-/// The source of all events that a saga publishes.
+/// Returns the `source` attribute of the events that a saga publishes.
 pub(crate) fn source(saga: &str) -> String {
     format!("/sagas/{saga}")
 }
 
-/// What a saga is about, as far as its id tells: what it was begun with, without its name.
+/// Extracts the key or event subject from an id.
 pub(crate) fn subject(id: &str) -> &str {
     let key = id.split_once('.').map_or(id, |(_, key)| key);
     match key.rsplit_once('~') {

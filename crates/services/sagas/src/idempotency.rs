@@ -1,8 +1,8 @@
-//! What services make of a saga that goes wrong: a step is asked for twice, too late, and undone although it was never
-//! done.
+//! Checks that a saga's services handle duplicate requests, late requests, and undos of steps that
+//! never ran.
 //!
-//! All that happens to sagas after a lost answer. A service that does harm then does it seldom, and so nobody finds it by
-//! running sagas. Answers tell of it: where two of them name two things, there are two.
+//! These cases follow a lost response, so they are too rare to show up in normal runs. The check
+//! compares responses: two different ids mean that a step took effect twice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,18 +22,17 @@ use crate::id;
 use crate::record::SagaRecord;
 use crate::step_call::{self, StepResult};
 
-/// Who is busy or away is asked so often.
+/// The number of attempts while a service is busy or unavailable.
 const MAX_ATTEMPTS: u32 = 60;
-/// How long a service is left alone that is at work, or away.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// How the bodies of two answers name two things, if they do.
+/// Compares two response bodies, and returns an id that differs between them.
 pub type CompareIds = fn(&[u8], &[u8]) -> Option<IdMismatch>;
 
-/// Two things that two answers name in the same place.
+/// Two different ids in the same field of two responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdMismatch {
-    /// Where, such as `charge.id`.
+    /// The field's path, such as `charge.id`.
     pub field: String,
     pub first: String,
     pub second: String,
@@ -41,15 +40,16 @@ pub struct IdMismatch {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct IdempotencyReport {
-    /// Steps that did harm, and how.
+    /// The step name and description of each violation.
     pub violations: Vec<(String, String)>,
-    /// Steps whose answers name nothing, so that nobody sees whether they were done twice.
+    /// Steps whose responses contain no id, so that a duplicate effect cannot be detected.
     pub steps_without_id: Vec<String>,
-    /// The first step that could not be done even once, and why. Those after it were not tried.
+    /// The name and error of the step whose first request failed. Later steps were not checked.
     pub failed: Option<(String, String)>,
 }
 
-/// Tries the steps of a saga that call services. They take `input`, and really do what they do.
+/// Checks the steps of a saga that call services. The services really execute the requests, with
+/// `input`.
 pub async fn check_idempotency(
     app: &str,
     saga: SagaSpec,
@@ -75,12 +75,12 @@ struct IdempotencyCheck {
     compare_ids: CompareIds,
     id: String,
     record: SagaRecord,
-    /// How often anybody was asked.
+    /// Serves as the fencing token.
     request_count: u64,
     report: IdempotencyReport,
 }
 
-/// An answer, and what a saga makes of it.
+/// A raw response and its interpretation.
 struct ObservedResponse {
     result: StepResult,
     location: Option<String>,
@@ -98,7 +98,8 @@ impl ObservedResponse {
 }
 
 impl IdempotencyCheck {
-    /// No saga undoes a step past its pivot. So one stops there and is undone, and another one goes on to the end.
+    /// Runs one saga up to the pivot and undoes it, then runs another to the end, because nothing
+    /// is undone after a pivot.
     async fn run(&mut self) {
         let definition = Arc::clone(&self.record.definition);
         let steps = &definition.spec.steps;
@@ -151,7 +152,7 @@ impl IdempotencyCheck {
         }
     }
 
-    /// A step whose answer was lost is asked for again.
+    /// Repeats a request, as if its response had been lost.
     async fn check_duplicate(
         &mut self,
         index: usize,
@@ -165,10 +166,7 @@ impl IdempotencyCheck {
         let repeated = self.send(&self.id.clone(), index, StepDirection::Do, to).await;
         if !repeated.is_done() {
             let reason = repeated.reason();
-            self.record_violation(
-                step,
-                format!("was done, and fails when it is asked for again: {reason}"),
-            );
+            self.record_violation(step, format!("succeeded, but fails when repeated: {reason}"));
         } else if let Some(IdMismatch { field, first, second }) =
             self.find_mismatch(first, &repeated)
         {
@@ -179,7 +177,7 @@ impl IdempotencyCheck {
         }
     }
 
-    /// Another saga undoes a step before the service has heard of it.
+    /// Sends an undo before its step, under another saga id.
     async fn check_early_undo(
         &mut self,
         index: usize,
@@ -199,8 +197,8 @@ impl IdempotencyCheck {
         let late = self.send(&id, index, StepDirection::Do, to).await;
         if let Some(IdMismatch { field, second, .. }) = self.find_late_mismatch(first, &late) {
             let message = format!(
-                "is done although it was undone before it came: `{field}` is {second}; if it was not done, \
-                 answer 409, or say so in another field"
+                "ran although its undo arrived first: `{field}` is {second}; if the step had no \
+                 effect, return 409 or indicate that in another field"
             );
             self.record_violation(step, message);
         }
@@ -223,13 +221,12 @@ impl IdempotencyCheck {
         }
         let late = self.send(&id, index, StepDirection::Do, to).await;
         if let Some(IdMismatch { field, first, second }) = self.find_late_mismatch(first, &late) {
-            let message =
-                format!("is done again after its undo: `{field}` was {first}, then {second}");
+            let message = format!("ran again after its undo: `{field}` was {first}, then {second}");
             self.record_violation(step, message);
         }
     }
 
-    /// Whether an answer with other digits would be taken for another thing.
+    /// Whether the response has an id: a `Location`, or digits whose change counts as a mismatch.
     fn has_id(&self, response: &ObservedResponse) -> bool {
         let other =
             |byte: &u8| if byte.is_ascii_digit() { b'1' + (byte - b'0') % 9 } else { *byte };
@@ -237,7 +234,7 @@ impl IdempotencyCheck {
         response.location.is_some() || (self.compare_ids)(&response.body, &other).is_some()
     }
 
-    /// How two answers, both of which say that it was done, name two things.
+    /// Returns an id that differs between two successful responses.
     fn find_mismatch(
         &self,
         first: &ObservedResponse,
@@ -253,7 +250,8 @@ impl IdempotencyCheck {
         (self.compare_ids)(&first.body, &second.body).or_else(location)
     }
 
-    /// The same for a step that comes after its undo. Who then names what was not done says something else about it.
+    /// Like `find_mismatch`, for a request that arrived after its undo. A response that differs in
+    /// more than the id signals that the step had no effect.
     fn find_late_mismatch(
         &self,
         first: &ObservedResponse,

@@ -1,20 +1,21 @@
-//! Sagas of apps: steps that several services do, and undo when a later one can't be done.
+//! Runs the sagas of apps: steps across several services, which are undone if a later step fails.
 //!
-//! What comes next is decided by `core/saga`. The conductor drives all sagas of an app that run: it stores what has
-//! changed, asks services, and publishes events, in one write a step. [`Sagas`] is for whoever begins one, asks how it
-//! stands, or decides about it. They meet in the app's keyspace alone:
+//! `core/saga` makes the decisions. One orchestrator per app stores each saga's changes, calls
+//! services and publishes events, with one write per step. Clients use [`Sagas`] to start and
+//! inspect sagas and to apply decisions. They communicate with the orchestrator through the app's
+//! keyspace:
 //!
 //! | key | value | written by |
 //! |---|---|---|
-//! | `sagas/<id>` | a saga that runs: its definition, its input, its journal, and what services answered | who begins it; the conductor; who decides about it |
-//! | `stuck/<id>` | nothing: the saga needs a person, or a service that works again | the conductor |
-//! | `sagas-heard` | up to where events have begun the sagas that they begin | the herald; `up` |
-//! | `nested-ends/<id>` | a copy of a nested saga's end, while the outermost saga runs | the conductor |
+//! | `sagas/<id>` | a running saga's definition, input, journal and responses | clients; the trigger consumer; the orchestrator |
+//! | `stuck/<id>` | empty; marks the saga as stuck | the orchestrator |
+//! | `sagas-heard` | the position up to which events have started their sagas | the trigger consumer; `up` |
+//! | `nested-ends/<id>` | a copy of a nested saga's end event, while the outermost saga runs | the orchestrator |
 //! | `sagas-restored` | the position of the last event in the backup that was restored | the restore |
-//! | `retention-holds/waits` | the position after which waiting sagas still need events | the conductor |
+//! | `retention-holds/waits` | the position after which waiting sagas still need events | the orchestrator |
 //!
-//! A saga that has ended is an event, `synod.saga.done` or `synod.saga.undone`, in a stream of its own. So it takes no
-//! memory, and others can listen to it.
+//! A saga that has ended is stored only as an *end event*, such as `synod.saga.done`, in its own
+//! stream. It then uses no memory, and services can subscribe to the event.
 
 mod clock;
 mod definition;

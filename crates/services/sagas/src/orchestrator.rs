@@ -1,8 +1,8 @@
 //! Drives the sagas of one app.
 //!
-//! One task has all of them. Each has one write on its way at a time, which compares the version that it follows: who
-//! decides about a saga writes there too, and so would another conductor. Whoever is to be asked is asked when the write
-//! is done.
+//! One task owns all of the app's sagas. Each saga has at most one write in flight. The write is
+//! conditional on the saga's revision, because operators and other orchestrators write the same
+//! key. Requests are sent only after the write has committed.
 
 mod active_saga;
 mod call_queue;
@@ -47,23 +47,23 @@ use call_queue::CallQueue;
 use cursors::EventCursors;
 use retention_hold::{HoldState, RetentionHold};
 
-/// When so many sagas wait for a service that is away, this long passes from one look to the next.
+/// The average interval between polls of an unavailable service, across all sagas that wait for it.
 const POLL_SPACING_MS: u64 = 4;
-/// How long the end waits for services that are at work.
+/// The time limit for requests and writes in flight at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a store is left alone that failed.
 const WRITE_RETRY_DELAY_MS: u64 = 500;
-/// How often that is told.
+/// The minimum interval between warnings about failed writes.
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
+/// The result of one of the orchestrator's pending futures.
 enum WorkResult {
-    /// A service answered, or is away.
+    /// A service responded, or is unavailable.
     Response {
         id: Arc<str>,
         service: String,
         result: StepResult,
     },
-    /// The saga that a step has done or undone goes on by itself.
+    /// A nested saga is running or being undone. Its result follows when it ends.
     NestedRunning,
     NestedResult {
         id: Arc<str>,
@@ -79,7 +79,7 @@ enum WorkResult {
     },
     Written {
         id: Arc<str>,
-        /// The new version; `None` when others were first.
+        /// The new revision, or `None` after a conflict.
         version: Result<Option<Revision>, Error>,
         end: Option<SagaState>,
     },
@@ -92,7 +92,7 @@ pub(crate) struct Orchestrator {
     keyspace: KeyspaceId,
     store: Arc<dyn Store>,
     transport: StepTransport,
-    /// Of each service.
+    /// The request queues, by service name.
     queues: BTreeMap<String, CallQueue>,
     clock: SagaClock,
     /// The timebase of `now_ms` and of all sagas in `running`.
@@ -100,30 +100,27 @@ pub(crate) struct Orchestrator {
     now_ms: UnixClock,
     tasks: Tasks,
     definitions: DefinitionCache,
-    /// Boxed, since the nodes of a map are half empty.
+    /// Boxed, because B-tree nodes are often half empty.
     running: BTreeMap<Arc<str>, Box<ActiveSaga>>,
-    /// Those that have ended here, until the store's news say so too.
+    /// The final revisions of the sagas that ended here, until the watch reports their deletion.
     ended: BTreeMap<Arc<str>, Revision>,
-    /// Tells of them who waits in this process.
     end_notifier: EndNotifier,
     timers: BTreeSet<(u64, Arc<str>)>,
     work: FuturesUnordered<BoxFuture<'static, WorkResult>>,
-    /// Who waits with which step for a service that was away.
+    /// The sagas and steps that wait for each unavailable service.
     waiting: BTreeMap<String, BTreeSet<(Arc<str>, usize)>>,
-    /// How many services are at work.
     calls_in_flight: usize,
     restore: RestoreMarker,
     cursors: EventCursors,
     hold: RetentionHold,
     matcher: EventMatcher,
-    /// Nobody is asked any more.
+    /// Set at shutdown, after which no requests are sent.
     is_stopping: bool,
-    /// When people were last told that the store fails.
+    /// The time of the last warning about a failed write.
     warned_ms: Option<u64>,
 }
 
 impl Orchestrator {
-    /// One for an app that lives here.
     #[must_use]
     pub(crate) fn new(
         store: Arc<dyn Store>,
@@ -166,7 +163,7 @@ impl Orchestrator {
         }
     }
 
-    /// Drives them until the app or the daemon ends, and then hears out who is at work.
+    /// Runs until the app or the daemon stops, then waits for the requests in flight.
     pub(crate) async fn run(mut self) {
         let ranges = [KeyRange::prefix(SAGAS_PREFIX)];
         let mut watch = RangeWatcher::new(Arc::clone(&self.store), self.keyspace, ranges);
@@ -255,7 +252,7 @@ impl Orchestrator {
         }
     }
 
-    /// Takes note of what the store has of a saga.
+    /// Loads a saga from the store, or adopts a newer revision of it.
     fn on_put(&mut self, id: &Arc<str>, kv: &Arc<KeyValue>) {
         let now_ms = (self.now_ms)();
         let version = kv.mod_revision;
@@ -274,7 +271,7 @@ impl Orchestrator {
         let mut record = match SagaRecord::decode(kv, &mut self.definitions) {
             Ok(record) => record,
             Err(error) => {
-                tracing::error!(app = &*self.app_name, %error, "a saga stands still");
+                tracing::error!(app = &*self.app_name, %error, "failed to decode a saga, so it cannot continue");
                 return;
             }
         };
@@ -298,7 +295,7 @@ impl Orchestrator {
         self.drive(id);
     }
 
-    /// Stores what has changed of a saga, or asks whom it is time to ask.
+    /// Writes a saga's changes, updates its timer and sends the requests that are due.
     fn drive(&mut self, id: &Arc<str>) {
         let now_ms = (self.now_ms)();
         let Some(running) = self.running.get_mut(id) else { return };
@@ -341,9 +338,9 @@ impl Orchestrator {
             (&step.action, record.child_id(&id, request.step))
         {
             let parent_responses = String::from_utf8(step_call::encode_responses(record, |_| true))
-                .expect("it is JSON");
+                .expect("responses are valid JSON");
             let parent_responses =
-                Some(RawValue::from_string(parent_responses).expect("it is JSON"));
+                Some(RawValue::from_string(parent_responses).expect("responses are valid JSON"));
             let subject = Some(record.subject(&id).to_owned());
             let rerun = record.saga.journal().resumed_ms.map(|_| request.direction);
             let params =
@@ -357,7 +354,7 @@ impl Orchestrator {
         }
     }
 
-    /// Has the saga of a step done or undone.
+    /// Starts or undoes the nested saga of a step.
     fn dispatch_nested(
         &mut self,
         id: Arc<str>,
@@ -389,7 +386,7 @@ impl Orchestrator {
                     start_saga(&*store, keyspace, &child, definition, params, now).await
                 }
                 (StepDirection::Do, None) => {
-                    let reason = format!("the manifest has no saga {name:?} any more");
+                    let reason = format!("saga {name:?} is no longer in the manifest");
                     let unknown = StepOutcome::Unknown { retry_after: None };
                     return WorkResult::NestedResult {
                         id,
@@ -400,7 +397,7 @@ impl Orchestrator {
             match status {
                 Ok(SagaPresence::Running { .. }) => WorkResult::NestedRunning,
                 Ok(SagaPresence::NotUndoable) => {
-                    let reason = format!("saga {child} can't be undone any more");
+                    let reason = format!("saga {child} can no longer be undone");
                     WorkResult::NestedResult {
                         id,
                         result: StepResult::failed(step, direction, StepOutcome::Refused, &reason),
@@ -441,11 +438,12 @@ impl Orchestrator {
         }
     }
 
-    /// A service that is away is looked for by few of those who wait for it. Once it answers, each answer calls two more.
+    /// Handles a service's response. Polls of an unavailable service are spread over the waiting
+    /// sagas. Once the service is back, each response wakes two more of them.
     fn on_response(&mut self, now_ms: u64, id: &Arc<str>, service: String, mut result: StepResult) {
         let (step, is_unavailable) = (result.step, result.outcome == StepOutcome::Unavailable);
         if is_unavailable && !self.app.borrow().services.contains_key(&service) {
-            result.reason = Some(format!("the app has no service {service} any more"));
+            result.reason = Some(format!("service {service} is no longer part of the app"));
         }
         if let Some(running) = self.running.get_mut(id) {
             running.on_result(now_ms, id, result);
@@ -499,13 +497,13 @@ impl Orchestrator {
                     return self.on_end(now_ms, id, end);
                 }
             }
-            // What others wrote comes with the store's news.
+            // The watch will deliver the conflicting write.
             Ok(None) => running.on_write_failed(true),
             Err(error) => {
                 if self.warned_ms.is_none_or(|warned_ms| warned_ms + WARNING_INTERVAL_MS <= now_ms)
                 {
                     self.warned_ms = Some(now_ms);
-                    tracing::warn!(app = &*self.app_name, saga = &**id, %error, "it can't be stored; trying again");
+                    tracing::warn!(app = &*self.app_name, saga = &**id, %error, "failed to store the saga; retrying");
                 }
                 running.on_write_failed(false);
                 let (id, now) = (Arc::clone(id), Arc::clone(&self.now_ms));
@@ -534,7 +532,8 @@ impl Orchestrator {
         Some(running)
     }
 
-    /// The store has a saga no more. It has ended: by a write of which nothing was heard yet or ever, or elsewhere.
+    /// Handles the deletion of a saga's key. The saga was ended by an unacknowledged write, or by
+    /// another orchestrator.
     fn on_deleted(&mut self, id: &Arc<str>) {
         let Some(running) = self.running.get_mut(id) else { return };
         if running.is_writing {
@@ -543,7 +542,7 @@ impl Orchestrator {
         }
         self.remove(id);
         if let Some((parent, step, direction)) = self.parent(id) {
-            // Asked again, it finds how that was.
+            // The parent repeats its request, and reads the outcome from the end event.
             let outcome = StepOutcome::InProgress { retry_after: None };
             self.on_result(
                 &parent,
@@ -552,7 +551,7 @@ impl Orchestrator {
         }
     }
 
-    /// The saga that began this one, if it runs, with the step and what is wanted of it.
+    /// Returns the running parent of a nested saga, with the parent's step and its direction.
     fn parent(&self, id: &str) -> Option<(Arc<str>, usize, StepDirection)> {
         let (parent, running) = self.running.get_key_value(id::parent(id)?)?;
         let record = &running.record;
@@ -566,13 +565,13 @@ impl Orchestrator {
         Some((Arc::clone(parent), step, direction))
     }
 
-    /// A saga has ended. Whoever began it hears of it.
+    /// Removes a saga that has ended, and passes its result to its parent.
     fn on_end(&mut self, now_ms: u64, id: &Arc<str>, end: SagaState) {
         let Some(mut running) = self.remove(id) else { return };
         if !running.is_deleted {
             self.ended.insert(Arc::clone(id), running.version);
         }
-        // Somebody has it undone already.
+        // An undo has already restarted the saga.
         if let Some(newer) =
             running.newer.take().filter(|newer| newer.mod_revision > running.version)
         {
@@ -582,13 +581,14 @@ impl Orchestrator {
         let Some((parent, step, direction)) = self.parent(id) else { return };
         let view = SagaView::new(id, &running.record, Some(now_ms)).to_json();
         let result = nested_result(step, direction, id, &end_event::parse_summary(&view));
-        // It was done while somebody wanted it undone: that request finds it so.
+        // If the saga succeeded while its parent was undoing it, the pending undo request handles
+        // it.
         if (direction, end) != (StepDirection::Undo, SagaState::Done) {
             self.on_result(&parent, result);
         }
     }
 
-    /// Reads on, if somebody waits for events.
+    /// Starts reading events for the sagas that wait for them.
     fn start_event_reads(&mut self) {
         for after in self.cursors.start_reads() {
             let read = event_matcher::read_events(Arc::clone(&self.store), self.keyspace, after);
@@ -609,7 +609,7 @@ impl Orchestrator {
         }
     }
 
-    /// An event came that may be for this saga.
+    /// Passes an event to a saga that may be waiting for it.
     fn on_event(&mut self, now_ms: u64, id: &str, position: Position, event: &CloudEvent) {
         let Some((id, running)) = self.running.get_key_value(id) else { return };
         let id = Arc::clone(id);
@@ -620,7 +620,7 @@ impl Orchestrator {
             EventData::Json(json) => json.clone(),
             _ => RawValue::NULL.to_owned(),
         };
-        let running = self.running.get_mut(&id).expect("it was there");
+        let running = self.running.get_mut(&id).expect("the saga was found above");
         self.hold.on_event(&id, position);
         running.on_event(
             now_ms,
@@ -631,7 +631,7 @@ impl Orchestrator {
     }
 }
 
-/// What the end of a saga means for the step that it was.
+/// Converts the end of a nested saga into the result of its parent's step.
 fn nested_result(
     step: usize,
     direction: StepDirection,
@@ -641,12 +641,12 @@ fn nested_result(
     match (direction, &*summary.state) {
         (StepDirection::Do, "done") => StepResult::done(step, direction, Some(summary.responses())),
         (_, "given-up") => {
-            let reason = format!("saga {child} was given up, and what it did stands");
+            let reason = format!("saga {child} was given up, and its steps were not undone");
             StepResult::failed(step, direction, StepOutcome::Abandoned, &reason)
         }
         (StepDirection::Undo, _) => StepResult::done(step, direction, None),
         _ => {
-            let reason = summary.reason.as_deref().unwrap_or("it was undone");
+            let reason = summary.reason.as_deref().unwrap_or("the nested saga was undone");
             StepResult::failed(step, direction, StepOutcome::Refused, reason)
         }
     }

@@ -1,4 +1,4 @@
-//! A saga as the store has it.
+//! The stored record of a running saga.
 
 use std::sync::Arc;
 
@@ -14,31 +14,31 @@ use crate::definition::{DefinitionCache, SagaDefinition};
 use crate::id;
 use crate::repr::{AbortReasonRepr, StageRepr};
 
-/// The beginning of the keys of sagas that run.
+/// The key prefix of running sagas.
 pub(crate) const SAGAS_PREFIX: &str = "sagas/";
-/// The beginning of the keys that name those that are stuck.
+/// The key prefix of stuck markers.
 pub(crate) const STUCK_PREFIX: &str = "stuck/";
-/// How often a change starts again when others change the same meanwhile.
+/// The number of attempts for a write that conflicts with concurrent ones.
 pub(crate) const MAX_WRITE_ATTEMPTS: usize = 32;
-/// The key that says which events have begun the sagas that they begin.
+/// The key that records which events have started their sagas.
 pub(crate) const CHECKPOINT_KEY: &str = "sagas-heard";
 
-/// A saga with all that belongs to it.
+/// A saga's definition, input, state machine and step details.
 #[derive(Clone, Debug)]
 pub(crate) struct SagaRecord {
     pub(crate) definition: Arc<SagaDefinition>,
     pub(crate) input: Box<RawValue>,
-    /// The input with which it began, if somebody has changed it since.
+    /// Set if an operator has replaced the input.
     pub(crate) original_input: Option<Box<RawValue>>,
-    /// What the steps of the saga had answered that began it, if one did: an object by their names.
+    /// For a nested saga, its parent's responses as a JSON object keyed by step name.
     pub(crate) parent_responses: Option<Box<RawValue>>,
-    /// What it is about, where its id does not tell.
+    /// The subject, if it cannot be derived from the id.
     pub(crate) subject: Option<Box<str>>,
-    /// What was said when the step was refused for which it is undone.
+    /// The failure message of the refused step that caused the undo.
     pub(crate) refused_reason: Option<Box<str>>,
-    /// The last event of the app when it began: what it waits for comes after that.
+    /// The app's last event when the saga started. Steps only accept later events.
     pub(crate) start_position: Position,
-    /// Whether the store says that it is stuck.
+    /// Whether the store has a stuck marker for the saga.
     pub(crate) is_marked_stuck: bool,
     /// The timebase of its times. Release 0.2.0 stores none.
     pub(crate) timebase: Option<Timebase>,
@@ -46,27 +46,25 @@ pub(crate) struct SagaRecord {
     pub(crate) details: Vec<StepDetails>,
 }
 
-/// What is known of a step beside its journal.
+/// The data of a step that the state machine does not need.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StepDetails {
-    /// When it began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "begun_ms")]
     pub(crate) started_ms: Option<u64>,
-    /// How often somebody was asked to do or undo it.
+    /// The number of attempts to do or undo the step.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) attempts: u32,
-    /// How often a person had its saga begun anew.
+    /// The number of times that an operator restarted the step's nested saga.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) restarts: u32,
-    /// What was answered when it was done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "answer")]
     pub(crate) response: Option<Box<RawValue>>,
-    /// Why it was not done or undone the last time.
+    /// The failure message of the last attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
-    /// The position of the event that it waited for. No other step takes the same one.
+    /// The position of the event that completed the step. No other step can consume that event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) event: Option<u64>,
     /// The event for this step, if it arrived before the step started.
@@ -132,7 +130,6 @@ struct StoredStep {
     held: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     overdue: bool,
-    /// It was skipped or restored, and may have been done.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "open")]
     may_be_done: bool,
@@ -153,7 +150,6 @@ pub(crate) fn key(id: &str) -> String {
 }
 
 impl SagaRecord {
-    /// One that begins now.
     pub(crate) fn new(
         definition: Arc<SagaDefinition>,
         input: Box<RawValue>,
@@ -197,18 +193,18 @@ impl SagaRecord {
         true
     }
 
-    /// The same about this subject.
+    /// Sets the subject, unless the id already implies it.
     pub(crate) fn with_subject(self, id: &str, subject: Option<&str>) -> Self {
         let subject = subject.filter(|subject| *subject != id::subject(id)).map(Into::into);
         Self { subject, ..self }
     }
 
-    /// The subject of what its steps publish.
+    /// Returns the subject of the events that the saga's steps publish.
     pub(crate) fn subject<'a>(&'a self, id: &'a str) -> &'a str {
         self.subject.as_deref().unwrap_or_else(|| id::subject(id))
     }
 
-    /// The id of the saga that a step begins, if it begins one.
+    /// Returns the id of a step's nested saga, if it has one.
     pub(crate) fn child_id(&self, id: &str, step: usize) -> Option<String> {
         let spec = &self.definition.spec.steps[step];
         let is_nested = matches!(spec.action, SagaAction::Saga(_));
@@ -251,7 +247,7 @@ impl SagaRecord {
             timebase: self.timebase,
             steps: steps.collect(),
         };
-        encode(FIRST_FORMAT, &stored).expect("text and numbers have a JSON form")
+        encode(FIRST_FORMAT, &stored).expect("the value serializes to JSON")
     }
 
     pub(crate) fn decode(
@@ -265,7 +261,7 @@ impl SagaRecord {
             decode(FIRST_FORMAT, &kv.value).map_err(|error| corrupt(&error))?;
         let definition = definitions.get_or_decode(stored.saga).map_err(|error| corrupt(&error))?;
         if stored.steps.len() != definition.plan.steps.len() {
-            return Err(corrupt(&"it has other steps than its definition"));
+            return Err(corrupt(&"the number of steps does not match the saga's definition"));
         }
         let count = stored.steps.len();
         let (mut steps, mut details) = (Vec::with_capacity(count), Vec::with_capacity(count));

@@ -1,4 +1,4 @@
-//! The words for how steps stand, in the store and in answers.
+//! The serialized names of step stages and abort reasons, in the store and in the API.
 
 use serde::{Deserialize, Serialize};
 use synod_saga::{AbortReason, StepStage};
@@ -17,10 +17,10 @@ const STAGE_NAMES: [(StepStage, &str); 9] = [
 
 pub(crate) fn stage_name(stage: StepStage) -> &'static str {
     let found = STAGE_NAMES.iter().find(|(known, _)| *known == stage);
-    found.expect("each stage has a word").1
+    found.expect("each stage has a name").1
 }
 
-/// How far a step is, as a word.
+/// Serializes a stage as its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "&'static str")]
 pub(crate) struct StageRepr(pub(crate) StepStage);
@@ -36,13 +36,10 @@ impl TryFrom<String> for StageRepr {
 
     fn try_from(text: String) -> Result<Self, String> {
         let found = STAGE_NAMES.iter().find(|(_, name)| *name == text);
-        found
-            .map(|(stage, _)| Self(*stage))
-            .ok_or_else(|| format!("{text:?} is no stage of a step"))
+        found.map(|(stage, _)| Self(*stage)).ok_or_else(|| format!("invalid step stage {text:?}"))
     }
 }
 
-/// Why a saga is undone, or goes on no more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum AbortReasonRepr {

@@ -7,10 +7,11 @@ use synod_store::{Error, KeyRange, KeyValue, KeyspaceId, Store};
 use crate::definition::DefinitionCache;
 use crate::record::{SAGAS_PREFIX, SagaRecord};
 
-/// Sagas that are parsed before other tasks get a turn.
+/// The number of sagas to parse before yielding to other tasks.
 const PAGE_LEN: usize = 64;
 
-/// Parses the unfinished sagas a page at a time. Skips corrupt records, which the conductor reports.
+/// Parses the unfinished sagas a page at a time. Skips corrupt records, which the orchestrator
+/// reports.
 pub(crate) struct RunningPages {
     remaining: std::vec::IntoIter<Arc<KeyValue>>,
     definitions: DefinitionCache,

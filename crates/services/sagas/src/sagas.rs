@@ -1,6 +1,6 @@
-//! What people and programs do with sagas: begin one, see how it stands, decide about it.
+//! The client API: starts and inspects sagas, and applies decisions.
 //!
-//! All of that happens in the store, where the conductor sees it: it makes no difference where that is.
+//! All operations go through the store, so the orchestrator can run in another process.
 
 mod decisions;
 mod list;
@@ -46,25 +46,26 @@ pub use restored::{RejectedSaga, RestoredDecision, RestoredReport};
 #[derive(Debug)]
 pub struct StartRequest {
     pub source: DefinitionSource,
-    /// What tells this request from others: the same one again begins nothing.
+    /// The idempotency key. Repeating a request with the same key starts no second saga.
     pub key: Option<String>,
-    /// What its services are given.
+    /// The input that every step receives.
     pub input: Box<RawValue>,
 }
 
+/// The source of a new saga's definition.
 #[derive(Debug)]
 pub enum DefinitionSource {
-    /// What the request says: an object with the keys of `[saga.<name>]`.
+    /// The request contains the definition.
     Inline {
         name: String,
-        /// The object.
+        /// An object with the keys of `[saga.<name>]`.
         saga: Value,
     },
-    /// What the app's manifest says under this name.
+    /// The saga with this name in the app's manifest.
     Named(String),
 }
 
-/// The sagas of all apps. Clones are the same.
+/// A handle to the sagas of all apps. Clones share their state.
 #[derive(Clone)]
 pub struct Sagas {
     store: Arc<dyn Store>,
@@ -87,7 +88,8 @@ impl Sagas {
         Self { clock: SagaClock { boot, uptime_ms, ..self.clock }, ..self }
     }
 
-    /// What drives the sagas of each app that lives here.
+    /// Returns a function that runs the orchestrator and the trigger consumer of an app on this
+    /// node.
     #[must_use]
     pub fn orchestrator(&self, transport: StepTransport) -> AppExtension {
         let (store, end_waiters) = (Arc::clone(&self.store), self.end_waiters.clone());
@@ -109,10 +111,11 @@ impl Sagas {
         })
     }
 
-    /// Begins a saga, and says what it is called.
+    /// Starts a saga and returns its id.
     ///
     /// # Errors
-    /// When there is no such saga, its input does not fit, or the store fails.
+    /// Fails if the definition is missing or invalid, the input is too large, the key was used for
+    /// a different request, or the store fails.
     pub fn start<'a>(
         &'a self,
         app: &'a str,
@@ -121,7 +124,8 @@ impl Sagas {
     ) -> BoxFuture<'a, Result<String, SagaError>> {
         Box::pin(async move {
             check_len("input", &input, MAX_INPUT_BYTES)?;
-            // The steps of the manifest may change between a request and its repetition.
+            // Only inline steps are compared, because the manifest may change between a request and
+            // its retry.
             let is_inline = matches!(source, DefinitionSource::Inline { .. });
             let definition = self.definition(app, source).await?;
             let (name, now) = (&definition.spec.name, self.clock.now());
@@ -140,7 +144,7 @@ impl Sagas {
                 }
                 SagaPresence::Running { is_new: false } => match self.read(keyspace, &id).await? {
                     Some((_, record)) => record,
-                    // It has ended meanwhile.
+                    // The saga has ended in the meantime.
                     None => match end_event::read(&*self.store, keyspace, &id).await? {
                         Some(ended) => ended.to_record(&id)?,
                         None => return Ok(id),
@@ -185,17 +189,18 @@ impl Sagas {
         })
     }
 
-    /// How a saga stands, or how it ended.
+    /// Returns the JSON view of a running or ended saga.
     ///
     /// # Errors
-    /// When there is none, or the store fails.
+    /// Fails if the saga is not found or the store fails.
     pub fn show<'a>(
         &'a self,
         keyspace: KeyspaceId,
         id: &'a str,
     ) -> BoxFuture<'a, Result<Box<RawValue>, SagaError>> {
         Box::pin(async move {
-            // One that ends between two looks is found by the third.
+            // The two reads are not atomic, so a saga that changes between them needs a second
+            // round.
             for _ in 0..2 {
                 if let Some((_, record)) = self.read(keyspace, id).await? {
                     return Ok(SagaView::new(id, &record, None).to_json());
@@ -208,10 +213,10 @@ impl Sagas {
         })
     }
 
-    /// The same as soon as it has ended, or when that takes longer than `wait`.
+    /// Waits up to `wait` for a saga to end, then returns its view.
     ///
     /// # Errors
-    /// As [`show`](Self::show).
+    /// Fails like [`show`](Self::show).
     pub fn wait<'a>(
         &'a self,
         keyspace: KeyspaceId,
@@ -228,10 +233,10 @@ impl Sagas {
         })
     }
 
-    /// Waits until a saga has ended, also while the store fails.
+    /// Waits until a saga has ended. Store errors do not end the wait.
     async fn wait_for_end(&self, keyspace: KeyspaceId, id: &str) {
         while let Some(end) = self.end_waiters.subscribe(keyspace, id) {
-            // It may have ended before.
+            // The saga may have ended before the subscription.
             match self.read(keyspace, id).await {
                 Ok(None) => return,
                 Ok(Some(_)) if end.await.is_ok() => return,
@@ -263,7 +268,6 @@ impl Sagas {
     }
 }
 
-/// Whether events can have a key as their subject.
 fn is_valid_subject(key: &str) -> bool {
     CloudEvent::new("1", "/sagas", "key").and_then(|event| event.with("subject", key)).is_ok()
 }

@@ -17,32 +17,29 @@ use crate::error::SagaError;
 use crate::id;
 use crate::record::{SagaRecord, key};
 
-/// So that what a saga was given and what its steps answer fit into one value.
+/// Limits the input, so that it fits into one value together with the steps' responses.
 pub(crate) const MAX_INPUT_BYTES: usize = 512 << 10;
 
-/// What is there of a saga that was to begin, or to be undone.
+/// The status of a saga after an attempt to start or undo it.
 pub(crate) enum SagaPresence {
     Ended(EndedSaga),
-    /// It can't be undone any more.
     NotUndoable,
-    /// It goes on.
     Running {
-        /// Whether it did not before.
+        /// Whether this attempt created the saga.
         is_new: bool,
     },
 }
 
-/// What a saga is given.
 pub(crate) struct StartParams {
     pub(crate) input: Box<RawValue>,
-    /// What the steps of the saga have answered that begins it, if one does.
+    /// For a nested saga, the responses of its parent's steps.
     pub(crate) parent_responses: Option<Box<RawValue>>,
     pub(crate) subject: Option<String>,
     /// Set if the parent was restored from a backup, so that this saga may have run before: the direction to run in.
     pub(crate) rerun: Option<StepDirection>,
 }
 
-/// Begins a saga, unless it runs or has ended.
+/// Starts a saga, unless it is running or has ended.
 pub(crate) async fn start_saga(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -69,7 +66,7 @@ pub(crate) async fn start_saga(
     insert_record(store, keyspace, id, record.with_subject(id, subject.as_deref())).await
 }
 
-/// The same for one that hears events from its own position on.
+/// Stores `record` as a new saga, unless that saga is running or has ended.
 pub(crate) async fn insert_record(
     store: &dyn Store,
     keyspace: KeyspaceId,

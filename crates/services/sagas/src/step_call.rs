@@ -1,4 +1,4 @@
-//! Asks services to do and undo steps, and says what came of it.
+//! Builds the HTTP requests that do and undo steps, and interprets the responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,16 +13,17 @@ use synod_store::{BoxFuture, Revision};
 
 use crate::record::SagaRecord;
 
-/// The most that is kept of an answer. What has more is kept elsewhere, and named in the answer.
+/// The size limit of a stored response. Services must store larger data elsewhere and return a
+/// reference.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_REASON_CHARS: usize = 300;
 
-/// Asks a service of an app.
+/// Sends a request to a service of the named app.
 pub type StepTransport = Arc<
     dyn Fn(Arc<str>, Listener, ServiceRequest) -> BoxFuture<'static, CallOutcome> + Send + Sync,
 >;
 
-/// Asks services by HTTP.
+/// Returns a transport that sends requests over HTTP.
 #[must_use]
 pub fn http_transport(client: ServiceClient) -> StepTransport {
     Arc::new(move |app, to, call| {
@@ -31,22 +32,22 @@ pub fn http_transport(client: ServiceClient) -> StepTransport {
     })
 }
 
-/// What was heard of a step.
+/// The result of one attempt to do or undo a step.
 #[derive(Clone, Debug)]
 pub(crate) struct StepResult {
     pub(crate) step: usize,
     pub(crate) direction: StepDirection,
     pub(crate) outcome: StepOutcome,
-    /// What was answered when it was done.
+    /// The response body, on success.
     pub(crate) response: Option<Box<RawValue>>,
-    /// Why it was not.
+    /// The failure message, or the reason that the response was dropped.
     pub(crate) reason: Option<String>,
-    /// The position of the event that did it.
+    /// The position of the event that completed the step.
     pub(crate) event: Option<u64>,
 }
 
 impl StepResult {
-    /// It is done, also when later steps can't be told what was answered.
+    /// Creates a successful result. An oversized response is dropped.
     pub(crate) fn done(
         step: usize,
         direction: StepDirection,
@@ -66,12 +67,12 @@ impl StepResult {
     }
 
     fn drop_oversized_response(self) -> Self {
-        self.without_response(&format!("its answer has more than {} KiB", MAX_RESPONSE_BYTES >> 10))
+        self.without_response(&format!("the response exceeds {} KiB", MAX_RESPONSE_BYTES >> 10))
     }
 
-    /// The same for one whose answer is too long to be kept.
+    /// Drops the response and records the cause.
     pub(crate) fn without_response(self, cause: &str) -> Self {
-        let reason = format!("{cause}, and later steps don't get it");
+        let reason = format!("{cause}, so later steps do not receive it");
         Self { response: None, reason: Some(reason), ..self }
     }
 
@@ -86,7 +87,8 @@ impl StepResult {
     }
 }
 
-/// What a service is asked. `fence` grows with everything that is stored of the saga.
+/// Builds the HTTP request for a step. `fence` is the fencing token, which increases with each
+/// write of the saga.
 pub(crate) fn build_request(
     id: &str,
     record: &SagaRecord,
@@ -103,7 +105,8 @@ pub(crate) fn build_request(
     headers.insert("synod-step", text(step.name.clone()));
     headers.insert("synod-attempt", HeaderValue::from(request.attempt));
     headers.insert("synod-fence", HeaderValue::from(fence.get()));
-    // The conductor waits for a service itself, and meanwhile knows that nothing was done.
+    // The gateway must not hold the request. The orchestrator waits itself, and so knows that
+    // nothing was delivered.
     headers.insert(HOLD_MS, HeaderValue::from(0_u32));
     let is_included = related_steps(&record.definition.plan, request);
     let (body, timeout, max_response_bytes) =
@@ -111,8 +114,9 @@ pub(crate) fn build_request(
     ServiceRequest { headers, body: body.into(), timeout, response_max: max_response_bytes }
 }
 
-/// Whose answers a request has: of the steps that it waits for, and an undo also of its own and of those that waited
-/// for that. Steps beside it may answer between two attempts, which have one idempotency key and so must have one body.
+/// Returns for each step whether the request includes its response: the step's dependencies and,
+/// for an undo, also the step and its dependents. Parallel steps are excluded because they may
+/// finish between two attempts, which share an idempotency key and must have the same body.
 fn related_steps(plan: &SagaPlan, StepRequest { step, direction, .. }: StepRequest) -> Vec<bool> {
     let mut related = vec![false; plan.steps.len()];
     related[step] = true;
@@ -130,13 +134,14 @@ fn related_steps(plan: &SagaPlan, StepRequest { step, direction, .. }: StepReque
     related
 }
 
-/// `{"input":…,"steps":{"reserve":…}}`: what the saga was given, and what these steps answered.
+/// Encodes the saga's input and the included responses as `{"input":…,"steps":{"reserve":…}}`.
 pub(crate) fn encode_body(record: &SagaRecord, is_included: impl Fn(usize) -> bool) -> Vec<u8> {
     let responses = encode_responses(record, is_included);
     [br#"{"input":"#, record.input.get().as_bytes(), br#","steps":"#, &responses, b"}"].concat()
 }
 
-/// What these steps answered, an object by their names. Those of a saga come after those of the one that began it.
+/// Encodes the parent saga's responses, then the included ones, as a JSON object keyed by step
+/// name.
 pub(crate) fn encode_responses(
     SagaRecord { definition, parent_responses, details, .. }: &SagaRecord,
     is_included: impl Fn(usize) -> bool,
@@ -159,7 +164,8 @@ pub(crate) fn encode_responses(
     responses
 }
 
-/// What an answer means. 2xx is done, and most of 4xx refused; anything else may be done or not.
+/// Interprets a response: 2xx is done, most of 4xx is refused, and other statuses leave the outcome
+/// open.
 pub(crate) fn parse_response(
     request: StepRequest,
     to: &Listener,
@@ -193,7 +199,7 @@ pub(crate) fn parse_response(
     };
     let redirect = location.filter(|_| (300..400).contains(&status));
     let redirect =
-        redirect.map(|target| format!("sagas follow no redirect, and this one is to {target}"));
+        redirect.map(|target| format!("sagas do not follow redirects; redirected to {target}"));
     let text = match redirect.unwrap_or_else(|| body.summary(status, to)) {
         text if text.is_empty() => format!("answered {status}"),
         text => format!("answered {status}: {text}"),
@@ -216,14 +222,14 @@ fn outcome_for_status(status: u16, retry_after: Option<Duration>) -> StepOutcome
     }
 }
 
-/// An answer as later steps get it: JSON as it is, other text as a string.
+/// Converts a response body for later steps. Text that is not JSON becomes a JSON string.
 fn body_to_json(bytes: &Bytes) -> Option<Box<RawValue>> {
     if bytes.trim_ascii().is_empty() {
         return None;
     }
     let json = serde_json::from_slice::<Box<RawValue>>(bytes);
     Some(json.unwrap_or_else(|_| {
-        to_raw_value(&String::from_utf8_lossy(bytes)).expect("text has a JSON form")
+        to_raw_value(&String::from_utf8_lossy(bytes)).expect("a string serializes to JSON")
     }))
 }
 
@@ -277,10 +283,10 @@ mod tests {
             &to,
             CallOutcome::Response { status: 308, retry_after, location, body },
         );
-        assert!(moved.reason.unwrap().ends_with("this one is to /charges/"));
+        assert!(moved.reason.unwrap().ends_with("redirected to /charges/"));
         let ok_response =
             |body| CallOutcome::Response { status: 200, retry_after, location: None, body };
-        // Done it is, though nobody can tell later steps what it said.
+        // The step is done, although later steps do not receive its response.
         let long = ok_response(CallBody::TooLong);
         assert_eq!(parse_response(request, &to, long).outcome, StepOutcome::Done);
         let broken = ok_response(CallBody::Incomplete);

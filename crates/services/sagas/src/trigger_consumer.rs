@@ -33,11 +33,11 @@ use checkpoint::TriggerCheckpoint;
 use starts::TriggeredStart;
 
 const PAGE_BYTES: usize = 256 << 10;
-/// How long a read waits for new events.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the checkpoint may lag behind events that start nothing. Retention waits for the checkpoint.
+/// Limits how long the checkpoint may lag behind events that start nothing. Retention waits for the
+/// checkpoint.
 const SAVE_DELAY: Duration = Duration::from_secs(1);
-/// How often a full keyspace is checked for space.
+/// The interval at which a full keyspace is checked for space.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the sagas of one app.
@@ -64,7 +64,7 @@ impl TriggerConsumer {
         }
     }
 
-    /// Runs until the app or the daemon ends.
+    /// Runs until the app or the daemon stops.
     pub(crate) async fn run(self) {
         let mut apps = self.app.clone();
         let mut backfill = std::pin::pin!(self.backfill());
@@ -218,7 +218,7 @@ impl TriggerConsumer {
             Err(Error::Rejected(Refused::StreamRevision { .. })) => {}
             result => return result,
         }
-        // A saga of the batch has already ended, and the error does not say which.
+        // A saga of the batch has already ended, and the error does not identify it.
         let start = |op| store.txn(Txn::new(vec![op]).when(checkpoint.unchanged()));
         let singles: Vec<_> = ops.into_iter().map(start).collect();
         for result in join_all(singles).await {

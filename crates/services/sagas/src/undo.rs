@@ -22,7 +22,7 @@ use crate::record::{MAX_WRITE_ATTEMPTS, SagaRecord, key};
 use crate::restore::RestoreMarker;
 use crate::start::{SagaPresence, insert_record};
 
-/// Has a saga undone that runs, or was done.
+/// Starts undoing a saga that is running, done or given up.
 pub(crate) async fn undo_saga(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -70,7 +70,8 @@ pub(crate) async fn undo_saga(
     Err(SagaError::Conflict { id: id.to_owned() })
 }
 
-/// Has the saga of a step undone. One that has not begun is begun as undone, so that it does not begin when that comes late.
+/// Starts undoing a step's nested saga. If it has not started, stores an empty undone saga under
+/// its id, so that a late start has no effect.
 pub(crate) async fn undo_nested(
     store: &dyn Store,
     keyspace: KeyspaceId,
@@ -93,7 +94,7 @@ pub(crate) async fn undo_nested(
             Ok(SagaPresence::Running { is_new: true }) => {
                 return Ok(SagaPresence::Running { is_new: true });
             }
-            // It was done or undone, and nobody knows.
+            // Retention removed the end event, so the saga's outcome is unknown.
             Err(SagaError::Expired { .. }) => return Ok(SagaPresence::NotUndoable),
             Ok(_) => {}
             Err(error) => return Err(error),

@@ -1,4 +1,4 @@
-//! A saga as people and programs see it.
+//! The API representation of a saga.
 
 use std::borrow::Cow;
 
@@ -13,50 +13,51 @@ use crate::repr::stage_name;
 const RESTORED: &str = "restored from a backup, and may have continued or finished after that backup; \
     check the services, then run `synod saga retry`, `undo` or `give-up` with its id or with --restored";
 
-/// A saga as people and programs see it. Times are in milliseconds since the Unix epoch.
+/// A saga. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Saga"))]
 pub struct SagaView {
-    /// What tells it from all others of the app.
+    /// The id, unique within the app.
     pub id: String,
     /// `running`, `done`, `undone`, `stuck` or `given-up`.
     pub state: Cow<'static, str>,
-    /// Its name in the manifest, or in the request that brought it.
+    /// The saga's name in the manifest, or in the request that defined it.
     pub saga: String,
-    /// The key or the subject with which it began, where its id does not tell.
+    /// The key or event subject that the saga started with, if the id does not contain it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<Box<str>>,
-    /// Why it is undone, given up or stuck, what was left out of it, or whom it waits for.
+    /// Explains the state: the reason that the saga is undone, given up or stuck, its skipped
+    /// steps, or the steps that wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// When it began.
+    /// The start time.
     #[serde(rename = "begun_ms")]
     pub started_ms: u64,
-    /// When it is undone, unless it has reached its pivot or its end.
+    /// The time at which the saga is undone, unless it has reached its pivot or its end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
     /// Whether it was restored from a backup and waits for `retry`, `undo` or `give-up`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
-    /// When an operator made that decision.
+    /// The time of that decision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resumed_ms: Option<u64>,
-    /// When it ended.
+    /// The end time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
-    /// What its services are given.
+    /// The input that every step receives.
     pub input: Box<RawValue>,
-    /// What it was given when it began, if somebody has changed it since.
+    /// The original input, if an operator has replaced it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "given")]
     pub original_input: Option<Box<RawValue>>,
-    /// What the steps of the saga had answered that began it, if one did.
+    /// For a nested saga, the responses of its parent's steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "above")]
     pub parent_responses: Option<Box<RawValue>>,
-    /// Its steps, in the order of the definition.
+    /// The steps, in the order of the definition.
     pub steps: Vec<StepView>,
-    /// What it does, as it is stored: it keeps what it began with.
+    /// The stored definition. A saga keeps the definition that it started with.
     #[cfg_attr(feature = "schema", schemars(with = "crate::definition::Form"))]
     pub definition: Box<RawValue>,
 }
@@ -65,35 +66,35 @@ pub struct SagaView {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SagaStep"))]
 pub struct StepView {
-    /// Its name.
+    /// The step's name.
     pub name: String,
-    /// `waiting`, `ready`, `running`, `done`, `refused`, `undoing`, `undone`, `skipped`, or `unknown` when it may have
-    /// been done and nobody undoes it.
+    /// `waiting`, `ready`, `running`, `done`, `refused`, `undoing`, `undone`, `skipped`, or
+    /// `unknown` if the step may have taken effect and has no undo.
     pub state: Cow<'static, str>,
     /// Whether a skipped step, or a waiting step after a restore, may be done. Undoing the saga then undoes it too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub may_be_done: Option<bool>,
-    /// What it does, as the manifest says it.
+    /// The step's action, as in the manifest.
     pub action: String,
-    /// The id of the saga that it has begun.
+    /// The id of the nested saga that the step started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saga: Option<String>,
-    /// How often somebody was asked to do or undo it.
+    /// The number of attempts to do or undo the step.
     pub attempts: u32,
-    /// When it began.
+    /// The start time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "begun_ms")]
     pub started_ms: Option<u64>,
-    /// Since when it is in this state.
+    /// The time at which the step entered this state.
     pub since_ms: u64,
-    /// When it is tried again, after a failure.
+    /// The time of the next attempt, after a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_ms: Option<u64>,
-    /// What was answered when it was done.
+    /// The response body of the successful attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "answer")]
     pub response: Option<Box<RawValue>>,
-    /// Why it was not done or undone the last time.
+    /// The failure message of the last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -122,7 +123,7 @@ impl SagaView {
     }
 
     pub(crate) fn to_json(&self) -> Box<RawValue> {
-        to_raw_value(self).expect("text and numbers have a JSON form")
+        to_raw_value(self).expect("the view serializes to JSON")
     }
 }
 
@@ -171,7 +172,7 @@ fn describe_action(action: &SagaAction) -> String {
     }
 }
 
-/// Why it is undone, given up or stuck, what was left out of it, or whom it waits for.
+/// Builds the text of [`SagaView::why`].
 fn explain_state(id: &str, record: &SagaRecord) -> Option<String> {
     let SagaRecord { definition, saga, details, .. } = record;
     let name = |step: usize| definition.spec.steps[step].name.as_str();
@@ -196,7 +197,7 @@ fn explain_state(id: &str, record: &SagaRecord) -> Option<String> {
             let within = humantime::format_duration(definition.spec.deadline);
             let late = (0..entries.len()).filter(|step| entries[*step].is_stuck()).map(name);
             let late = late.collect::<Vec<_>>().join(" and ");
-            return Some(format!("{late} did not come within {within}"));
+            return Some(format!("{late} did not arrive within {within}"));
         }
         let StepEntry { stage, failures, is_held, is_overdue, .. } = entries[step];
         let prefix = if stage == StepStage::Undoing { "undoing " } else { "" };
@@ -224,7 +225,9 @@ fn explain_state(id: &str, record: &SagaRecord) -> Option<String> {
         let open = (0..details.len())
             .filter(|step| saga.journal().steps[*step].stage == StepStage::Running);
         let waits = open.filter_map(|step| match &definition.spec.steps[step].action {
-            SagaAction::Approval(prompt) => Some(format!("{} asks: {prompt}", name(step))),
+            SagaAction::Approval(prompt) => {
+                Some(format!("{} waits for approval: {prompt}", name(step)))
+            }
             _ => Some(format!("{} waits for saga {}", name(step), record.child_id(id, step)?)),
         });
         let waits = waits.collect::<Vec<_>>().join("; ");
@@ -234,18 +237,18 @@ fn explain_state(id: &str, record: &SagaRecord) -> Option<String> {
         let entries = saga.journal().steps.iter().enumerate();
         let skipped = entries.filter(|(_, entry)| entry.stage == StepStage::Skipped);
         let names = skipped.map(|(step, _)| name(step)).collect::<Vec<_>>().join(" and ");
-        return (!names.is_empty()).then(|| format!("somebody had {names} skipped"));
+        return (!names.is_empty()).then(|| format!("an operator skipped {names}"));
     }
     Some(match saga.journal().abort_reason? {
-        AbortReason::GivenUp => "somebody gave it up".to_owned(),
+        AbortReason::GivenUp => "given up by an operator".to_owned(),
         AbortReason::DeadlineExceeded => {
             let deadline = humantime::format_duration(definition.spec.deadline);
-            format!("it was not done within {deadline}")
+            format!("the saga did not finish within {deadline}")
         }
         AbortReason::Refused(step) => match &record.refused_reason {
             Some(reason) => format!("{} was refused: {reason}", name(step)),
             None => format!("{} was refused{}", name(step), reason_suffix(step)),
         },
-        AbortReason::UndoRequested => "somebody had it undone".to_owned(),
+        AbortReason::UndoRequested => "an undo was requested".to_owned(),
     })
 }

@@ -1,4 +1,5 @@
-//! One saga that runs: what has changed since it was stored, and whom to ask once it is.
+//! The orchestrator's state for one saga: unsaved changes, and the requests to send once they are
+//! stored.
 
 use std::sync::Arc;
 
@@ -20,63 +21,62 @@ use crate::record::{EarlyEvent, STUCK_PREFIX, SagaRecord, key};
 use crate::step_call::{StepResult, encode_body};
 use crate::view::SagaView;
 
-/// So much of answers is kept, so that a saga fits into one value and its events into one write.
+/// Limits a saga's stored responses, so that the saga fits into one value and its events into one
+/// write.
 const MAX_TOTAL_RESPONSE_BYTES: usize = 1 << 20;
-/// When the events that are not stored yet have so much, further steps publish with a later write.
+/// Once unsaved events reach this size, further `publish` steps wait for a later write.
 const MAX_UNSAVED_EVENT_BYTES: usize = 2 << 20;
 
 pub(super) struct ActiveSaga {
     pub(super) record: SagaRecord,
-    /// Whether it waits for events, or will.
+    /// Whether a current or later step waits for an event.
     pub(super) awaits_events: bool,
-    /// What it follows in the store.
+    /// The stored revision that `record` is based on.
     pub(super) version: Revision,
-    /// Others have written meanwhile.
+    /// A newer revision that the watch delivered while a write was in flight.
     pub(super) newer: Option<Arc<KeyValue>>,
     pub(super) is_writing: bool,
-    /// The last write failed, and nothing is written for the moment.
+    /// Whether writes are suspended because the last one failed.
     pub(super) is_halted: bool,
-    /// The store does not have it any more.
+    /// Whether the key was deleted while a write was in flight.
     pub(super) is_deleted: bool,
     pub(super) is_dirty: bool,
-    /// What is being written.
     write_in_flight: Option<Box<UnackedWrite>>,
-    /// The same for a write of which nobody knows whether it was done.
+    /// A failed write that may still have committed.
     write_in_doubt: Option<Box<UnackedWrite>>,
-    /// Whom to ask once what has changed is stored.
+    /// Requests to send once the write in flight has committed.
     requests: Vec<StepRequest>,
-    /// The same for what is being stored.
+    /// Requests to send once all changes are stored.
     next_requests: Vec<StepRequest>,
-    /// What is published with the next write.
+    /// Events to publish with the next write.
     events: Vec<CloudEvent>,
-    /// Steps whose events have no room in it.
+    /// `publish` steps whose events do not fit into the next write.
     unpublished: Vec<StepRequest>,
-    /// What was heard and is not stored.
     unsaved_results: Vec<StepResult>,
     /// Requests that wait until their service has a free slot.
     pub(super) queued: Vec<StepRequest>,
-    /// When it is woken.
+    /// The time of the saga's entry in the orchestrator's timers.
     pub(super) wake_at_ms: Option<u64>,
 }
 
-/// An event that somebody waits for.
+/// An event that a step may be waiting for.
 pub(super) struct ReceivedEvent {
     pub(super) position: Position,
     pub(super) kind: String,
     pub(super) data: Box<RawValue>,
 }
 
-/// A write, and whether it is the last one of the saga.
+/// A transaction to commit, with the final state if it ends the saga.
 pub(super) struct SagaWrite {
     pub(super) txn: Txn,
     pub(super) end: Option<SagaState>,
 }
 
-/// What is settled once a write is done.
+/// The contents of a write that has not been acknowledged.
 struct UnackedWrite {
-    /// What the store has then; `None` at the end.
+    /// The encoded record, or `None` if the write ends the saga.
     value: Option<Bytes>,
-    /// How much of what was heard is in it, and of what is published.
+    /// The number of unsaved results that the write includes.
     result_count: usize,
     event_count: usize,
     is_marked_stuck: bool,
@@ -111,8 +111,8 @@ impl ActiveSaga {
         }
     }
 
-    /// Goes on from what others have written. What was heard since is told again, all of it before anything is
-    /// decided: the journal alone would have somebody asked who has answered.
+    /// Adopts a record that another writer stored. All unsaved results are replayed before the saga
+    /// advances, because it would otherwise repeat requests that already have a response.
     pub(super) fn replace_record(
         &mut self,
         now_ms: u64,
@@ -137,7 +137,7 @@ impl ActiveSaga {
         let unsent = [&mut self.requests, &mut self.next_requests, &mut self.unpublished];
         for StepRequest { step, direction, .. } in unsent.map(std::mem::take).into_iter().flatten()
         {
-            // Nobody was asked.
+            // The request was never sent.
             self.record.saga.apply(
                 now_ms,
                 SagaInput::Response { step, direction, outcome: StepOutcome::Unavailable },
@@ -147,12 +147,12 @@ impl ActiveSaga {
         self.step(now_ms, id, SagaInput::Timeout);
     }
 
-    /// Takes note again of what was heard and not stored.
+    /// Reapplies a result that was not stored.
     fn replay_result(&mut self, now_ms: u64, result: StepResult) {
         let StepResult { step, direction, outcome, event, .. } = result;
         let stage = self.record.saga.journal().steps[step].stage;
         match (&self.record.definition.spec.steps[step].action, direction, event) {
-            // The event went with the write that was lost, and is published anew.
+            // The event was lost with the failed write, so the step publishes it again.
             (SagaAction::Publish(_), StepDirection::Do, _) => {}
             (_, _, Some(_)) if stage == StepStage::Waiting => self.store_early(step, result),
             _ => {
@@ -162,7 +162,7 @@ impl ActiveSaga {
         }
     }
 
-    /// Takes note of what was heard of a step.
+    /// Records a step's result and advances the saga.
     pub(super) fn on_result(&mut self, now_ms: u64, id: &str, result: StepResult) {
         let StepResult { step, direction, outcome, .. } = result;
         self.record_details(result);
@@ -177,7 +177,8 @@ impl ActiveSaga {
         let responses = details.iter().filter_map(|details| details.response.as_ref());
         let all = responses.chain(early).chain(&self.record.parent_responses).chain([response]);
         if all.map(|json| json.get().len()).sum::<usize>() > MAX_TOTAL_RESPONSE_BYTES {
-            return result.without_response("with its answer all have more than 1 MiB");
+            return result
+                .without_response("this response would bring the saga's total over 1 MiB");
         }
         result
     }
@@ -211,7 +212,7 @@ impl ActiveSaga {
         }
     }
 
-    /// Keeps what an answer tells beside its outcome.
+    /// Records the attempt count, response and reason of a result.
     fn record_details(&mut self, result: StepResult) {
         let result = self.limit_size(result);
         let StepResult { step, direction, outcome, ref response, ref reason, event } = result;
@@ -226,7 +227,8 @@ impl ActiveSaga {
             (StepDirection::Do, StepOutcome::Done) => {
                 (details.response, details.event) = (response.clone(), event)
             }
-            // That it was refused is why all is undone, also when it is undone itself, for good measure.
+            // The refused step is undone as a precaution. Keep its original reason, which explains
+            // why the saga is undone.
             (StepDirection::Undo, _) if abort_reason == Some(AbortReason::Refused(step)) => {
                 let refused_reason =
                     self.record.refused_reason.take().or_else(|| before.map(Into::into));
@@ -242,7 +244,8 @@ impl ActiveSaga {
         }
     }
 
-    /// An event that some of its steps wait for, or will. The first that has none takes it.
+    /// Gives an event to the first step that waits for its type, now or later, and has no event
+    /// yet.
     pub(super) fn on_event(&mut self, now_ms: u64, id: &str, event: ReceivedEvent) {
         let (position, details) = (event.position.get(), &self.record.details);
         let early = details.iter().filter_map(|details| Some(details.early.as_ref()?.position));
@@ -294,7 +297,8 @@ impl ActiveSaga {
         self.publish(now_ms, id);
     }
 
-    /// Does the steps that publish, as far as the next write has room: an event is published by the write that says so.
+    /// Runs the `publish` steps that fit into the next write. An event commits atomically with its
+    /// step's completion.
     pub(super) fn publish(&mut self, now_ms: u64, id: &str) {
         let len = |event: &CloudEvent| event.body().len();
         while !self.unpublished.is_empty()
@@ -318,7 +322,7 @@ impl ActiveSaga {
             .and_then(|event| {
                 event.with_data("application/json", &encode_body(&self.record, |_| true))
             });
-        let event = event.expect("the manifest's types and ids of sagas are what events may have");
+        let event = event.expect("event types and saga ids are valid event attributes");
         event.mark_restored(self.record.saga.journal().resumed_ms.is_some())
     }
 
@@ -326,7 +330,7 @@ impl ActiveSaga {
         matches!(self.record.saga.state(), SagaState::Done | SagaState::GivenUp | SagaState::Undone)
     }
 
-    /// What is to be stored now, if something is.
+    /// Builds the next write, if one is needed and none is in flight.
     pub(super) fn prepare_write(
         &mut self,
         now_ms: u64,
@@ -335,7 +339,7 @@ impl ActiveSaga {
     ) -> Option<SagaWrite> {
         let state = self.record.saga.state();
         let is_stuck = state == SagaState::Stuck;
-        // A person's decision changes the state, and not the mark.
+        // An operator's decision changes the state without updating the stuck marker.
         let is_due = self.is_dirty || self.has_ended() || is_stuck != self.record.is_marked_stuck;
         if self.is_writing || self.is_halted || !is_due {
             return None;
@@ -376,7 +380,7 @@ impl ActiveSaga {
             event_count,
             is_marked_stuck: is_stuck,
         }));
-        // Until it is stored.
+        // The flag changes only once the write has committed.
         self.record.is_marked_stuck = was_marked;
         let check = KeyCheck::ModRevision(CompareOp::Equal, self.version);
         let is_unchanged = Compare { keyspace, range: KeyRange::key(key), check };
@@ -386,10 +390,10 @@ impl ActiveSaga {
         Some(SagaWrite { txn: Txn::new(ops).when(is_unchanged), end })
     }
 
-    /// What was to be written is, as this version.
+    /// Handles a write that committed at `version`.
     pub(super) fn on_written(&mut self, version: Revision) {
         self.is_writing = false;
-        let write = self.write_in_flight.take().expect("something was written");
+        let write = self.write_in_flight.take().expect("a write is in flight");
         self.mark_saved(version, &write);
     }
 
@@ -398,12 +402,13 @@ impl ActiveSaga {
             (version, write.is_marked_stuck, None);
         self.unsaved_results.drain(..write.result_count);
         self.events.drain(..write.event_count);
-        // It may wait for days now.
+        // Free the buffers, because the saga may now wait for days.
         self.unsaved_results.shrink_to_fit();
         self.events.shrink_to_fit();
     }
 
-    /// Whether the store has what was written when no answer came. Then nothing of it is told again.
+    /// Returns whether `kv` holds the write in doubt. If so, marks that write as saved, so that it
+    /// is not replayed.
     pub(super) fn confirm_write(&mut self, kv: &KeyValue) -> bool {
         let Some(write) =
             self.write_in_doubt.take_if(|write| write.value.as_ref() == Some(&kv.value))
@@ -415,29 +420,30 @@ impl ActiveSaga {
         true
     }
 
-    /// It is not written, or nobody knows. It is once the store's news, or a pause, have come.
+    /// Suspends writes until a watch update arrives or the backoff ends. Unless it hit a conflict,
+    /// the write may have committed.
     pub(super) fn on_write_failed(&mut self, is_conflict: bool) {
         (self.is_writing, self.is_dirty, self.is_halted) = (false, true, true);
-        // When the first of several was done, the others were not.
+        // Keep the first write in doubt: if it committed, the later ones did not.
         let write = self.write_in_flight.take().filter(|_| !is_conflict);
         self.write_in_doubt = self.write_in_doubt.take().or(write);
         self.requests.append(&mut self.next_requests);
         self.next_requests = std::mem::take(&mut self.requests);
     }
 
-    /// Whom to ask, now that what was written is stored.
+    /// Takes the requests whose write has committed.
     pub(super) fn take_committed_requests(&mut self) -> Vec<StepRequest> {
         if self.is_writing { Vec::new() } else { std::mem::take(&mut self.requests) }
     }
 
-    /// Whom to ask, since nothing is left to store.
+    /// Takes the remaining requests if the saga has no unsaved changes.
     pub(super) fn take_requests_if_saved(&mut self) -> Vec<StepRequest> {
         let is_stored = !self.is_writing && !self.is_dirty && !self.is_halted;
         if is_stored { std::mem::take(&mut self.next_requests) } else { Vec::new() }
     }
 }
 
-/// The result of a step whose event arrived early.
+/// Returns the result of a step whose event arrived early.
 fn early_result(step: usize, EarlyEvent { position, data }: EarlyEvent) -> StepResult {
     let reason = data.as_ref().err().cloned();
     StepResult {

@@ -9,7 +9,7 @@ use synod_spec::Listener;
 use super::{Orchestrator, WorkResult};
 use crate::step_call;
 
-/// How many requests a service gets at once.
+/// The maximum number of requests in flight to one service.
 const CONCURRENCY: usize = 256;
 
 /// The requests to one service.

@@ -53,8 +53,9 @@ impl EventCursors {
         self.cursors.keys().copied().filter(|after| self.reading.insert(*after)).collect()
     }
 
-    /// Sharing an older cursor may double what a saga has to read. So each further cursor is half as far behind as
-    /// the one before, and together they read the history at most twice.
+    /// Picks or creates the cursor for a saga. Sharing an older cursor at most doubles the events
+    /// that the saga has to read. So each further cursor is half as far behind as the one before,
+    /// and together they read the history at most twice.
     fn cursor_for(&mut self, from: Position, newest: Position) -> &mut SagaIds {
         let is_full = self.cursors.len() >= CURSORS_MAX;
         let is_within =

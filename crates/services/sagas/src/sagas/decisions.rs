@@ -1,4 +1,4 @@
-//! What people decide about a saga.
+//! Applies operators' decisions to sagas.
 
 use serde_json::value::RawValue;
 use synod_events::{AppKeyspaces, same_json};
@@ -16,39 +16,40 @@ use crate::step_call::MAX_RESPONSE_BYTES;
 use crate::undo::{is_undoing, undo_saga};
 use crate::{end_event, id};
 
-/// What is said of a step that a retry fits.
-const RETRYABLE: &str = "can be tried again";
+/// Describes retryable steps in error messages.
+const RETRYABLE: &str = "can be retried";
 
-/// What somebody decides. Without a `step`, the one is meant that it fits.
+/// An operator's decision about a saga. Without `step`, it applies to the only eligible step, or
+/// the only stuck one.
 #[derive(Clone, Debug)]
 pub enum DecisionRequest {
-    /// What the step waits for has come.
+    /// Completes a step that waits for an approval or an event.
     Approve {
         step: Option<String>,
-        /// What later steps get.
+        /// The response that later steps receive.
         response: Option<Box<RawValue>>,
     },
-    /// The saga ends as it is.
+    /// Ends the saga without undoing it.
     GiveUp,
-    /// What the step waits for won't come.
+    /// Refuses a step that waits for an approval or an event.
     Refuse { step: Option<String>, reason: Option<String> },
-    /// What failed is tried again, now.
+    /// Retries a step immediately.
     Retry {
         step: Option<String>,
-        /// What services are given from now on.
+        /// Replaces the saga's input.
         input: Option<Box<RawValue>>,
     },
-    /// The step need not be done, or undone.
+    /// Skips a step or its undo.
     Skip { step: Option<String> },
-    /// All is undone.
+    /// Undoes the whole saga.
     Undo,
 }
 
 impl Sagas {
-    /// Does what somebody decided.
+    /// Applies a decision.
     ///
     /// # Errors
-    /// When there is no such saga, the decision does not fit it, or the store fails.
+    /// Fails if the saga is not found, the decision does not apply to it, or the store fails.
     pub async fn decide(
         &self,
         keyspace: KeyspaceId,
@@ -83,7 +84,7 @@ impl Sagas {
         Err(SagaError::Conflict { id: id.to_owned() })
     }
 
-    /// Stores a saga, unless others have changed it since this version.
+    /// Stores a saga if its revision is still `version`. Returns false after a conflict.
     pub(super) async fn replace(
         &self,
         keyspace: KeyspaceId,
@@ -98,7 +99,8 @@ impl Sagas {
         Ok(AppKeyspaces::commit_reserved(&*self.store, txn).await?.succeeded)
     }
 
-    /// Has the saga of a step tried again: one that runs goes on, and one that was undone is followed by a new one.
+    /// Retries a step's nested saga. A running one continues, and an undone one is replaced by a
+    /// new saga.
     async fn retry_nested(
         &self,
         keyspace: KeyspaceId,
@@ -113,7 +115,9 @@ impl Sagas {
             let retry = DecisionRequest::Retry { step: None, input: input.map(RawValue::to_owned) };
             return match Box::pin(self.decide(keyspace, &child, &retry)).await {
                 Err(SagaError::NotApplicable { reason }) if !entry.is_stuck() => {
-                    let reason = format!("it waits for saga {child}, so retry that one: {reason}");
+                    let reason = format!(
+                        "the step waits for saga {child}; retry that saga instead: {reason}"
+                    );
                     Err(SagaError::NotApplicable { reason })
                 }
                 Err(SagaError::NotApplicable { .. }) => Ok(()),
@@ -126,7 +130,8 @@ impl Sagas {
         match end_event::read(&*self.store, keyspace, &child).await? {
             Some(ended) if ended.summary().state == "given-up" => {
                 let reason = format!(
-                    "saga {child} was given up, and what it did stands: undo that saga, or skip the step"
+                    "saga {child} was given up, and its steps were not undone; undo that saga, \
+                     or skip the step"
                 );
                 return Err(SagaError::NotApplicable { reason });
             }
@@ -146,7 +151,8 @@ impl Sagas {
         Ok(())
     }
 
-    /// Names the first call or event that outlasts an undone saga, or may, also among the sagas that it began.
+    /// Describes the first call or published event of an undone saga, or of its nested sagas, that
+    /// may still be in effect.
     async fn find_lasting_effect(
         &self,
         keyspace: KeyspaceId,
@@ -172,7 +178,7 @@ impl Sagas {
         Ok(None)
     }
 
-    /// Gives up the sagas that this one began, and those that they did.
+    /// Gives up all sagas nested in this one, at any depth.
     async fn give_up_nested(&self, keyspace: KeyspaceId, id: &str) -> Result<(), SagaError> {
         let nested_range = KeyRange::prefix(key(&id::nested_prefix(id)));
         let found = synod_controller::list(&*self.store, keyspace, &[nested_range]).await?;
@@ -180,7 +186,7 @@ impl Sagas {
             let key = kv.key.to_text_lossy();
             let child = key.strip_prefix(SAGAS_PREFIX).unwrap_or_default();
             match Box::pin(self.decide(keyspace, child, &DecisionRequest::GiveUp)).await {
-                // It has ended meanwhile.
+                // The nested saga may have ended in the meantime.
                 Ok(()) | Err(SagaError::NotApplicable { .. } | SagaError::NotFound { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -188,7 +194,7 @@ impl Sagas {
         Ok(())
     }
 
-    /// Of a saga that does not run.
+    /// Applies a decision to a saga that is not running.
     async fn decide_ended(
         &self,
         keyspace: KeyspaceId,
@@ -208,7 +214,7 @@ impl Sagas {
             && ended.summary().state == "done"
             && self.may_undo_steps(keyspace, parent).await?
         {
-            let reason = format!("saga {parent} stands on what saga {id} did: undo that one");
+            let reason = format!("saga {parent} depends on saga {id}; undo the parent instead");
             return Err(SagaError::NotApplicable { reason });
         }
         match undo_saga(&*self.store, keyspace, id, now).await? {
@@ -259,7 +265,7 @@ fn apply(
         DecisionRequest::Refuse { step, reason } => {
             let step = find_waiting(id, record, step.as_deref())?;
             record.details[step].reason =
-                reason.clone().or_else(|| Some("somebody said no".to_owned()));
+                reason.clone().or_else(|| Some("no reason given".to_owned()));
             apply_outcome(record, now_ms, step, StepOutcome::Refused);
             return Ok(());
         }
@@ -294,7 +300,8 @@ fn apply(
             core::OperatorDecision::Undo
         }
         DecisionRequest::Undo => {
-            let reason = "its pivot was done, or may have been: it can only go forward".to_owned();
+            let reason =
+                "the pivot was done, or may have been, so the saga can only go forward".to_owned();
             return Err(SagaError::NotApplicable { reason });
         }
     };
@@ -345,9 +352,10 @@ fn apply_outcome(record: &mut SagaRecord, now_ms: u64, step: usize, outcome: Ste
     record.saga.apply(now_ms, SagaInput::Response { step, direction: StepDirection::Do, outcome });
 }
 
-/// The step that waits for somebody. When none does, a nested saga may.
+/// Finds the step that waits for an approval or an event. If there is none, the error names a
+/// running nested saga, which may have one.
 fn find_waiting(id: &str, record: &SagaRecord, name: Option<&str>) -> Result<usize, SagaError> {
-    find_step(record, name, "waits for somebody", is_waiting).map_err(|error| {
+    find_step(record, name, "waits for an approval or an event", is_waiting).map_err(|error| {
         let entries = &record.saga.journal().steps;
         let mut open = (0..entries.len()).filter(|step| entries[*step].stage == StepStage::Running);
         match open.find_map(|step| record.child_id(id, step)) {
@@ -371,7 +379,8 @@ fn is_active(_: &SagaStep, stage: StepStage) -> bool {
     matches!(stage, StepStage::Running | StepStage::Ready | StepStage::Undoing)
 }
 
-/// The step that is named; without a name, the stuck one, or the only one that fits.
+/// Finds the named step among the eligible ones. Without a name, finds the only eligible step, or
+/// the only stuck one.
 fn find_step(
     record: &SagaRecord,
     name: Option<&str>,
@@ -388,7 +397,10 @@ fn find_step(
         Some(name) => match eligible.iter().find(|index| steps[**index].name == name) {
             Some(index) => return Ok(*index),
             None if names.is_empty() => format!("no step {description} now"),
-            None => format!("step {name:?} is not one that {description}: {}", names.join(", ")),
+            None => format!(
+                "step {name:?} is not a step that {description}; choose from: {}",
+                names.join(", ")
+            ),
         },
         None => {
             let mut stuck = eligible.iter().filter(|index| entries[**index].is_stuck());

@@ -1,4 +1,4 @@
-//! Which sagas there are: the stuck ones first, then those that run, and then the newest that have ended.
+//! Lists an app's sagas.
 
 pub(super) mod pending;
 
@@ -22,17 +22,16 @@ use crate::record::{SAGAS_PREFIX, STUCK_PREFIX, SagaRecord, key};
 use crate::view::SagaView;
 
 const PAGE_BYTES: usize = 256 << 10;
-/// So many events are looked at together, and so many times. Who publishes much has few ends of sagas among them.
+/// The event log is scanned backwards in windows of this many events. The scan is bounded, because
+/// end events can be rare in a busy app.
 const SCAN_WINDOW: u64 = 1000;
 const MAX_SCAN_WINDOWS: usize = 50;
 
 #[derive(Clone, Debug, Default)]
 pub struct SagaFilter {
-    /// Those in this state alone.
     pub state: Option<String>,
-    /// Those of this name alone.
+    /// The name of the saga's definition.
     pub saga: Option<String>,
-    /// At most so many.
     pub limit: usize,
 }
 
@@ -43,8 +42,8 @@ impl SagaFilter {
     }
 }
 
-/// Whether a saga is among the stuck ones. One that somebody has decided about while the app was down may be marked and go
-/// on, or be stuck without a mark.
+/// Whether a saga is listed among the stuck ones. After a decision while the app was down, its
+/// marker and its state can disagree.
 fn is_listed_first(record: &SagaRecord, view: &SagaView) -> bool {
     record.is_marked_stuck && view.state == "stuck"
 }
@@ -56,11 +55,10 @@ fn start_after(range: &mut KeyRange, last: &KeyValue) {
 }
 
 impl Sagas {
-    /// Sagas as they stand: the stuck ones first, then those that run, the oldest first, and then the newest that have
-    /// ended.
+    /// Lists the stuck sagas, then the running ones in id order, then the most recently ended ones.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub fn list<'a>(
         &'a self,
         keyspace: KeyspaceId,
@@ -159,7 +157,7 @@ impl Sagas {
         views: &mut Vec<Box<RawValue>>,
     ) -> Result<(), SagaError> {
         let mut end = last_position(&*self.store, keyspace).await?.get();
-        // A saga that is taken back runs again, and ends again. Its last end counts.
+        // A saga that is undone after it ended has several end events. Only the last one counts.
         let mut seen = BTreeSet::new();
         for _ in 0..MAX_SCAN_WINDOWS {
             if views.len() >= filter.limit {
@@ -199,7 +197,7 @@ impl Sagas {
         Ok(())
     }
 
-    /// The events after one position and up to another, of those that are kept.
+    /// Reads the retained events after position `start`, up to and including `end`.
     async fn events(
         &self,
         keyspace: KeyspaceId,

@@ -1,4 +1,4 @@
-//! What apps' manifests say of sagas, read once for each time that they are applied.
+//! Caches the saga definitions of each app until its manifest is applied again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,14 +9,13 @@ use synod_store::Revision;
 
 use crate::definition::SagaDefinition;
 
-/// What an app's manifest says.
 #[derive(Debug)]
 pub(super) struct CachedManifest {
     pub(super) app: App,
     pub(super) sagas: BTreeMap<String, Arc<SagaDefinition>>,
 }
 
-/// Of each app: what was read last, and its version.
+/// The cached manifest and its revision, by app name.
 type ManifestsByApp = BTreeMap<String, (Revision, Arc<CachedManifest>)>;
 
 #[derive(Clone)]
@@ -30,7 +29,7 @@ impl ManifestCache {
         Self { jobs, entries: Arc::default() }
     }
 
-    /// The newest one of an app.
+    /// Returns the app's current manifest.
     pub(super) async fn get(&self, app: &str) -> Result<Arc<CachedManifest>, AppReadError> {
         let version = self.jobs.version(app).await?;
         let lock = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,7 +44,7 @@ impl ManifestCache {
         };
         let sagas = spec.sagas.iter().map(define).collect();
         let manifest = Arc::new(CachedManifest { app: spec, sagas });
-        // What was applied meanwhile has another version, and is read again.
+        // A concurrent apply changes the revision, so the next call reloads the manifest.
         lock().insert(app.to_owned(), (version, Arc::clone(&manifest)));
         Ok(manifest)
     }

@@ -1,4 +1,4 @@
-//! Mends where a running saga sends its requests, after the manifest was mended.
+//! Updates a running saga's request targets from the current manifest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use crate::id;
 use crate::record::{MAX_WRITE_ATTEMPTS, SAGAS_PREFIX, key};
 
 impl Sagas {
-    /// Has a saga, and those that it begins, take `call` and `undo` from the steps of the same names in the present
-    /// manifest. Which steps it has, their order and what can be undone stay as they are.
+    /// Copies `call` and `undo` from the current manifest into the steps of the same name, in a
+    /// saga and its nested sagas. Never adds, removes or reorders steps or undos.
     ///
     /// # Errors
-    /// When the manifest has no saga of its name, or the store fails.
+    /// Fails if the manifest has no saga of that name, or the store fails.
     pub async fn renew(&self, app: &str, keyspace: KeyspaceId, id: &str) -> Result<(), SagaError> {
         let manifest = self.manifests.get(app).await?;
         let current = &manifest.app.sagas;

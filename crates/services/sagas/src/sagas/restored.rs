@@ -49,7 +49,7 @@ impl Sagas {
     /// Applies a decision to every saga that waits for one after a restore.
     ///
     /// # Errors
-    /// When the store fails. Another call then handles the remaining sagas.
+    /// Fails if the store fails. Another call then handles the remaining sagas.
     pub async fn decide_restored(
         &self,
         keyspace: KeyspaceId,
@@ -116,7 +116,8 @@ impl Sagas {
         Ok(ids.iter().filter(is_root).cloned().collect())
     }
 
-    /// Reads a saga that is about to be changed. The conductor may not have recorded a restore in it yet.
+    /// Reads a saga that is about to be changed. The orchestrator may not have recorded a restore
+    /// in it yet.
     pub(super) async fn read_for_update(
         &self,
         keyspace: KeyspaceId,

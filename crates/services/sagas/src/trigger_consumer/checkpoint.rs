@@ -1,4 +1,5 @@
-//! Loads and stores an app's [`TriggerSet`]. Both `up` and the herald write them, so every write compares the revision.
+//! Loads and stores an app's [`TriggerSet`]. Both `up` and the trigger consumer write it, so every
+//! write compares the revision.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::record::CHECKPOINT_KEY;
 /// The key of the triggers' definitions. They are large and rarely change, so progress is written without them.
 const DEFINITIONS_KEY: &str = "sagas-triggers";
 
-/// The triggers as they are stored.
+/// The stored triggers and their revision.
 pub(crate) struct TriggerCheckpoint {
     pub(crate) triggers: TriggerSet,
     keyspace: KeyspaceId,
@@ -139,5 +140,5 @@ impl TriggerCheckpoint {
 }
 
 fn to_bytes(value: &impl Serialize) -> Vec<u8> {
-    encode(FIRST_FORMAT, value).expect("text and numbers have a JSON form")
+    encode(FIRST_FORMAT, value).expect("the value serializes to JSON")
 }

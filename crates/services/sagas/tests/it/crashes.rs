@@ -1,7 +1,8 @@
-//! The real conductor, with a mishap at each of its writes and requests in turn.
+//! Injects a fault at each write and request of the real orchestrator.
 //!
-//! A story is a saga and what its services get wrong. It runs once for each mishap and each place where that can happen.
-//! Whatever happens, the saga ends, and all of its steps have taken effect once, or none has.
+//! A scenario is a saga with a list of request faults. It runs once for each daemon fault and each
+//! injection point. In every run the saga must end, with either all of its steps in effect once, or
+//! none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,17 +33,16 @@ const NESTED: &str = "[saga.inner]\nsteps = [\n\
 
 #[derive(Clone, Copy, Debug)]
 enum RequestFault {
-    /// Nobody is there.
     Unavailable,
-    /// The service is at it.
+    /// The service returns 425.
     Busy,
-    /// It takes effect, and its answer is lost.
+    /// The request takes effect, but its response is lost.
     ResponseLost,
-    /// It is refused. The next one need not be.
+    /// This attempt is refused. The next one may succeed.
     Refused,
-    /// It arrives when the saga has ended.
+    /// The request arrives after the saga has ended.
     Delayed,
-    /// The service does not let the caller in.
+    /// The service returns 401.
     Unauthorized,
 }
 
@@ -52,18 +52,18 @@ enum DaemonFault {
     CrashAtCall(WritePhase),
     /// The daemon dies before or after a write.
     CrashAtWrite(WritePhase),
-    /// People decide while a write is on its way.
+    /// An operator decides while a write is in flight.
     ConcurrentDecisions(WritePhase, Vec<DecisionRequest>),
-    /// A write fails, or its answer is lost.
+    /// A write fails, or its response is lost.
     WriteFailure(WritePhase),
 }
 
 /// Services that follow `docs/sagas.md`.
 #[derive(Debug, Default)]
 struct FakeServices {
-    /// What becomes of the first requests for these paths.
+    /// Faults for the first requests to these paths.
     faults: Vec<(&'static str, RequestFault)>,
-    /// Whether a step stands; one that was undone stays so.
+    /// Whether each step is in effect. An undo is final.
     rows: BTreeMap<String, bool>,
     delayed: Vec<String>,
     log: Vec<String>,
@@ -101,7 +101,8 @@ impl FakeServices {
     }
 }
 
-/// Runs a story with a mishap after so many writes or requests. False when it has not that many.
+/// Runs a scenario with a fault at the `nth` write or request. Returns false if the saga ends
+/// before that point.
 async fn run(
     manifest: &str,
     request_faults: &[(&'static str, RequestFault)],
@@ -126,7 +127,7 @@ async fn run(
     let end = loop {
         let request = tokio::select! {
             biased;
-            held = &mut held_write, if !is_injected => Err(held.expect("the store is there")),
+            held = &mut held_write, if !is_injected => Err(held.expect("the store is alive")),
             request = app.try_next_request() => Ok(request),
         };
         match (request, daemon_fault) {
@@ -137,7 +138,7 @@ async fn run(
             (Err(held), DaemonFault::ConcurrentDecisions(_, decisions)) => {
                 is_injected = true;
                 for decision in decisions {
-                    // Not each one fits at each moment.
+                    // The decision may not apply at this point.
                     let _ = app.decide(ID, decision.clone()).await;
                 }
                 held.resume();
@@ -162,7 +163,7 @@ async fn run(
                 if !view["ended_ms"].is_null() || idle_rounds > 30 {
                     break view;
                 }
-                // Apart, since this write may be the one that is held.
+                // Spawned, because this write may be the one that is held.
                 let (sagas, keyspace) = (app.sagas.clone(), app.keyspace().await);
                 let approve = DecisionRequest::Approve { step: None, response: None };
                 tokio::spawn(async move { sagas.decide(keyspace, ID, &approve).await });
@@ -176,9 +177,9 @@ async fn run(
     match end["state"].as_str().unwrap() {
         "done" => assert_eq!((in_effect, published), (3, usize::from(manifest == CHAIN)), "{case}"),
         "undone" => assert_eq!((in_effect, published), (0, 0), "{case}"),
-        // Past the pivot it can't be taken back.
+        // The undo is rejected once the pivot has started.
         "given-up" => assert!(manifest == CHAIN && end["steps"][2]["state"] != "waiting", "{case}"),
-        _ => panic!("it has not ended: {case}"),
+        _ => panic!("the saga did not end: {case}"),
     }
     assert_eq!(app.keys().await, Vec::<String>::new(), "{case}");
     app.crash().await;

@@ -1,4 +1,4 @@
-//! What people decide.
+//! Operators' decisions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ async fn operator_approves_or_refuses() {
     }
     sleep(Duration::from_secs(1)).await;
     assert_eq!(app.show(yes).await["steps"][1]["action"], "approval: Refund it?");
-    assert_eq!(app.show(yes).await["why"], "boss asks: Refund it?");
+    assert_eq!(app.show(yes).await["why"], "boss waits for approval: Refund it?");
     let response = Some(RawValue::from_string("{\"by\":\"Ada\"}".into()).unwrap());
     app.decide(yes, DecisionRequest::Approve { step: None, response }).await.unwrap();
     let pay = app.expect_request("/refund").await;
@@ -75,7 +75,7 @@ async fn undo_is_accepted_only_before_pivot() {
     app.assert_idle().await;
     reserve.respond(200, "");
     app.serve(&["/reservations/undo"]).await;
-    assert_eq!(app.wait_for_end(&early).await["why"], "somebody had it undone");
+    assert_eq!(app.wait_for_end(&early).await["why"], "an undo was requested");
     let late = app.start("checkout", "8", json!(1)).await.unwrap();
     app.serve(&["/reservations", "/charges"]).await;
     let ship = app.expect_request("/parcels").await;
@@ -100,7 +100,7 @@ async fn undoes_finished_saga_without_pivot() {
     assert_eq!(put.body(), json!({ "input": { "n": 1 }, "steps": { "take": { "did": "/take" } } }));
     put.respond(200, "");
     assert_eq!(summarize(&app.wait_for_end(&id).await), "undone: take=undone");
-    // Ended it has, twice.
+    // The saga has ended twice, and its key still starts nothing.
     assert_eq!(app.start("hold", "1", json!({ "n": 1 })).await.unwrap(), id);
     app.assert_idle().await;
 }
@@ -143,7 +143,7 @@ async fn undoes_skipped_step_in_doubt() {
     sleep(Duration::from_millis(50)).await;
     app.decide(&id, DecisionRequest::Skip { step: None }).await.unwrap();
     let ship = app.expect_request("/parcels").await;
-    // Another daemon knows it too.
+    // The skipped step stays in doubt across a restart.
     drop(ship);
     let mut app = SagaTestApp::restart(app.crash().await, CHECKOUT).await;
     // The first attempt had no response, so the operator must confirm the refusal.
@@ -169,7 +169,7 @@ async fn undo_after_give_up_includes_step_in_doubt() {
     app.decide(&id, DecisionRequest::GiveUp).await.unwrap();
     assert_eq!(summarize(&app.wait_for_end(&id).await), "given-up: take=skipped");
     app.decide(&id, DecisionRequest::Undo).await.unwrap();
-    assert_eq!(app.show(&id).await["state"], "running", "nobody has undone it yet");
+    assert_eq!(app.show(&id).await["state"], "running", "the undo is still pending");
     app.serve(&["/put"]).await;
     assert_eq!(summarize(&app.wait_for_end(&id).await), "undone: take=undone");
 }
@@ -215,7 +215,7 @@ async fn stuck_sagas_are_filtered_by_name_and_listed_once() {
     let found = app.sagas.list(app.keyspace().await, &filter).await.unwrap();
     assert!(found[0].get().starts_with(r#"{"id":"b.1","state":"stuck""#), "{found:?}");
     app.decide("a.1", DecisionRequest::Retry { step: None, input: None }).await.unwrap();
-    // Nobody has told the store yet that it is not stuck any more.
+    // The stuck marker has not been deleted yet.
     assert_eq!(app.keys().await[2..], ["stuck/a.1", "stuck/b.1"]);
     assert_eq!(app.list(None).await, ["b.1 stuck", "a.1 running"]);
 }

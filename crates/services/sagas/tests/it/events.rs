@@ -1,4 +1,4 @@
-//! Sagas that events begin, and events that belong together.
+//! Sagas that events trigger, and event correlation.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +23,7 @@ async fn event_starts_one_saga_across_restarts() {
     assert!(id.starts_with("parcel.order-7~"), "{id}");
     let input = &ship.body()["input"];
     assert_eq!((&input["subject"], &input["data"]), (&json!("order-7"), &json!({ "total": 9 })));
-    // It is not known to have been done.
+    // The request has no response, so the next daemon repeats it.
     let mut app = SagaTestApp::restart(app.crash().await, MANIFEST).await;
     app.serve(&["/ship"]).await;
     assert_eq!(summarize(&app.wait_for_end(&id).await), "done: ship=done");
@@ -33,7 +33,7 @@ async fn event_starts_one_saga_across_restarts() {
     assert_ne!(
         app.expect_request("/ship").await.header("synod-saga"),
         id,
-        "each event has its own"
+        "each event starts its own saga"
     );
 }
 
@@ -60,7 +60,7 @@ async fn missing_expected_event_makes_saga_stuck() {
     let stuck = app.show("order.order-7").await;
     assert_eq!(
         (&stuck["state"], &stuck["why"]),
-        (&json!("stuck"), &json!("order.shipped did not come within 1day"))
+        (&json!("stuck"), &json!("order.shipped did not arrive within 1day"))
     );
     assert_eq!(app.list(Some("stuck")).await, ["order.order-7 stuck"]);
     let app = SagaTestApp::restart(app.crash().await, MANIFEST).await;

@@ -56,11 +56,11 @@ async fn s20_backs_off_when_unauthorized() {
     let view = app.show(&id).await;
     assert_eq!(view["state"], "stuck");
     assert!(view["why"].as_str().unwrap().ends_with("times: answered 401: who are you?"));
-    // The deadline holds all the same, and whoever was asked is told to undo it.
+    // The deadline still applies, and the attempted step is undone.
     app.serve_until("/reservations/undo").await;
     let end = app.wait_for_end(&id).await;
     assert_eq!(summarize(&end), "undone: reserve=undone pay=waiting ship=waiting");
-    assert_eq!(end["why"], "it was not done within 10m");
+    assert_eq!(end["why"], "the saga did not finish within 10m");
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,7 +183,8 @@ async fn drops_responses_over_total_limit() {
     assert_eq!(ended["state"], "done");
     let kept = ended["steps"].as_array().unwrap().iter().filter(|step| !step["answer"].is_null());
     assert_eq!(kept.count(), (1 << 20) / 60_002);
-    let reason = "with its answer all have more than 1 MiB, and later steps don't get it";
+    let reason =
+        "this response would bring the saga's total over 1 MiB, so later steps do not receive it";
     assert_eq!(ended["steps"][19]["reason"], reason);
 }
 
@@ -240,7 +241,7 @@ async fn s10_attempts_and_backoff_survive_restart() {
     assert!(failed.elapsed() > Duration::from_secs(25), "{:?}", failed.elapsed());
 }
 
-/// With fewer sagas than the case has: the bound does not depend on their number.
+/// Uses fewer sagas than the original failure, because the limit does not depend on their number.
 #[tokio::test(start_paused = true)]
 async fn s23_limits_concurrency_after_restart() {
     let manifest = "[saga.tip]\nsteps = [{ name = 'tip', call = 'payment:/tip' }]";

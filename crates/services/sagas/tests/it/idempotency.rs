@@ -1,4 +1,4 @@
-//! Services that are safe to repeat, and others.
+//! The idempotency check, against correct and buggy services.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,23 +11,21 @@ use synod_manifest::{ManifestOptions, parse};
 use synod_sagas::{IdMismatch, IdempotencyReport, StepTransport, check_idempotency};
 use synod_spec::Listener;
 
-/// What a service gets wrong.
 #[derive(Clone, Copy, PartialEq)]
 enum ServiceBug {
-    /// It makes a thing for each request.
+    /// Creates a new resource for each request.
     Duplicates,
-    /// It forgets what was undone, and does it when it comes late.
+    /// Keeps no record of an undo, so a late request takes effect.
     ForgetsUndo,
-    /// It makes a thing for each request, and says where in a header.
+    /// Creates a new resource for each request, and returns its id in `Location`.
     DuplicatesWithLocation,
     None,
-    /// It knows a request again, and refuses it.
     RefusesRepeat,
-    /// It undoes only what it has done.
+    /// Rejects the undo of a step that is not in effect.
     StrictUndo,
 }
 
-/// A service that keeps what it did for whom. `None` is undone.
+/// A service that records the resource it created for each saga. `None` means undone.
 struct FakeBank {
     bug: ServiceBug,
     last_id: u64,
@@ -45,7 +43,7 @@ impl FakeBank {
             return (204, None, Value::Null);
         }
         if to.path == "/undo" {
-            // What is confirmed can't be cancelled.
+            // A confirmed payment cannot be undone.
             if self.confirmed.contains(&saga) {
                 return (409, None, json!("it is too late"));
             }
@@ -90,7 +88,8 @@ async fn run_check(bug: ServiceBug) -> IdempotencyReport {
     let text = "app = 'shop'\nservice.bank = { run = 'x', ports.http = 'auto' }\n[saga.pay]\ndeadline = '2h'\nsteps = [\n\
         { name = 'pay', call = 'bank:/do', undo = 'bank:/undo' }, { name = 'wait', sleep = '1h' },\n\
         { name = 'tell', call = 'bank:/tell', pivot = true } ]";
-    let app = parse(text, Path::new("/app.toml"), &ManifestOptions::default()).expect("a manifest");
+    let app = parse(text, Path::new("/app.toml"), &ManifestOptions::default())
+        .expect("the manifest is valid");
     let service =
         Mutex::new(FakeBank { bug, last_id: 0, resources: BTreeMap::new(), confirmed: Vec::new() });
     let transport: StepTransport = Arc::new(move |_, to, call| {
@@ -118,24 +117,33 @@ async fn reports_non_idempotent_steps() {
     for (bug, expected) in [
         (
             ServiceBug::Duplicates,
-            &["done twice: `id` was 1, then 2", "undone before", "again after its undo"][..],
+            &["done twice: `id` was 1, then 2", "undo arrived first", "again after its undo"][..],
         ),
-        (ServiceBug::ForgetsUndo, &["undone before", "again after its undo: `id` was 1, then 3"]),
+        (
+            ServiceBug::ForgetsUndo,
+            &["undo arrived first", "again after its undo: `id` was 1, then 3"],
+        ),
         (
             ServiceBug::DuplicatesWithLocation,
             &[
                 "done twice: `Location` was /things/1, then /things/2",
-                "undone before",
+                "undo arrived first",
                 "again after",
             ],
         ),
-        (ServiceBug::RefusesRepeat, &["asked for again: answered 409: \"it is there already\""]),
+        (
+            ServiceBug::RefusesRepeat,
+            &["fails when repeated: answered 409: \"it is there already\""],
+        ),
         (ServiceBug::StrictUndo, &["never done: answered 404", "undone twice: answered 404"]),
     ] {
         let IdempotencyReport { violations, failed, .. } = run_check(bug).await;
         assert_eq!((violations.len(), failed), (expect.len(), None), "{violations:?}");
         for ((step, message), expected) in violations.iter().zip(expected) {
-            assert!(step == "pay" && message.contains(expect), "{message:?} has no {expected:?}");
+            assert!(
+                step == "pay" && message.contains(expect),
+                "{message:?} does not contain {expected:?}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Sagas over a store, with services that the tests play.
+//! Integration tests of sagas with an in-memory store and fake services.
 
 mod clock;
 mod crashes;

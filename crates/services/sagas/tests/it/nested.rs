@@ -1,4 +1,4 @@
-//! Sagas that are steps of others.
+//! Nested sagas.
 
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -66,12 +66,13 @@ async fn given_up_nested_saga_blocks_parent() {
     app.assert_idle().await;
     app.decide("top.1,kid", DecisionRequest::GiveUp).await.unwrap();
     app.assert_idle().await;
-    let reason = "kid waits for a decision: saga top.1,kid was given up, and what it did stands";
+    let reason =
+        "kid waits for a decision: saga top.1,kid was given up, and its steps were not undone";
     assert_eq!(app.show(&id).await["why"], reason);
     let error = app.decide(&id, retry("1")).await.unwrap_err().to_string();
     assert!(error.starts_with("saga top.1,kid was given up"), "{error}");
     app.decide(&id, DecisionRequest::Undo).await.unwrap();
-    // Given up once more, while it is undone.
+    // Give up the nested saga again, this time during its undo.
     app.expect_request("/refund").await.respond(409, "");
     app.assert_idle().await;
     app.decide("top.1,kid", DecisionRequest::GiveUp).await.unwrap();
@@ -112,7 +113,7 @@ async fn rejects_undo_of_nested_saga_if_parent_is_undoable() {
     app.decide("top.1,kid", approve).await.unwrap();
     app.wait_for_end("top.1,kid").await;
     let error = app.decide("top.1,kid", DecisionRequest::Undo).await.unwrap_err().to_string();
-    assert_eq!(error, "saga top.1 stands on what saga top.1,kid did: undo that one");
+    assert_eq!(error, "saga top.1 depends on saga top.1,kid; undo the parent instead");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! What steps do, and what services are told.
+//! Step kinds, and the requests that services receive.
 
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ async fn validates_and_runs_inline_definition() {
     app.serve(&["/gifts"]).await;
     let reserve = app.expect_request("/reservations").await;
     assert_eq!(reserve.header("synod-saga"), "gift.1,buy");
-    // Its services are asked as if it had begun by itself, and are told what was done before.
+    // The nested saga's steps receive the same input, plus the parent's earlier responses.
     assert_eq!(reserve.body(), json!({ "input": 1, "steps": { "pack": { "did": "/gifts" } } }));
     reserve.respond(200, "");
     app.serve(&["/charges", "/parcels"]).await;
@@ -136,7 +136,7 @@ async fn s17_steps_sleep_publish_and_wait_for_events() {
         { name = 'bill', call = 'payment:/bill' }]";
     let app = SagaTestApp::new(manifest).await;
     let id = app.start("parcel", "9", json!({ "to": "Ada" })).await.unwrap();
-    // It came before its time, and is not lost.
+    // An event that arrives before its step starts is kept.
     app.publish("parcel.delivered", &id, json!({ "by": "Bo" })).await;
     app.publish("parcel.delivered", "parcel.8", json!({})).await;
     sleep(Duration::from_secs(3500)).await;

@@ -1,4 +1,4 @@
-//! What sagas leave in the store, and a store that fails.
+//! Stored saga state, store failures and size limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ async fn s22_sagas_survive_store_outage() {
         sleep(Duration::from_secs(5)).await;
         store.set_availability(Availability::Available);
 
-        // Each goes on at its own pace.
+        // The two sagas resume in any order.
         for _ in 0..3 {
             let request = app.next_request().await;
             assert!(["/charges", "/parcels", "/pay"].contains(&&*request.to.path));
@@ -44,7 +44,7 @@ async fn s22_sagas_survive_store_outage() {
                 assert_eq!(
                     request.header("synod-attempt"),
                     "2",
-                    "{availability:?}: one has failed"
+                    "{availability:?}: the first attempt failed"
                 );
             }
             request.respond(200, "");
@@ -57,7 +57,7 @@ async fn s22_sagas_survive_store_outage() {
             "done: hold=done pay=done",
             "{availability:?}"
         );
-        waiter.await.unwrap().expect("who waits does so while the store fails");
+        waiter.await.unwrap().expect("the wait survives the outage");
     }
 }
 
@@ -77,7 +77,11 @@ async fn publishes_stuck_event_once_despite_outage() {
         sleep(Duration::from_secs(5)).await;
         assert_eq!(app.list(Some("stuck")).await, ["checkout.7 stuck"], "{availability:?}");
         assert_eq!(app.event_types().await, ["synod.saga.stuck"], "{availability:?}");
-        assert_eq!(app.stream("7").await, Vec::<String>::new(), "that one is the app's");
+        assert_eq!(
+            app.stream("7").await,
+            Vec::<String>::new(),
+            "the subject's stream belongs to the app"
+        );
         app.decide(&id, DecisionRequest::Skip { step: None }).await.unwrap();
         app.serve(&["/reservations/undo"]).await;
         assert_eq!(app.wait_for_end(&id).await["state"], "undone");
@@ -148,7 +152,7 @@ async fn saga_finishes_in_full_keyspace() {
             count += 1;
         }
     }
-    // An end takes no room.
+    // Ending a saga needs no free space.
     ship.respond(200, "");
     assert_eq!(app.wait_for_end(&last).await["state"], "done");
     reserve.respond(200, &format!("{:?}", "a".repeat(5000)));
@@ -171,7 +175,7 @@ async fn splits_large_events_across_writes() {
     assert_eq!(app.stream("1").await, Vec::from_iter((0..20).map(|nth| format!("part.{nth}"))));
 }
 
-/// One that has no definitions of the sagas that it begins.
+/// A stored saga that lacks the definitions of its nested sagas.
 const BARE_RECORD: &str = r#"{"saga":{"name":"buy","deadline_ms":600000,"steps":[
     {"name":"hold","action":{"saga":"hold"},"retry_ms":[200,30000],"timeout_ms":30000}]},
     "input":1,"begun_ms":1700000000000,"from":0,
@@ -196,7 +200,7 @@ async fn undo_prevents_late_start_of_nested_saga() {
     let mut app = app_with_bare_record("").await;
     app.assert_idle().await;
     let reason = app.show("buy.1").await["steps"][0]["reason"].to_string();
-    assert!(reason.contains("has no saga"), "{reason}");
+    assert!(reason.contains("is no longer in the manifest"), "{reason}");
     app.decide("buy.1", DecisionRequest::Undo).await.unwrap();
     assert_eq!(summarize(&app.wait_for_end("buy.1").await), "undone: hold=undone");
     let mut app = SagaTestApp::restart(app.crash().await, NESTED).await;

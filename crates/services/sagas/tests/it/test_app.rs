@@ -1,4 +1,4 @@
-//! An app with sagas, and services that the tests play.
+//! A test app whose service requests the tests respond to by hand.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,16 +24,16 @@ use synod_testkit::MemoryStore;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-/// 2023-11-14T22:13:20Z, when each test begins.
+/// The wall-clock time at the start of each test: 2023-11-14T22:13:20Z.
 const START_MS: u64 = 1_700_000_000_000;
 
-/// The saga that most tests are about.
+/// The saga that most tests use.
 pub(crate) const CHECKOUT: &str = "[saga.checkout]\nsteps = [\n\
     { name = 'reserve', call = 'stock:/reservations', undo = 'stock:/reservations/undo' },\n\
     { name = 'pay', call = 'payment:/charges', undo = 'payment:/refunds' },\n\
     { name = 'ship', call = 'shipping:/parcels', pivot = true },\n]";
 
-/// Something that a service is asked.
+/// A request to a service that waits for the test's response.
 pub(crate) struct PendingCall {
     pub(crate) to: Listener,
     pub(crate) call: ServiceRequest,
@@ -51,7 +51,7 @@ impl PendingCall {
     }
 
     pub(crate) fn header(&self, name: &str) -> &str {
-        self.call.headers.get(name).expect("it is there").to_str().expect("text")
+        self.call.headers.get(name).expect("the header is present").to_str().expect("text")
     }
 
     pub(crate) fn body(&self) -> Value {
@@ -59,7 +59,7 @@ impl PendingCall {
     }
 }
 
-/// What is left when a daemon has ended.
+/// The state that survives a daemon crash.
 pub(crate) struct StoppedApp {
     store: Arc<dyn Store>,
     started: Instant,
@@ -70,13 +70,14 @@ pub(crate) struct StoppedApp {
 pub(crate) struct SagaTestApp {
     pub(crate) store: Arc<dyn Store>,
     started: Instant,
-    /// How far the wall clock has been set.
+    /// The offset of the wall clock.
     pub(crate) jump_ms: Arc<AtomicI64>,
     boot: u32,
     pub(crate) sagas: Sagas,
     pub(crate) spec: App,
     requests: mpsc::UnboundedReceiver<PendingCall>,
-    /// Which subscription was told of which type of events. One that is called `silent` never answers.
+    /// Receives `SUBSCRIPTION TYPE` for each delivered event. A subscription named `silent` never
+    /// responds.
     pub(crate) delivered: mpsc::UnboundedReceiver<String>,
     tasks: Tasks,
 }
@@ -94,7 +95,7 @@ impl SagaTestApp {
         .await
     }
 
-    /// Another daemon, over what an earlier one left.
+    /// Starts a daemon on the state of an earlier one.
     pub(crate) async fn restart(
         StoppedApp { store, started, jump_ms, boot }: StoppedApp,
         manifest: &str,
@@ -104,7 +105,7 @@ impl SagaTestApp {
             text += &format!("[service.{service}]\nrun = 'x'\nports.http = 'auto'\n");
         }
         let spec = parse(&(text + manifest), Path::new("/app.toml"), &ManifestOptions::default());
-        let spec = spec.expect("a manifest");
+        let spec = spec.expect("the manifest is valid");
         let uptime_ms = move || u64::try_from(started.elapsed().as_millis()).unwrap();
         let jump = Arc::clone(&jump_ms);
         let now_ms =
@@ -147,7 +148,7 @@ impl SagaTestApp {
         let (builds, sources) = Default::default();
         let (orphan_after_ms, force, on_save) = (None, false, false);
         let apply = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
-        Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("it is applied");
+        Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("apply the manifest");
     }
 
     pub(crate) async fn keyspace(&self) -> KeyspaceId {
@@ -183,17 +184,17 @@ impl SagaTestApp {
     }
 
     pub(crate) async fn show(&self, id: &str) -> Value {
-        let view = self.sagas.show(self.keyspace().await, id).await.expect("it is there");
+        let view = self.sagas.show(self.keyspace().await, id).await.expect("the saga exists");
         serde_json::from_str(view.get()).unwrap()
     }
 
     pub(crate) async fn wait_for_end(&self, id: &str) -> Value {
         let wait = Duration::from_secs(48 * 3600);
-        let view = self.sagas.wait(self.keyspace().await, id, wait).await.expect("it is there");
+        let view = self.sagas.wait(self.keyspace().await, id, wait).await.expect("the saga exists");
         serde_json::from_str(view.get()).unwrap()
     }
 
-    /// `STATE: STEP=STATE …`
+    /// Returns the saga's current state as `STATE: STEP=STATE …`.
     pub(crate) async fn summary(&self, id: &str) -> String {
         summarize(&self.show(id).await)
     }
@@ -234,21 +235,19 @@ impl SagaTestApp {
         self.store.txn(Txn::new(vec![Op::Append(append)])).await.unwrap();
     }
 
-    /// The types of the events in a stream.
+    /// Returns the types of the events in a stream.
     pub(crate) async fn stream(&self, name: &str) -> Vec<String> {
         let records = self.records().await.into_iter();
         let records = records.filter(|appended| *appended.stream == *name.as_bytes());
         records.map(|appended| appended.record.kind.to_text_lossy()).collect()
     }
 
-    /// All keys that the app has.
     pub(crate) async fn keys(&self) -> Vec<String> {
         let request = RangeRequest::new(self.keyspace().await, KeyRange::all());
         let found = self.store.range(request, Consistency::Linearizable).await.unwrap();
         found.kvs.iter().map(|kv| kv.key.to_text_lossy()).collect()
     }
 
-    /// The types of all events that the app has.
     pub(crate) async fn event_types(&self) -> Vec<String> {
         self.records().await.iter().map(|appended| appended.record.kind.to_text_lossy()).collect()
     }
@@ -260,14 +259,13 @@ impl SagaTestApp {
         self.store.records(request, Consistency::Linearizable).await.unwrap().records
     }
 
-    /// Waits until there is a saga.
     pub(crate) async fn wait_until_started(&self, id: &str) {
         while self.sagas.show(self.keyspace().await, id).await.is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
-    /// Waits until events can begin sagas.
+    /// Waits until events can start sagas.
     pub(crate) async fn wait_for_triggers(&self) {
         let keyspace = self.keyspace().await;
         let range = RangeRequest::new(keyspace, KeyRange::key("sagas-heard"));
@@ -283,27 +281,26 @@ impl SagaTestApp {
         }
     }
 
-    /// What a service is asked next.
     pub(crate) async fn next_request(&mut self) -> PendingCall {
         let next = timeout(Duration::from_secs(24 * 3600), self.requests.recv());
-        next.await.expect("somebody is asked").expect("the conductor goes on")
+        next.await.expect("a request arrives").expect("the orchestrator is running")
     }
 
-    /// The next one, which must ask for this path.
+    /// Returns the next request, and asserts that it is for `path`.
     pub(crate) async fn expect_request(&mut self, path: &str) -> PendingCall {
         let request = self.next_request().await;
         assert_eq!(request.to.path, path);
         request
     }
 
-    /// Services do what they are asked for, in this order.
+    /// Expects requests for `paths` in order, and responds with 200.
     pub(crate) async fn serve(&mut self, paths: &[&str]) {
         for path in paths {
             self.expect_request(path).await.respond(200, &json!({ "did": path }).to_string());
         }
     }
 
-    /// Services fail until one is asked for this path, and does it.
+    /// Fails all requests until one is for `path`, which succeeds.
     pub(crate) async fn serve_until(&mut self, path: &str) {
         loop {
             let request = self.next_request().await;
@@ -314,18 +311,17 @@ impl SagaTestApp {
         }
     }
 
-    /// Nobody is asked anything for a while.
+    /// Asserts that no request arrives for 20 seconds.
     pub(crate) async fn assert_idle(&mut self) {
         let more = timeout(Duration::from_secs(20), self.requests.recv()).await;
         assert_eq!(more.ok().flatten().map(|request| request.to.path), None);
     }
 
-    /// The next request, if one comes soon.
+    /// Returns the next request, if one arrives within 40 seconds.
     pub(crate) async fn try_next_request(&mut self) -> Option<PendingCall> {
         timeout(Duration::from_secs(40), self.requests.recv()).await.ok().flatten()
     }
 
-    /// The daemon dies.
     pub(crate) async fn crash(self) -> StoppedApp {
         let Self { store, started, jump_ms, boot, tasks, requests, .. } = self;
         drop(requests);
@@ -334,7 +330,7 @@ impl SagaTestApp {
     }
 }
 
-/// `STATE: STEP=STATE …`
+/// Formats a saga's view as `STATE: STEP=STATE …`.
 pub(crate) fn summarize(view: &Value) -> String {
     let steps = view["steps"].as_array().unwrap().iter();
     let steps = steps.map(|step| {

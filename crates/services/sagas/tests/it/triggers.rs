@@ -157,7 +157,7 @@ async fn starts_wait_for_space_and_hold_events() {
     assert_eq!(
         storage.retention_hold().await.as_deref(),
         Some("6"),
-        "it passes the end events too"
+        "the hold also advances past the end events"
     );
 }
 

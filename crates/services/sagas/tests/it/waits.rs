@@ -69,7 +69,7 @@ async fn old_saga_backlog_does_not_delay_new_sagas() {
         app.publish("paid", id, json!(1)).await;
         assert_eq!(app.wait_for_end(id).await["state"], "done");
     }
-    assert_eq!(app.summary("w.old").await, "running: paid=running", "it reads in order");
+    assert_eq!(app.summary("w.old").await, "running: paid=running", "events are read in order");
     store.block_records_before(Position::ZERO);
     assert_eq!(app.wait_for_end("w.old").await["state"], "done");
 }

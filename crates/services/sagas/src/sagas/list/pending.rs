@@ -48,7 +48,7 @@ impl Sagas {
     /// Counts the unfinished sagas without reading them.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn counts(&self, keyspace: KeyspaceId) -> Result<SagaCounts, SagaError> {
         let count = |prefix: &str| {
             let mut request = RangeRequest::new(keyspace, KeyRange::prefix(prefix));
@@ -64,7 +64,7 @@ impl Sagas {
     /// Reads all unfinished sagas, in the order of their ids.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub fn running(
         &self,
         keyspace: KeyspaceId,
@@ -87,7 +87,7 @@ impl Sagas {
     /// Counts the events that have yet to start their sagas. Reads a bounded number of bytes.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub fn backlog(
         &self,
         keyspace: KeyspaceId,
@@ -106,10 +106,11 @@ impl Sagas {
         })
     }
 
-    /// Puts the `on` keys of the app's stored manifest in force for all events published from now on.
+    /// Puts the `on` keys of the app's stored manifest in force for all events published from now
+    /// on.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn sync_triggers(&self, app: &str, keyspace: KeyspaceId) -> Result<(), SagaError> {
         checkpoint::sync(&self.store, app, keyspace).await.map(drop)
     }
