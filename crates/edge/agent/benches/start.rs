@@ -1,8 +1,8 @@
-//! How long from an instance's declaration to its status saying that it runs: assignment, shim,
-//! process, status. The slowest of 100 is its p99.
+//! Measures the time from writing an instance to the store until its status is running. The slowest
+//! of the 100 samples is the p99.
 //!
-//! The store is in memory; a durable one adds its own latency twice. This program is also the shim
-//! that it starts.
+//! The store is in memory; a durable one adds its write latency twice. This program also acts as
+//! the shim.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -42,7 +42,7 @@ fn declared_to_running(bencher: divan::Bencher<'_, '_>) {
     runtime.block_on(async {
         declare_app(&store).await;
         tasks.spawn(TaskKind::transient("agent"), Agent::run(options));
-        // The first one also waits for the agent to be there.
+        // Warm up, because the first start also waits for the agent.
         run(&store, 0).await;
         stop(&store, 0).await;
     });
@@ -58,7 +58,7 @@ fn declared_to_running(bencher: divan::Bencher<'_, '_>) {
     runtime.block_on(tasks.shutdown(Duration::from_secs(10))).0.clear();
 }
 
-/// Ends an instance when dropped, which divan does outside the measured time.
+/// Stops an instance when dropped, which divan does outside the measured time.
 struct StopOnDrop<'a> {
     runtime: &'a Runtime,
     store: &'a MemoryStore,

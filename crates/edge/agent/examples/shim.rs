@@ -1,4 +1,4 @@
-//! The smallest program that can host shims: what `synod shim` does. The agent's tests run it.
+//! A minimal equivalent of `synod shim`, which the agent's tests run.
 
 use std::process::ExitCode;
 

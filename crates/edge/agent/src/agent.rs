@@ -1,9 +1,8 @@
-//! The daemon's side: assignments in, statuses and registrations out.
+//! The agent's main loop.
 //!
-//! One task per instance ([`instance`]) takes it through its life; this loop only tells each what
-//! is wanted of its instance, and starts tasks for new ones. Everything an instance needs to
-//! outlive this loop is with its shim and in its directory, so a restarted agent first takes up
-//! what it finds there.
+//! One task per instance ([`instance`]) drives its lifecycle. The loop only spawns these tasks and
+//! sends each its desired state. All state that must outlive the loop is held by the shim or in the
+//! instance's directory, so a restarted agent first adopts the instances it finds there.
 
 mod context;
 mod data_cleanup;
@@ -44,9 +43,9 @@ use instance::{DesiredMode, InstanceTask};
 use ports::PortAllocator;
 use status_queue::StatusQueue;
 
-/// The most instances that one node takes; each holds a few descriptors of the daemon.
+/// The maximum number of instances per node. Each uses a few of the daemon's file descriptors.
 const CAPACITY: u32 = 1000;
-/// Instances that ended and whose end the loop has not seen; each task sends one message.
+/// The capacity of the channel on which each instance task reports once that it has finished.
 const FINISHED_QUEUE_CAPACITY: usize = 64;
 
 /// Drives the instances of one node. See [`Agent::run`].
@@ -55,7 +54,7 @@ pub struct Agent {
     tasks: Tasks,
     assignments: BTreeMap<InstanceKey, Assignment>,
     running: BTreeMap<InstanceKey, InstanceTaskHandle>,
-    /// Instances that ended, by when they were made: they stay ended.
+    /// The creation times of exited instances, so that they are not started again.
     exited: BTreeMap<InstanceKey, u64>,
     finished: mpsc::Sender<InstanceKey>,
 }
@@ -63,13 +62,13 @@ pub struct Agent {
 /// An instance's app and id.
 type InstanceKey = (String, String);
 
-/// A task that drives an instance.
+/// A handle to the task that drives an instance.
 struct InstanceTaskHandle {
     created_ms: u64,
     desired: watch::Sender<DesiredMode>,
 }
 
-/// What an [`Agent`] needs to know.
+/// The configuration of an [`Agent`].
 pub struct AgentOptions {
     /// The node that this agent runs instances for.
     pub node: String,
@@ -77,29 +76,29 @@ pub struct AgentOptions {
     pub data_dir: PathBuf,
     /// The store with the assignments.
     pub store: Arc<dyn Store>,
-    /// How far the gateway follows the registry.
+    /// The registry revisions that the gateway has applied.
     pub gateway: GatewayProgress,
-    /// Where to say that an instance may be gone.
+    /// The probers of this node, through which an immediate probe can be requested.
     pub probes: ProbeRegistry,
-    /// The port that the gateway has for itself, which no instance can have.
+    /// The gateway's own port, which no instance may use.
     pub gateway_port: Option<u16>,
-    /// Where to say which instances may ask for what their apps have in Synod, and what tells them where.
+    /// Issues the tokens and URLs with which instances call Synod's app API.
     pub tokens: Option<TokenRegistry>,
-    /// Where the agent's tasks belong: a node of its own. Cancelling it ends the agent and leaves
-    /// the instances running.
+    /// A task group used only by the agent. Cancelling it stops the agent and leaves the instances
+    /// running.
     pub tasks: Tasks,
     /// The program and first arguments that run [`synod_shim::main`].
     pub shim: Vec<OsString>,
-    /// What instances inherit.
+    /// The saved environments that instances inherit.
     pub environments: EnvironmentStore,
-    /// How much output a slot keeps.
+    /// The log size limits per slot.
     pub log_limits: SegmentLimits,
-    /// How long the node's keys outlive the agent.
+    /// The time by which the node's keys outlive the agent.
     pub lease_ttl: Duration,
 }
 
 impl AgentOptions {
-    /// The usual: shims are this program with the argument `shim`.
+    /// Creates default options. Shims run this executable with the argument `shim`.
     #[must_use]
     pub fn new(
         node: impl Into<String>,
@@ -126,12 +125,11 @@ impl AgentOptions {
     }
 }
 
-/// Why an agent ended.
+/// An error that stops the agent.
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
 pub enum Error {
-    /// The data directory can't be used.
-    #[error("{path} cannot be used", path = .path.display())]
+    #[error("failed to access {path}", path = .path.display())]
     DataDir {
         path: PathBuf,
         #[source]
@@ -145,12 +143,12 @@ pub enum Error {
 }
 
 impl Agent {
-    /// Runs instances until the store stops. What runs then goes on under its shims.
+    /// Runs instances until the store stops. They then keep running under their shims.
     ///
-    /// Cancel safety: may be dropped at any time; the next run takes up what it finds.
+    /// Cancel safety: may be dropped at any time; the next run adopts the instances.
     ///
     /// # Errors
-    /// When the data directory can't be used, or the store fails or stops.
+    /// Fails if the data directory is unusable, or if the store fails or stops.
     pub fn run(mut options: AgentOptions) -> BoxFuture<'static, Result<(), Error>> {
         Box::pin(async move {
             // Shims have other working directories.
@@ -213,7 +211,7 @@ impl Agent {
                 passes.mark_recovered();
             }
             loop {
-                // Ends first: an instance may be followed by another of its id.
+                // Handle finished tasks first, because a new instance may reuse an id.
                 tokio::select! {
                     biased;
                     ended = finished_rx.recv() => {
@@ -229,7 +227,7 @@ impl Agent {
         })
     }
 
-    /// Takes up what is assigned and what is found on disk.
+    /// Adopts the instances found on disk and starts the other assigned ones.
     fn recover(
         &mut self,
         assigned: Vec<Assignment>,
@@ -253,17 +251,17 @@ impl Agent {
         Ok(())
     }
 
-    /// Takes up an instance that was started before.
+    /// Adopts an instance that an earlier agent started.
     fn adopt(&mut self, directory: &InstanceDirectory, assignments: &AssignmentWatch) {
         let Some(key) = directory.app_and_id() else { return };
         let record = directory.assignment::<AssignmentRecord>().unwrap_or_else(|error| {
             let path = directory.path().display();
-            tracing::warn!(%path, %error, "an instance's record can't be read");
+            tracing::warn!(%path, %error, "failed to read the instance's record");
             None
         });
         let unreadable_app = assignments.statuses_if_unreadable(&key.0);
         let Some(record) = record else {
-            // What is assigned is looked for when it is settled.
+            // `sync_instance` handles instances that are assigned.
             if unreadable_app.is_none() && !self.assignments.contains_key(&key) {
                 let task = self.create_task(&key, 0, DesiredMode::Stop, None);
                 self.spawn(key, async move { task.run_without_record(None).await });
@@ -277,7 +275,8 @@ impl Agent {
             (Some(assignment), _) => (desired_mode(assignment), assignment.status.clone()),
             (None, Some(statuses)) => {
                 let last_status = statuses.get(&key.1).cloned();
-                // Whether its directory is the current one by now is not known; until it is, nothing changes.
+                // The job is unreadable, so the current directory is unknown. Keep the instance's
+                // role until it is known.
                 let is_rebuilding =
                     last_status.as_ref().is_some_and(|status| status.standby.is_some());
                 (if is_rebuilding { DesiredMode::Rebuild } else { DesiredMode::Run }, last_status)
@@ -335,7 +334,8 @@ impl Agent {
         let assignment = self.assignments.get(key);
         let created_ms = assignment.map(|assignment| assignment.instance.created_ms);
         if let Some(task) = self.running.get(key) {
-            // The record of this very instance says what is wanted; without it, that it ends.
+            // Follow the assignment only if it is for this very instance. Otherwise stop the
+            // instance.
             let same = created_ms == Some(task.created_ms);
             let next = match assignment.filter(|_| same) {
                 Some(assignment) if assignment.instance.desired == Desired::Hold => return,
@@ -356,7 +356,7 @@ impl Agent {
             remove_directory(&InstanceDirectory::new(&self.context.data_dir, &key.0, &key.1));
         }
         let Some(assignment) = assignment.cloned() else { return };
-        // What was last written may be of the one before it.
+        // The stored status may belong to an earlier instance with this id.
         let previous = assignment.status.clone().filter(|_| !is_replaced);
         let has_exited = previous.as_ref().is_some_and(|status| status.phase == Phase::Exited);
         if self.exited.contains_key(key)
@@ -388,7 +388,7 @@ impl Agent {
     }
 
     fn spawn(&self, key: InstanceKey, task: impl Future<Output = ()> + Send + 'static) {
-        // The loop learns of the end also when the task panics.
+        // Notify the loop even if the task panics.
         let guard = SendOnDrop { finished: self.finished.clone(), key, tasks: self.tasks.clone() };
         self.tasks.spawn(TaskKind::transient("instance"), async move {
             let _guard = guard;
@@ -407,7 +407,7 @@ fn desired_mode(assignment: &Assignment) -> DesiredMode {
     }
 }
 
-/// Cancels a node of the task tree when the agent's future ends or is dropped.
+/// Cancels a task group when the agent's future finishes or is dropped.
 struct CancelOnDrop(Tasks);
 
 impl Drop for CancelOnDrop {
@@ -442,7 +442,7 @@ fn network_id() -> Option<String> {
     Some(format!("{}/{}", synod_sys::process::boot_id()?, namespace.display()))
 }
 
-/// Keeps the node's record under its lease, also when that is replaced.
+/// Writes the node's record under its lease, and again whenever the lease is replaced.
 async fn register_node(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
     let containment = synod_sys::cgroup::containment().to_string();
     let mut attributes = BTreeMap::from([
@@ -456,7 +456,7 @@ async fn register_node(name: String, lease: Arc<NodeLease>, writer: StatusWriter
     loop {
         let id = *current.borrow_and_update();
         while let Err(error) = writer.write_node(id, &node).await {
-            tracing::warn!(%error, node = node.name, "the node's record was not written");
+            tracing::warn!(%error, node = node.name, "failed to write the node's record");
             tokio::time::sleep(context::STORE_RETRY_DELAY).await;
             if current.has_changed().unwrap_or(false) {
                 break;
@@ -471,7 +471,7 @@ async fn register_node(name: String, lease: Arc<NodeLease>, writer: StatusWriter
 fn remove_directory(directory: &InstanceDirectory) {
     if let Err(error) = last_start::archive_and_remove(directory) {
         let path = directory.path().display();
-        tracing::warn!(%path, %error, "an instance's directory was not removed");
+        tracing::warn!(%path, %error, "failed to remove the instance's directory");
     }
 }
 

@@ -1,7 +1,8 @@
-//! Whether a service still runs from the files that were applied.
+//! Checks whether a service's files have changed since the app was applied.
 //!
-//! An instance that follows a crash, or a reboot, reads its files as they are then. Whoever looks at them later can't
-//! tell what they said: they may have been changed, and changed back. So this is found out at the start.
+//! An instance that restarts after a crash or reboot reads the files as they are at that moment.
+//! The check runs at its start, because a later one could not detect files that were changed and
+//! then changed back.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +10,7 @@ use std::path::Path;
 
 use synod_jobs::{Assignment, Sources};
 
-/// Whether nobody has written the files of the assigned service since they were applied.
+/// Returns whether the service's files are unmodified since they were applied.
 pub(crate) async fn files_unchanged(assignment: &Assignment) -> bool {
     let spec = &assignment.job.spec;
     let Some(sources) = assignment.app.sources.get(&spec.name).cloned() else { return false };
@@ -18,31 +19,31 @@ pub(crate) async fn files_unchanged(assignment: &Assignment) -> bool {
         let latest_ms = latest_change_ms(&dir, &sources);
         latest_ms.is_some_and(|now| sources.youngest_ms.is_some_and(|applied| now <= applied))
     };
-    // Blocking work that ends by itself soon, so it needs no place in the task tree.
+    // This blocks only briefly, so it need not be in the task tree.
     tokio::task::spawn_blocking(check).await.unwrap_or(false)
 }
 
-/// When the youngest of these files was changed, in milliseconds since the Unix epoch. `None` when one is gone, or
-/// when there are so many that only their directories are recorded.
+/// Returns the latest change time of the files, in milliseconds since the Unix epoch. Returns
+/// `None` if a file is missing, or if there are so many that only their directories are recorded.
 #[must_use]
 pub fn latest_change_ms(dir: &Path, sources: &Sources) -> Option<u64> {
     let mut latest_ms = 0;
     let mut visit = |name: &str| {
         let is_file = !name.is_empty() && !name.ends_with('/');
         let meta = fs::metadata(dir.join(name)).ok().filter(|_| is_file)?;
-        // Nobody can set this time back, as that of a file's bytes.
+        // Unlike mtime, ctime cannot be set back.
         let changed_ms = u64::try_from(meta.ctime() * 1000 + meta.ctime_nsec() / 1_000_000);
         latest_ms = latest_ms.max(changed_ms.ok()?);
         Some(())
     };
     for (name, fingerprint) in &sources.files {
-        // What a service watches may be missing.
+        // A watched file need not exist.
         if fingerprint != "none" || dir.join(name).exists() {
             visit(name)?;
         }
     }
     for (tree, files) in &sources.trees {
-        // An entry that is called as its tree stands for installed packages.
+        // An entry named after its tree represents installed packages.
         files.keys().filter(|name| *name != tree).try_for_each(|name| visit(name))?;
     }
     Some(latest_ms)
@@ -56,8 +57,8 @@ mod tests {
 
     #[test]
     fn latest_change_requires_all_files() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let write = |name: &str| fs::write(dir.path().join(name), name).expect("it writes");
+        let dir = tempfile::tempdir().expect("create temp dir");
+        let write = |name: &str| fs::write(dir.path().join(name), name).expect("write file");
         ["a.py", "b.py"].into_iter().for_each(write);
         let fingerprints = |name: &str, fingerprint: &str| {
             BTreeMap::from([(name.to_owned(), fingerprint.to_owned())])
@@ -69,7 +70,7 @@ mod tests {
             Sources { files: fingerprints("a.py", "1"), trees: trees.into(), ..Sources::default() };
         sources.files.extend(fingerprints("config.json", "none"));
         let latest = |sources: &Sources| latest_change_ms(dir.path(), sources);
-        let first = latest(&sources).expect("all are there");
+        let first = latest(&sources).expect("all files exist");
         while latest(&sources) == Some(first) {
             write("config.json");
         }
@@ -77,7 +78,7 @@ mod tests {
 
         let many = [("*.js".to_owned(), fingerprints("lib/", "1"))];
         assert_eq!(latest(&Sources { trees: many.into(), ..sources.clone() }), None);
-        fs::remove_file(dir.path().join("b.py")).expect("it is there");
+        fs::remove_file(dir.path().join("b.py")).expect("remove file");
         assert_eq!(latest(&sources), None);
     }
 }

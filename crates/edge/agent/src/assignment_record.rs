@@ -1,8 +1,8 @@
-//! What the agent keeps on disk of an instance that it started.
+//! The agent's on-disk record of a started instance.
 //!
-//! The next agent takes the instance up by this record, whether it is of a later release or, after a
-//! step back, of an earlier one. So it stays as the first release wrote it; fields are only added, with
-//! a default, and whoever does not know them can do without.
+//! The next agent adopts the instance from this record, after an upgrade or a downgrade. So the
+//! format stays compatible with the first release: new fields must have a default and be safe to
+//! ignore.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +12,24 @@ use synod_spec::Service;
 
 use crate::process_set::ProcessSet;
 
-/// What was started, enough to take it up again after a restart, and to clean up after it when its
-/// shim is gone.
+/// The data needed to adopt an instance after a restart, or to clean up after its shim is lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AssignmentRecord {
     pub(crate) app: String,
     /// The instance's id.
     pub(crate) instance: String,
     pub(crate) slot: u32,
-    /// The number of the directory that it owns, if its service has data.
+    /// The number of its data directory, if the service has data.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) directory: u32,
-    /// When the instance was made; tells it from a later one of the same id.
+    /// The creation time, which distinguishes instances with the same id.
     pub(crate) created_ms: u64,
     /// The service as it was started.
     #[serde(with = "synod_jobs::format")]
     pub(crate) service: Service,
     pub(crate) version: String,
     pub(crate) ports: BTreeMap<String, u16>,
-    /// Flat, as the first release wrote it.
+    /// Flattened for compatibility with the first release.
     #[serde(flatten)]
     pub(crate) processes: ProcessSet,
 }
@@ -40,7 +39,6 @@ fn is_zero(directory: &u32) -> bool {
 }
 
 impl AssignmentRecord {
-    /// The record of an instance that runs, or is about to, as it was assigned.
     pub(crate) fn new(
         assignment: &Assignment,
         ports: BTreeMap<String, u16>,

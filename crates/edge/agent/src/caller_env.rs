@@ -1,9 +1,9 @@
-//! The caller's surroundings: what an instance inherits from the `synod up` that made it.
+//! The environment that an instance inherits from the `synod up` that created it.
 //!
-//! A daemon is started once, by a shell that is closed long ago. So an apply brings the environment of its
-//! caller along ([`SuppliedEnvironment`]), the node keeps it ([`EnvironmentStore`]), and the job that it is for
-//! names it by a random id. Values are in files that only this user can read. They never get into the store,
-//! the log, an answer or an argument.
+//! The daemon's own environment comes from a shell that may be long gone. So each apply carries its
+//! caller's environment ([`SuppliedEnvironment`]). The node saves it ([`EnvironmentStore`]), and
+//! the job refers to it by a random id. The values are kept in files that only this user can read.
+//! They never appear in the store, logs, responses or arguments.
 
 mod caller;
 mod store;
@@ -18,14 +18,13 @@ use synod_shim::{InstanceDirectory, MARK_VARIABLE};
 pub use caller::{EnvReference, SuppliedEnvironment, references};
 pub use store::{ApplyCaller, EnvironmentStore};
 
-/// The whole environment that an instance was started with, if it runs on this node or has just ended
-/// there: what it inherited, what Synod told it, and what its manifest says.
+/// Returns the full environment of an instance that is running on this node or has just exited.
 ///
-/// The variable by which Synod finds the processes of an instance is left out. A command that is started
-/// with the rest is not taken for one of them, and outlives the instance.
+/// Omits the variable that marks the instance's processes, so that a command started with this
+/// environment outlives the instance.
 ///
 /// # Errors
-/// When the record of it can't be read.
+/// Fails if the instance's record cannot be read.
 pub fn instance_environment(
     data_dir: &Path,
     app: &str,
@@ -35,7 +34,7 @@ pub fn instance_environment(
     let mut environment = match directory.environment()? {
         Some(environment) => environment,
         None => match directory.start_record()? {
-            // An earlier release started it, and kept no record.
+            // An earlier release started the instance and did not record its environment.
             Some(start) => read_proc_environ(start.instance.pid)?,
             None => return Ok(None),
         },
@@ -44,7 +43,7 @@ pub fn instance_environment(
     Ok(Some(environment))
 }
 
-/// What a process was given at its start, as far as it has not written over it.
+/// Reads a process's initial environment, which the process may have partly overwritten.
 fn read_proc_environ(pid: u32) -> io::Result<BTreeMap<String, String>> {
     let bytes = fs::read(format!("/proc/{pid}/environ"))?;
     let texts = bytes.split(|byte| *byte == 0).filter_map(|entry| str::from_utf8(entry).ok());

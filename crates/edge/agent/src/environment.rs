@@ -1,4 +1,4 @@
-//! What an instance is told: its environment and arguments, with every reference filled in.
+//! Builds an instance's environment and arguments, with all references resolved.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,13 +12,13 @@ use crate::opentelemetry;
 /// The stable addresses that the gateway has bound.
 pub(crate) type AddressBook = BTreeMap<AddressKey, StableAddress>;
 
-/// What is set unless somebody says otherwise.
+/// Variables that are set unless the caller or the manifest sets them.
 const DEFAULTS: [(&str, &str); 1] = [
-    // Python keeps back what it prints to anything but a terminal, up to 8 KiB and for hours.
+    // Python buffers up to 8 KiB of output that does not go to a terminal, possibly for hours.
     ("PYTHONUNBUFFERED", "1"),
 ];
 
-/// Where one user's programs keep their files, and speak to each other.
+/// Variables that point to one user's files and sockets.
 const PER_USER_VARIABLES: [&str; 7] = [
     "DBUS_SESSION_BUS_ADDRESS",
     "MAIL",
@@ -29,9 +29,9 @@ const PER_USER_VARIABLES: [&str; 7] = [
     "XDG_STATE_HOME",
 ];
 
-/// Where an app's services are reached, as every instance is told: `<NAME>_URL`, `<NAME>_HOST` and
-/// `<NAME>_PORT` of the first port of each service. A service whose address is not bound yet is left
-/// out.
+/// Returns the variables that every instance gets for service discovery: `<NAME>_URL`,
+/// `<NAME>_HOST` and `<NAME>_PORT` for the first port of each service. Omits addresses that are not
+/// bound yet.
 #[must_use]
 pub fn service_environment(
     app: &App,
@@ -50,8 +50,8 @@ pub fn service_environment(
     variables
 }
 
-/// Where each port of an app's services is reached, whichever instances there are: by service and port. What is not
-/// bound yet is left out.
+/// Returns the stable URLs of an app's services, by service and port. Omits addresses that are not
+/// bound yet.
 #[must_use]
 pub fn service_urls(
     app: &App,
@@ -67,25 +67,25 @@ pub fn service_urls(
     app.services.values().map(urls).collect()
 }
 
-/// Who the instance is and what it may refer to.
+/// Builds the command and environment of one instance.
 pub(crate) struct EnvironmentBuilder<'a> {
     pub(crate) app: &'a App,
     pub(crate) service: &'a Service,
     pub(crate) instance: &'a str,
     pub(crate) slot: u32,
-    /// The number of its directory, if it owns one.
+    /// The number of its data directory, if it has one.
     pub(crate) directory: u32,
     pub(crate) ports: &'a BTreeMap<String, u16>,
     pub(crate) addresses: &'a AddressBook,
-    /// As whom the instance runs, if the manifest says so.
+    /// The user that the manifest names, if any.
     pub(crate) user: Option<&'a SystemUser>,
-    /// What is there before Synod and the manifest add to it.
+    /// The base environment, to which Synod and the manifest add.
     pub(crate) inherited: &'a BTreeMap<String, String>,
-    /// Where it asks Synod, and as whom, unless the manifest has given these names another meaning.
+    /// `SYNOD_URL` and `SYNOD_TOKEN`. The manifest may override them.
     pub(crate) api_variables: &'a BTreeMap<String, String>,
 }
 
-/// An address that is referred to and not there yet.
+/// A referenced address that is not bound yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnboundAddress(pub(crate) AddressKey);
 
@@ -93,23 +93,23 @@ impl std::fmt::Display for UnboundAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.0 {
             AddressKey::Route { route, .. } => {
-                write!(f, "waits for the gateway to bind route {route}")
+                write!(f, "waiting for the gateway to bind route {route}")
             }
             AddressKey::Service { service, port, .. } => {
-                write!(f, "waits for the gateway to bind service {service}, port {port}")
+                write!(f, "waiting for the gateway to bind service {service}, port {port}")
             }
         }
     }
 }
 
 impl EnvironmentBuilder<'_> {
-    /// The program and its arguments.
+    /// Returns the program and its arguments.
     pub(crate) fn command(&self) -> Result<Vec<String>, UnboundAddress> {
         self.service.run.iter().map(|template| self.render(template)).collect()
     }
 
-    /// The whole environment: what is inherited, then what every instance is told, then what the
-    /// manifest says; the later wins.
+    /// Returns the full environment. Injected variables override inherited ones, and the manifest
+    /// overrides both.
     pub(crate) fn environment(&self) -> Result<BTreeMap<String, String>, UnboundAddress> {
         let mut environment = self.inherited.clone();
         if let Some(user) = self.user {
@@ -130,7 +130,7 @@ impl EnvironmentBuilder<'_> {
         Ok(environment)
     }
 
-    /// The addresses of the app's services that are told to every instance and not there yet.
+    /// Returns the first injected service address that is not bound yet.
     pub(crate) fn unbound(&self) -> Option<UnboundAddress> {
         let keys = self.app.services.values().filter_map(|service| self.default_key(service));
         keys.into_iter().find(|key| !self.addresses.contains_key(key)).map(UnboundAddress)
@@ -144,7 +144,7 @@ impl EnvironmentBuilder<'_> {
             ("SYNOD_SLOT".to_owned(), self.slot.to_string()),
         ]);
         let data = self.service.numbered_data_dir(self.slot, self.directory);
-        // A shell that calls a program says so, too, and some believe it rather than the system.
+        // Set `PWD` as a shell would, because some programs trust it over `getcwd`.
         let directories = [("PWD", Some(self.service.dir.clone())), ("SYNOD_DATA", data)];
         for (name, directory) in directories {
             let text =
@@ -235,7 +235,8 @@ fn url(address: &StableAddress, service: &Service, port: &Port) -> String {
     format!("{}://{address}", service.url_scheme(port))
 }
 
-/// What a login as this user would set, and nothing that points to somebody else's files.
+/// Sets the variables that a login as `user` would set, and removes those that point to another
+/// user's files.
 fn set_login_variables(environment: &mut BTreeMap<String, String>, user: &SystemUser) {
     environment.retain(|name, _| !PER_USER_VARIABLES.contains(&name.as_str()));
     let (home, shell) = (user.home.to_string_lossy(), user.shell.to_string_lossy());
@@ -246,7 +247,7 @@ fn set_login_variables(environment: &mut BTreeMap<String, String>, user: &System
     }
 }
 
-/// The name of a service or port as part of a variable's.
+/// Converts a service or port name for use in a variable name.
 #[must_use]
 pub fn variable_name(name: &str) -> String {
     name.to_ascii_uppercase().replace('-', "_")
@@ -449,7 +450,7 @@ mod tests {
             (TemplateSegment::InstanceSlot, "1"),
             (TemplateSegment::AppName, "shop"),
         ] {
-            // The manifest's own value wins over what is injected.
+            // The manifest overrides the injected value.
             let variables = environment(&[("PORT", segment.clone())], &address_book()).unwrap();
             assert_eq!(variables["PORT"], expected, "{segment:?}");
         }
@@ -461,6 +462,6 @@ mod tests {
         assert!(!variables.contains_key("WEB_URL") && variables["PORT"] == "8001");
         let home = TemplateSegment::Route { route: "home".into(), part: EndpointPart::Url };
         let missing = environment(&[("HOME_URL", home)], &AddressBook::new()).unwrap_err();
-        assert_eq!(missing.to_string(), "waits for the gateway to bind route home");
+        assert_eq!(missing.to_string(), "waiting for the gateway to bind route home");
     }
 }

@@ -1,5 +1,4 @@
-//! Programs that run beside an instance, and just as it does: the checks of `exec:`, and what somebody runs
-//! there by hand.
+//! Runs commands in an instance's environment, for `exec:` probes and for users.
 
 use std::ffi::OsStr;
 use std::io;
@@ -13,13 +12,14 @@ use crate::assignment_record::AssignmentRecord;
 use crate::caller_env::instance_environment;
 use crate::run_as::ServiceUser;
 
-/// A command that has the directory, the environment and the user of an instance that runs on this node or has just
-/// ended there. What it reads and prints, and in which process group it is, the caller decides.
+/// Returns a command with the working directory, environment and user of an instance that is
+/// running on this node or has just exited. The caller sets up stdio and the process group.
 ///
 /// Blocks while the user is looked up.
 ///
 /// # Errors
-/// `NotFound` when the instance is not there; otherwise when its records can't be read, or its user has gone.
+/// Fails with `NotFound` if the instance does not exist. Also fails if its records cannot be read
+/// or its user no longer exists.
 pub fn instance_command(
     data_dir: &Path,
     app: &str,
@@ -30,7 +30,7 @@ pub fn instance_command(
         InstanceDirectory::new(data_dir, app, instance).assignment()?;
     let environment = instance_environment(data_dir, app, instance)?;
     let (Some(record), Some(environment)) = (record, environment) else {
-        let text = format!("instance {instance} does not run here");
+        let text = format!("instance {instance} is not running on this node");
         return Err(io::Error::new(io::ErrorKind::NotFound, text));
     };
     let run_as = record.service.user.as_deref().map(ServiceUser::find_blocking).transpose();

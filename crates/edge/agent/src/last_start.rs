@@ -1,8 +1,9 @@
-//! How each service was started last, kept when the instance has gone: `last/instances/<app>/<service>/` in the
-//! data directory.
+//! Keeps the start records of each service's last instance, in `last/instances/<app>/<service>/`
+//! under the data directory.
 //!
-//! For who runs a command as the service would, though that was stopped, or fails at each start. The records are
-//! those of an instance, in a data directory of their own, so that they are read as those of an instance are.
+//! They let users run a command in the environment of a service that is stopped or fails on every
+//! start. `last/` has the layout of a data directory, so the code that reads a live instance's
+//! records reads these too.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder};
@@ -15,23 +16,24 @@ use synod_shim::InstanceDirectory;
 
 use crate::instance_command::instance_command;
 
-/// What tells how an instance was started.
+/// The files that record how an instance was started.
 const RECORDS: [&str; 2] = ["assignment.json", "environment.json"];
 
 fn archive_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("last")
 }
 
-/// Removes the directory of an instance, but keeps the records of how it was started.
+/// Removes an instance's directory, but archives its start records.
 pub(crate) fn archive_and_remove(directory: &InstanceDirectory) -> io::Result<()> {
     if let Err(error) = archive(directory) {
         let path = directory.path().display();
-        tracing::warn!(%path, %error, "how an instance was started is not known any more");
+        tracing::warn!(%path, %error, "failed to archive the instance's start records");
     }
     directory.remove()
 }
 
-/// Keeps what tells how the instance of this directory was started. Earlier releases tell less.
+/// Moves the start records to the archive. Does nothing if one is missing, as with earlier
+/// releases.
 fn archive(directory: &InstanceDirectory) -> io::Result<()> {
     let path = directory.path();
     if !RECORDS.iter().all(|name| path.join(name).exists()) {
@@ -44,15 +46,16 @@ fn archive(directory: &InstanceDirectory) -> io::Result<()> {
     // An id is `<service>-<slot>-<revision>`.
     let Some(service) = id.rsplitn(3, '-').nth(2) else { return Ok(()) };
     let last = InstanceDirectory::new(&archive_dir(data_dir), &app, service);
-    // The environment is for its user's eyes only.
+    // The environment may contain secrets.
     DirBuilder::new().recursive(true).mode(0o700).create(last.path())?;
     RECORDS.iter().try_for_each(|name| fs::rename(path.join(name), last.path().join(name)))
 }
 
-/// As [`instance_command`], for the last instance of a service that has none now.
+/// Like [`instance_command`], for the last instance of a service that has none now.
 ///
 /// # Errors
-/// `NotFound` when there was none since the app came up; otherwise when its records can't be read.
+/// Fails with `NotFound` if the service has had no instance since the app came up. Also fails if
+/// the records cannot be read.
 pub fn last_instance_command(
     data_dir: &Path,
     app: &str,
@@ -62,14 +65,14 @@ pub fn last_instance_command(
     instance_command(&archive_dir(data_dir), app, service, program)
 }
 
-/// Forgets how the services of an app were started, once it is down.
+/// Removes the archived start records of an app that is down.
 ///
 /// # Errors
-/// When the records can't be removed.
+/// Fails if the records cannot be removed.
 pub fn remove_start_records(data_dir: &Path, app: &str) -> io::Result<()> {
     const ATTEMPTS: usize = 10;
     let remove = || fs::remove_dir_all(archive_dir(data_dir).join("instances").join(app));
-    // The agent may be putting the records of the last instances there at this moment.
+    // Retry, because the agent may still be archiving the records of the last instances.
     let lost_race = |removed: &io::Result<()>| {
         removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::DirectoryNotEmpty)
     };

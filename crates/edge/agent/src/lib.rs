@@ -1,14 +1,13 @@
 //! Runs and probes the instances of a node.
 //!
-//! The agent makes its node match what the control plane wrote under `instances/`: it starts each
-//! instance that should run, watches over it, and ends it when it should stop. It writes what it
-//! sees under `status/` and nothing else about instances; deciding is reconcile's part.
+//! The agent makes its node match the desired state under `instances/`: it starts, monitors and
+//! stops instances, and reports their status under `status/`. Reconciliation makes all decisions.
 //!
-//! - [`Agent`] is the daemon's side: assignments in, statuses and registrations out.
-//! - [`synod_shim`] is the other side: one small process per instance that outlives the daemon, writes the
-//!   instance's log and records how it ended.
-//! - [`SystemProcess`] keeps a program that the daemon itself needs, under a shim, too.
-//! - [`instance_command()`] runs other programs just as an instance runs.
+//! - [`Agent`] runs in the daemon. It reads assignments, and writes statuses and registrations.
+//! - [`synod_shim`] is one small process per instance. It outlives the daemon, writes the
+//!   instance's log and records its exit.
+//! - [`SystemProcess`] runs a program that the daemon itself needs, also under a shim.
+//! - [`instance_command()`] runs other programs in an instance's environment.
 //! - [`offline`] stops instances without a daemon.
 
 mod agent;

@@ -1,4 +1,4 @@
-//! Instances that ended while nobody looked, as when the machine was off.
+//! Reports instances that exited while no daemon was running, as after a reboot.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use synod_store::Store;
 
 use crate::offline::has_shim;
 
-/// Has the store say that those of `node` take no requests whose shims are gone. Whoever asks from then on hears so; the
-/// [agent](crate::Agent) finds out the rest.
+/// Marks the instances of `node` whose shims are gone as not ready, so that readers do not see a
+/// stale status. The [agent](crate::Agent) reports their exits later.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub async fn report_lost_instances(
     store: Arc<dyn Store>,
     node: &str,
@@ -27,7 +27,7 @@ pub async fn report_lost_instances(
         if has_shim(&InstanceDirectory::new(data_dir, &app, &status.id)) {
             return None;
         }
-        let reason = Some("it has ended while no daemon ran".to_owned());
+        let reason = Some("it exited while no daemon was running".to_owned());
         Some(StatusUpdate { app, status: InstanceStatus { ready: false, reason, ..status } })
     });
     let lost: Vec<_> = lost.collect();

@@ -1,7 +1,7 @@
-//! Ending instances without a daemon: by speaking to their shims.
+//! Stops instances without a daemon, by connecting to their shims.
 //!
-//! What the store says is not changed by this. A daemon that comes back finds the instances ended
-//! as they were asked to, and starts others if their jobs still say so.
+//! The store is not changed. The next daemon finds that the instances were stopped on request, and
+//! starts new ones if their jobs still require it.
 
 mod running;
 
@@ -19,46 +19,44 @@ use crate::process_set::ProcessSet;
 
 pub use running::{RunningInstance, running};
 
-/// The longest grace that a manifest gives, for an instance whose own can't be read.
+/// The longest grace period that a manifest allows. Used if an instance's own cannot be read.
 const GRACE_MAX: Duration = Duration::from_secs(3600);
-/// How long past its grace an instance may take to be gone before its shim is killed too.
+/// The time beyond the grace period after which the shim is killed too.
 const SHIM_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// An instance that no longer runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoppedInstance {
     /// The instance's id.
     pub instance: String,
-    /// Whether it was running.
     pub was_running: bool,
 }
 
-/// The apps that have instances on this node, running or not.
+/// Returns the apps that have instances on this node, running or not.
 ///
 /// # Errors
-/// When the data directory can't be read.
+/// Fails if the data directory cannot be read.
 pub fn apps(data_dir: &Path) -> io::Result<Vec<String>> {
     InstanceDirectory::apps(data_dir)
 }
 
-/// Whether any instance runs on this node.
+/// Returns whether any instance is running on this node.
 ///
 /// # Errors
-/// When the data directory can't be read.
+/// Fails if the data directory cannot be read.
 pub fn is_any_running(data_dir: &Path) -> io::Result<bool> {
     Ok(InstanceDirectory::all(data_dir)?.iter().any(has_shim))
 }
 
-/// Whether any instance of an app runs on this node.
+/// Returns whether any instance of `app` is running on this node.
 ///
 /// # Errors
-/// When the data directory can't be read.
+/// Fails if the data directory cannot be read.
 pub fn is_running(data_dir: &Path, app: &str) -> io::Result<bool> {
     Ok(InstanceDirectory::list_for_app(data_dir, app)?.iter().any(has_shim))
 }
 
-/// Whether this instance was started on this node, and its process is gone.
+/// Returns whether the instance was started on this node and its process is gone.
 #[must_use]
 pub fn has_exited(data_dir: &Path, app: &str, id: &str) -> bool {
     let started = InstanceDirectory::new(data_dir, app, id).start_record().ok().flatten();
@@ -70,11 +68,12 @@ pub(crate) fn has_shim(directory: &InstanceDirectory) -> bool {
     started.is_some_and(|started| Process::from(started.shim).is_running())
 }
 
-/// Ends every instance of an app, each with its own grace or at most `grace`, and waits until
-/// nothing of them is left. Works with and without a daemon; blocks.
+/// Stops all instances of an app and blocks until their processes are gone. `grace` caps each
+/// instance's own grace period. Works with or without a daemon.
 ///
 /// # Errors
-/// When the data directory can't be read, or a process can't be ended; the others are.
+/// Fails if the data directory cannot be read or a process cannot be killed. The other processes
+/// are still stopped.
 pub fn stop_all(
     data_dir: &Path,
     app: &str,
@@ -82,7 +81,7 @@ pub fn stop_all(
 ) -> io::Result<Vec<StoppedInstance>> {
     let mut stops = Vec::new();
     for directory in InstanceDirectory::list_for_app(data_dir, app)? {
-        // All are asked before any is waited for.
+        // Send all stop requests before waiting for any instance.
         let processes = ProcessSet::find(&directory);
         let link = request_stop(&directory, grace).ok();
         stops.push((directory, processes, link));
@@ -102,17 +101,17 @@ pub fn stop_all(
     failed.map_or(Ok(stopped), Err)
 }
 
-/// Ends what runs under the shim of this directory, with `grace` from the signal to the kill, or its
-/// own; blocks.
+/// Stops the instance in `directory` and blocks until it is gone. `grace` overrides its own grace
+/// period.
 ///
 /// # Errors
-/// When something can't be ended.
+/// Fails if a process cannot be killed.
 pub(crate) fn stop(directory: &InstanceDirectory, grace: Option<Duration>) -> io::Result<()> {
     let processes = ProcessSet::find(directory);
     wait_and_kill(directory, processes, request_stop(directory, grace).ok(), grace)
 }
 
-/// Waits for the end of what was asked to end, and sees to it that nothing is left.
+/// Waits for an instance to exit after a stop request, then kills any remaining processes.
 fn wait_and_kill(
     directory: &InstanceDirectory,
     processes: Option<ProcessSet>,
@@ -122,7 +121,7 @@ fn wait_and_kill(
     if let Some(link) = link {
         let record = directory.assignment::<AssignmentRecord>().ok().flatten();
         let own_grace = record.map_or(GRACE_MAX, |record| record.service.stop.grace);
-        // Until it has ended, or its shim leaves, or does neither for too long.
+        // Wait until the instance exits, the shim disconnects, or the timeout expires.
         link.statuses(grace.unwrap_or(own_grace) + SHIM_STOP_TIMEOUT)
             .find(|status| status.exit.is_some());
         wait_for_shim(directory);
@@ -141,7 +140,7 @@ fn request_stop(
     )
 }
 
-/// A shim whose instance ended leaves once it has written that down.
+/// Waits for the shim to exit, which it does after recording the instance's exit.
 fn wait_for_shim(directory: &InstanceDirectory) {
     let Ok(Some(started)) = directory.start_record() else { return };
     let shim = Process::from(started.shim);

@@ -1,9 +1,9 @@
-//! Reasons are one line, however much somebody else had to say.
+//! Reduces arbitrary text to a one-line status reason.
 
-/// As much of a reason as is kept.
+/// The maximum length of a reason.
 const CHARS_MAX: usize = 1000;
 
-/// The text as one line of bounded length, in which nothing steers a terminal.
+/// Truncates the text and escapes its control characters, including newlines and terminal escapes.
 pub(crate) fn one_line(text: &str) -> String {
     let mut line = String::new();
     for (count, character) in text.trim().chars().enumerate() {

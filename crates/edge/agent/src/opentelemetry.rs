@@ -1,12 +1,12 @@
-//! What SDKs of OpenTelemetry read, so that what they find out comes to Synod without a setting.
+//! Sets the variables that make OpenTelemetry SDKs export to Synod without configuration.
 
 use std::collections::BTreeMap;
 
-/// How the names of all their variables begin.
+/// The prefix of all OpenTelemetry variables.
 pub(crate) const PREFIX: &str = "OTEL_";
 
-/// Adds where an instance sends to, and as whom, to its environment. Who has set any variable of OpenTelemetry's has
-/// seen to it: half of one setting and half of another would lead nowhere.
+/// Adds the exporter settings and the instance's identity to its environment. Does nothing if any
+/// `OTEL_` variable is already set, because a mix of two configurations would not work.
 pub(crate) fn inject(
     environment: &mut BTreeMap<String, String>,
     api_variables: &BTreeMap<String, String>,
@@ -22,13 +22,14 @@ pub(crate) fn inject(
     }
     let variables = [
         ("EXPORTER_OTLP_ENDPOINT", url.clone()),
-        // Values are encoded as in URLs. Names are in small letters, since gRPC takes no others.
+        // Header values are URL-encoded. Names are lowercase, as gRPC requires.
         ("EXPORTER_OTLP_HEADERS", headers(token)),
         ("EXPORTER_OTLP_PROTOCOL", "http/protobuf".to_owned()),
         // The default of the specification, but not of every SDK.
         ("LOGS_EXPORTER", "otlp".to_owned()),
         ("METRICS_EXPORTER", "otlp".to_owned()),
-        // Node's would otherwise ask the metadata services of four clouds at each start, and warn where there are none.
+        // By default, the Node.js SDK queries the metadata services of four clouds on each start,
+        // and warns if they are absent.
         ("NODE_RESOURCE_DETECTORS", "env,host,os,process".to_owned()),
         ("RESOURCE_ATTRIBUTES", format!("service.namespace={app},service.instance.id={instance}")),
         ("SERVICE_NAME", service.to_owned()),
@@ -37,7 +38,7 @@ pub(crate) fn inject(
     environment.extend(variables.map(|(name, value)| (format!("{PREFIX}{name}"), value)));
 }
 
-/// Whether these variables are the ones that an instance was told, as in a shell that it has opened.
+/// Returns whether Synod injected the `OTEL_` variables, as in a shell that an instance opened.
 pub(crate) fn is_injected(environment: &BTreeMap<String, String>) -> bool {
     let actual = environment.get("OTEL_EXPORTER_OTLP_HEADERS");
     actual.is_some()

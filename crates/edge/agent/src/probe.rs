@@ -1,10 +1,10 @@
-//! Asking an instance how it is.
+//! Health probes.
 //!
-//! `start` must pass once before anything else is asked; an instance that does not pass it by its
-//! deadline has failed. Then `ready` and `live` are asked side by side: the first decides whether
-//! the instance takes requests, the second whether it goes on. One that is well is asked rarely, and at
-//! once when somebody doubts it ([`ProbeRegistry::request_probe`]). All probing of an instance is one future,
-//! [`Prober::run`], that lives in the instance's own task.
+//! The `start` probe must pass once before the others run, and the instance fails if it misses that
+//! probe's deadline. Then `ready` and `live` run concurrently: `ready` decides whether the instance
+//! gets requests, and `live` whether it keeps running. A healthy instance is probed rarely, but at
+//! once after a failed connection ([`ProbeRegistry::request_probe`]). All probes of an instance run
+//! in one future, [`Prober::run`], in the instance's task.
 
 mod exec;
 mod grpc;
@@ -30,36 +30,35 @@ use registry::ProbeRegistration;
 use schedule::{ProbeOutcome, ProbeSchedule};
 use target::HealthCheckError;
 
-/// How long an instance that never took a connection is merely starting. Later it may listen elsewhere, and
-/// somebody should look.
+/// The time for which refused connections count as a normal start. After that they are reported,
+/// because the instance may be listening on the wrong port.
 const LISTEN_GRACE: Duration = Duration::from_secs(10);
-/// However many doubt an instance, it is asked no sooner after its last answer.
+/// The minimum time between probes, however often one is requested.
 const MIN_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A service that has no probe counts as ready once it has run for so long: most of what cannot
-/// start ends sooner, and must not be taken for ready in between.
+/// The run time after which a service without probes counts as ready. Most programs that cannot
+/// start exit sooner, and so never appear ready.
 const UNPROBED_READY_DELAY: Duration = Duration::from_millis(500);
 /// The other common reason why a program never listens.
 const STDIN_HINT: &str = "; if it waits for the end of its standard input, set stdin = \"closed\"";
 
-/// What the probes say of an instance.
+/// The health of an instance according to its probes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HealthState {
-    /// Whether it takes requests.
+    /// Whether the instance should get requests.
     pub(crate) ready: bool,
-    /// Why it is not ready, or how a probe fails.
+    /// The reason the instance is not ready or a probe is failing.
     pub(crate) reason: Option<String>,
-    /// Why it has to be ended.
+    /// The fatal probe failure for which the instance must be stopped.
     pub(crate) failed: Option<String>,
-    /// Where it takes connections, if it was reached.
+    /// The address at which a probe reached the instance.
     pub(crate) address: Option<IpAddr>,
-    /// Whether it ever said anything.
     has_responded: bool,
 }
 
-/// What is known of an instance that was probed before.
+/// The health of an adopted instance under the previous agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PreviousHealth {
-    /// Whether it was ready, and so has started.
+    /// Whether the instance was ready, which implies that it passed its start probe.
     pub(crate) ready: bool,
 }
 
@@ -73,8 +72,7 @@ pub(crate) struct Prober {
 }
 
 impl Prober {
-    /// Probes the instance at `target` as `health` says, and what they say. A task without probes
-    /// takes no requests and is never ready.
+    /// Creates a prober and a receiver for its results. A task without probes is never ready.
     pub(crate) fn new(
         kind: Kind,
         health: Health,
@@ -94,7 +92,7 @@ impl Prober {
         (Self { kind, health, target, registration, state, started: Instant::now() }, receiver)
     }
 
-    /// Asks until the instance has failed, and then does nothing. Never returns.
+    /// Probes until the instance fails, then idles. Never returns.
     pub(crate) async fn run(self) {
         if let Some(start) = &self.health.start
             && let Err(reason) = self.run_start_probe(start).await
@@ -119,7 +117,7 @@ impl Prober {
 
     async fn run_start_probe(&self, probe: &Probe) -> Result<(), String> {
         let deadline = self.started + probe.grace;
-        let mut last_error = "no answer yet".to_owned();
+        let mut last_error = "no response yet".to_owned();
         let probing = async {
             let mut schedule = ProbeSchedule::new(probe.interval, probe.interval);
             while let Err(error) = self.probe_once(probe).await {
@@ -151,7 +149,8 @@ impl Prober {
         pending::<()>().await;
     }
 
-    /// For an instance that nobody asks by a connection: finds out where it takes them when one has failed.
+    /// Looks up the instance's address after each failed connection. Used if no probe connects to
+    /// the instance.
     async fn track_address(&self) {
         let mut rechecks = self.registration.rechecks();
         while rechecks.changed().await.is_ok() {
@@ -164,7 +163,8 @@ impl Prober {
     async fn watch_ready(&self, probe: &Probe) {
         let once = matches!(probe.action, ProbeAction::Log { .. });
         if once && self.state.borrow().ready {
-            // It passed before a restart of ours, and the line may be gone from the log.
+            // The probe passed before the daemon restarted, and the line may have been rotated out
+            // of the log.
             return self.track_address().await;
         }
         let mut schedule = ProbeSchedule::new(probe.interval, self.health.ready_interval());
@@ -236,7 +236,8 @@ impl Prober {
         self.started.elapsed() >= probe.grace
     }
 
-    /// Why it is not ready, if that is worth a word: that a server does not listen yet is not.
+    /// Returns the status reason for a failed probe, or `None` for a starting server that is not
+    /// listening yet.
     fn reason(&self, role: &str, error: &HealthCheckError, state: &HealthState) -> Option<String> {
         let HealthCheckError { failure, text } = error;
         if *failure != ProbeFailure::Refused || state.has_responded {
@@ -244,7 +245,12 @@ impl Prober {
         }
         let in_grace = self.started.elapsed() < LISTEN_GRACE;
         let stdin = if self.target.close_stdin { "" } else { STDIN_HINT };
-        (!in_grace).then(|| format!("{role}: {text}; a service finds its port in $PORT{stdin}"))
+        (!in_grace).then(|| {
+            format!(
+                "{role}: {text}; if it is not just slow to start, check that it listens on \
+             $PORT{stdin}"
+            )
+        })
     }
 
     async fn probe_once(&self, probe: &Probe) -> Result<Option<IpAddr>, HealthCheckError> {
@@ -253,7 +259,7 @@ impl Prober {
             let description = self.target.describe(&probe.action);
             self.update(|state| {
                 if !state.ready {
-                    state.reason = Some(format!("waits for {description}"));
+                    state.reason = Some(format!("waiting for {description}"));
                 }
             });
             let printed = self.target.wait_for_log_line(pattern).await;
@@ -264,8 +270,8 @@ impl Prober {
             Err(_) => {
                 let description = self.target.describe(&probe.action);
                 let problem = match probe.action {
-                    ProbeAction::Exec { .. } => "did not end",
-                    _ => "was not answered",
+                    ProbeAction::Exec { .. } => "did not finish",
+                    _ => "got no response",
                 };
                 Err(HealthCheckError::no_response(format!(
                     "{description} {problem} within {:?}",
@@ -292,16 +298,16 @@ impl Prober {
     }
 }
 
-/// Waits, but no longer than until somebody doubts that the instance is well.
+/// Sleeps for `wait`, or until an immediate probe is requested.
 async fn sleep_or_recheck(wait: Duration, rechecks: &mut watch::Receiver<()>) {
     let min_wait = MIN_RECHECK_INTERVAL.min(wait);
     sleep(min_wait).await;
-    // Without anybody who could doubt, the time decides.
+    // A timeout only means that no probe was requested.
     let _ = tokio::time::timeout(wait - min_wait, rechecks.changed()).await;
 }
 
-/// A `traceparent` that is in no sample: else most of what services tell of traces would be about probes. Without
-/// randomness it is not sound, and passed over.
+/// Returns a `traceparent` with the sampled flag off, so that probes do not flood the traces. If
+/// the system has no randomness, the header is invalid and services ignore it.
 fn unsampled_traceparent() -> String {
     let [trace, span] = [16, 8].map(|bytes| synod_sys::random::hex(bytes).unwrap_or_default());
     format!("00-{trace}-{span}-00")

@@ -1,4 +1,4 @@
-//! What has to be gone before an instance counts as ended.
+//! Finds and kills all processes of an instance. It counts as exited only once they are gone.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,48 +13,47 @@ use synod_sys::cgroup::Cgroup;
 use synod_sys::process::{Process, env_var, signal_group, with_environment};
 use synod_sys::signal::Signal;
 
-/// How long killed processes may take to be gone. The kernel ends them at their next step, but for
-/// one that waits for a broken disk.
+/// The longest wait for killed processes to exit. They normally exit at once, unless they are
+/// blocked on a broken disk.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the kernel may hold an emptied control group.
+/// The longest wait for the kernel to release an empty cgroup.
 const CGROUP_REMOVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often to look whether they have gone. They are no children of ours, so nobody tells.
+/// The processes are not our children, so their exit must be polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The one that also marks the commands of probes, which run beside the instance.
+/// An additional marker variable that only probe commands have.
 const PROBE_VARIABLE: &str = "SYNOD_PROBE";
 
-/// By what the processes of a shim are found when it is gone.
+/// Identifies an instance's processes, even after its shim is gone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessSet {
-    /// The value of [`MARK_VARIABLE`] in the environment of all of them.
+    /// The value of [`MARK_VARIABLE`] in the environment of all the processes.
     pub(crate) mark: String,
     pub(crate) cgroup: Option<PathBuf>,
 }
 
 impl ProcessSet {
-    /// Makes a mark, and a control group where that is possible.
+    /// Generates a mark and, if possible, creates a cgroup.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// Fails if the system provides no randomness.
     pub(crate) fn create() -> io::Result<Self> {
         let mark = synod_sys::random::hex(16)?;
         let cgroup = Cgroup::create(&format!("synod-{mark}"));
         Ok(Self { mark, cgroup: cgroup.map(|cgroup| cgroup.path().to_owned()) })
     }
 
-    /// Does without the control group.
     pub(crate) fn remove_cgroup(&mut self) {
         if let Some(cgroup) = self.cgroup.take() {
-            // An empty one that stays is harmless.
+            // A leftover empty cgroup is harmless.
             let _ = Cgroup::from_path(cgroup).remove_within(CGROUP_REMOVE_TIMEOUT);
         }
     }
 
-    /// What the record in this directory says; if it is missing or damaged, what the shim itself was
-    /// marked with. `None` when there is no shim either.
+    /// Reads the set from the record in `directory`. If that is missing or corrupt, uses the mark
+    /// in the shim's environment. Returns `None` if there is no shim either.
     ///
-    /// Blocks for as long as a shim takes to answer.
+    /// Blocks until the shim responds.
     pub(crate) fn find(directory: &InstanceDirectory) -> Option<Self> {
         if let Ok(Some(processes)) = directory.assignment() {
             return Some(processes);
@@ -65,26 +64,27 @@ impl ProcessSet {
         Self::from_pid(shim.pid)
     }
 
-    /// What the process was marked with that an instance is said to have, if it is still that one.
+    /// Reads the mark from the environment of `pid`, if that process still belongs to the instance.
     pub(crate) fn from_instance_pid(pid: u32, app: &str, id: &str) -> Option<Self> {
         let has_variable = |name, value| env_var(pid, name).is_some_and(|found| found == value);
         (has_variable("SYNOD_INSTANCE", id) && has_variable("SYNOD_APP", app))
             .then(|| Self::from_pid(pid))?
     }
 
-    /// The control group is left to the shim, which joined it.
+    /// Reads the mark from the environment of `pid`. The cgroup is left to the shim, which joined
+    /// it.
     fn from_pid(pid: u32) -> Option<Self> {
         Some(Self { mark: env_var(pid, MARK_VARIABLE)?, cgroup: None })
     }
 
-    /// Marks a command that asks the instance how it is.
+    /// Marks `command` as a probe of the instance.
     pub(crate) fn mark_probe(mark: &str, command: &mut Command) {
         command.envs([(MARK_VARIABLE, mark), (PROBE_VARIABLE, mark)]);
     }
 
-    /// Kills the commands of probes that an agent left when it was killed, and what they started.
+    /// Kills the probe commands left behind by a killed agent, and their descendants.
     ///
-    /// Blocks for as long as that takes, which is not for long.
+    /// Blocks for up to [`KILL_TIMEOUT`].
     pub(crate) fn kill_probes(&self) {
         let mark = format!("{PROBE_VARIABLE}={}", self.mark);
         let deadline = Instant::now() + KILL_TIMEOUT;
@@ -100,24 +100,22 @@ impl ProcessSet {
         }
     }
 
-    /// Kills whatever is left, the shim of this directory too, and waits until it is gone.
-    ///
-    /// Blocks for as long as that takes.
+    /// Kills all remaining processes, including the shim, and blocks until they are gone.
     ///
     /// # Errors
-    /// When something can't be killed or does not end.
+    /// Fails if a process cannot be killed or does not exit in time.
     pub(crate) fn kill_all(&self, directory: &InstanceDirectory) -> io::Result<()> {
         let cgroup = self.cgroup.clone().map(Cgroup::from_path);
         let started = directory.start_record().ok().flatten();
         let group = started.map(|started| Process::from(started.instance));
         let mark = format!("{MARK_VARIABLE}={}", self.mark);
         let deadline = Instant::now() + KILL_TIMEOUT;
-        // One that is ending has no environment any more, and is still there.
+        // Remember each process, because an exiting one loses its environment before it is gone.
         let mut seen = BTreeSet::new();
         loop {
-            // One that can't be killed keeps none of the others from it.
+            // If one kill fails, still try the others.
             let mut kill_error = None;
-            // The group's id is only ours while its first process is there.
+            // The process group id is only known to be ours while its leader is running.
             if let Some(leader) = group.filter(Process::is_running) {
                 kill_error = signal_group(leader.pid, Signal::KILL).err();
             }
@@ -128,7 +126,7 @@ impl ProcessSet {
             for process in &marked {
                 kill_error = process.signal(Signal::KILL).err().or(kill_error);
             }
-            // They may have started others, which the next look finds.
+            // The killed processes may have forked, so repeat until a scan finds none.
             let none_marked = marked.is_empty();
             seen.extend(marked.into_iter().chain(group));
             let grouped = cgroup.as_ref().map_or(Ok(Vec::new()), Cgroup::pids)?;
@@ -142,13 +140,13 @@ impl ProcessSet {
             }
             thread::sleep(POLL_INTERVAL);
         }
-        // One that stays is empty and harmless.
+        // A leftover empty cgroup is harmless.
         let _ = cgroup.map(|cgroup| cgroup.remove_within(CGROUP_REMOVE_TIMEOUT));
         Ok(())
     }
 }
 
-/// Asks the shim in this directory for its process.
+/// Queries the shim in `directory` for its process id.
 fn responding_shim(directory: &InstanceDirectory) -> Option<Process> {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let link = BlockingLink::connect(directory, None).ok()?;
@@ -159,7 +157,7 @@ fn responding_shim(directory: &InstanceDirectory) -> Option<Process> {
 fn kill_timeout_error(survivors: &BTreeSet<Process>, kill_error: Option<io::Error>) -> io::Error {
     let pids: Vec<String> = survivors.iter().map(|process| process.pid.to_string()).collect();
     let reason = kill_error.map_or_else(String::new, |error| format!(" ({error})"));
-    let text = format!("killed, and still there: process {}{reason}", pids.join(", "));
+    let text = format!("still running after SIGKILL: process {}{reason}", pids.join(", "));
     io::Error::new(io::ErrorKind::TimedOut, text)
 }
 
@@ -171,7 +169,7 @@ mod tests {
 
     use super::*;
 
-    /// Where no control group can be made, what left its group and parent is found by its mark.
+    /// Without a cgroup, the mark finds orphans that left the process group.
     #[test]
     fn kills_marked_processes_without_cgroup() {
         let dir = tempfile::tempdir().unwrap();
@@ -190,7 +188,7 @@ mod tests {
 
         processes.kill_all(&InstanceDirectory::from_path(dir.path().to_owned())).unwrap();
         assert!(!orphan.is_running());
-        // The pipe ends when nobody holds it any more.
+        // End of file shows that no process holds the pipe any more.
         assert_eq!(output.read_line(&mut line).unwrap(), 0);
         child.wait().unwrap();
     }

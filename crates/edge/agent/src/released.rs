@@ -1,4 +1,4 @@
-//! What agents and shims of the first release wrote and said, read by this build: `testdata/released`.
+//! Compatibility tests for the first release's records and shim messages in `testdata/released`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! As whom an instance runs.
+//! Runs an instance as the user that its manifest names.
 
 use std::path::{Path, PathBuf};
 
@@ -13,10 +13,10 @@ pub(crate) struct ServiceUser {
     pub(crate) user: SystemUser,
 }
 
-/// Makes sure that this process can start every service of an app as the user that it names.
+/// Checks that this process can start every service of an app as its configured user.
 ///
 /// # Errors
-/// What is wrong with the first that it can't, and the remedy.
+/// Fails with the problem and remedy for the first service that it cannot start.
 pub async fn check_users(app: &App) -> Result<(), String> {
     for service in app.services.values() {
         let Some(name) = &service.user else { continue };
@@ -28,7 +28,7 @@ pub async fn check_users(app: &App) -> Result<(), String> {
 }
 
 impl ServiceUser {
-    /// Finds the user, and makes sure that this process can start programs in that name.
+    /// Looks up the user and checks that this process can run programs as that user.
     pub(crate) async fn find(name: &str) -> Result<Self, InstanceStartError> {
         let owned_name = name.to_owned();
         let found = tokio::task::spawn_blocking(move || Self::find_blocking(&owned_name)).await;
@@ -40,7 +40,7 @@ impl ServiceUser {
         })
     }
 
-    /// As [`ServiceUser::find`]. A directory service may take seconds.
+    /// The blocking form of [`ServiceUser::find`]. A directory service may take seconds.
     pub(crate) fn find_blocking(name: &str) -> Result<Self, InstanceStartError> {
         let found = SystemUser::find(name).map_err(|source| {
             let name = name.to_owned();
@@ -51,12 +51,12 @@ impl ServiceUser {
         Ok(Self { user })
     }
 
-    /// What its processes may do; `None` when that is what this one may.
+    /// Returns the credentials to switch to, or `None` if this process already runs as the user.
     pub(crate) fn credentials(&self) -> Option<&UserCredentials> {
         Some(&self.user.credentials).filter(|credentials| credentials.user != user::id())
     }
 
-    /// Those directories of a `PATH` that the user may enter: the others are passed over, as a shell does.
+    /// Removes the directories that the user cannot enter from a `PATH`. A shell skips them too.
     pub(crate) fn accessible_path(&self, path: &str) -> String {
         let is_accessible = |directory: &&str| {
             self.credentials()
@@ -65,8 +65,8 @@ impl ServiceUser {
         path.split(':').filter(is_accessible).collect::<Vec<_>>().join(":")
     }
 
-    /// Makes sure that the user may enter a directory. The kernel's own refusal would not say which one on the
-    /// way there is closed.
+    /// Checks that the user can enter `directory`. Unlike the kernel's error, this names the
+    /// ancestor that denies access.
     pub(crate) fn check_access(&self, directory: &Path) -> Result<(), InstanceStartError> {
         let closed = self.credentials().and_then(|user| user.first_inaccessible(directory));
         closed.map_or(Ok(()), |closed| {
@@ -78,8 +78,8 @@ impl ServiceUser {
         })
     }
 
-    /// Makes sure that the user may enter and change the directory of `data`. One that is new, or still
-    /// empty as after a start without `user`, is given to the user.
+    /// Checks that the user can enter and write to the `data` directory. An empty directory,
+    /// whether new or left by a start without `user`, is first chowned to the user.
     pub(crate) fn prepare_data_dir(&self, directory: &Path) -> Result<(), InstanceStartError> {
         let Some(user) = self.credentials() else { return Ok(()) };
         let to_error =
@@ -97,7 +97,7 @@ impl ServiceUser {
     }
 }
 
-/// Only root may start programs in the name of another.
+/// Only root may start programs as another user.
 fn check_can_switch(user: &SystemUser, current_uid: u32) -> Result<(), InstanceStartError> {
     if current_uid == 0 || current_uid == user.credentials.user {
         return Ok(());

@@ -1,4 +1,5 @@
-//! What can be told of an instance before it is started, in better words than the system's.
+//! Checks an instance's program and ports before it starts, to give clearer errors than the OS
+//! would.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,17 +10,17 @@ use std::path::{Path, PathBuf};
 use synod_spec::{Port, Template, TemplateSegment};
 use thiserror::Error;
 
-/// Why an instance can't be started.
+/// An error that prevents an instance from starting.
 #[derive(Debug, Error)]
 pub(crate) enum InstanceStartError {
-    #[error("user {name} may not enter {closed}, and {to} is there; move it to where {name} may, or open \
-        the way with `chmod o+x {closed}`", closed = .closed.display(), to = .to.display())]
+    #[error("user {name} cannot enter {closed}, which is needed to reach {to}; move it to a \
+         directory that {name} can enter, or run `chmod o+x {closed}`", closed = .closed.display(), to = .to.display())]
     DirectoryAccessDenied { name: String, closed: PathBuf, to: PathBuf },
-    #[error("the directory {dir} of `data` belongs to another user than {name}, who may not write there; \
-        `chown -R {name} {dir}` hands it over", dir = .dir.display())]
+    #[error("user {name} cannot write to the `data` directory {dir}, which belongs to another user; \
+         run `chown -R {name} {dir}`", dir = .dir.display())]
     DataNotWritable { name: String, dir: PathBuf },
-    #[error("the directory {dir} of `data` cannot be owned ({source}); `data` names a directory on \
-        a local disk that this user may read, or that can be made", dir = .dir.display())]
+    #[error("failed to create or lock the `data` directory {dir} ({source}); set `data` to a \
+         directory on a local disk that this user can read or create", dir = .dir.display())]
     DataUnavailable { dir: PathBuf, source: io::Error },
     #[error("its directory {dir} is missing; create it or correct `dir`", dir = .0.display())]
     DirectoryMissing(PathBuf),
@@ -27,33 +28,33 @@ pub(crate) enum InstanceStartError {
     NoCommand,
     #[error("no free port was found: {0}")]
     NoPort(io::Error),
-    #[error("the environment that `synod up` left for it cannot be read ({0}); `synod up` again")]
+    #[error("failed to read the environment that `synod up` saved ({0}); run `synod up` again")]
     EnvironmentUnreadable(io::Error),
-    #[error("{program} may not be executed; make it executable with `chmod +x`",
+    #[error("{program} is not executable; make it executable with `chmod +x`",
         program = .0.display())]
     NotExecutable(PathBuf),
-    #[error("waits for port {name} ({number}), which {holder} has")]
+    #[error("waiting for port {name} ({number}), which is in use by {holder}")]
     PortHeld { name: String, number: u16, holder: String },
     #[error(
-        "port {name} ({number}) is taken{by}; end what listens there, choose another number, or \
-         let Synod choose with \"auto\""
+        "port {name} ({number}) is already in use{by}; stop the process that listens on it, \
+         choose another number, or let Synod choose with \"auto\""
     )]
     PortInUse { name: String, number: u16, by: String },
     #[error(
-        "port {name} ({number}) is that of Synod's own gateway; choose another number, let Synod \
+        "port {name} ({number}) is used by Synod's own gateway; choose another number, let Synod \
          choose with \"auto\", or move the gateway with `SYNOD_GATEWAY_PORT=NUMBER synod daemon \
          restart`"
     )]
     PortUsedByGateway { name: String, number: u16 },
-    #[error("port {name} ({number}) may not be used: {source}")]
+    #[error("failed to bind port {name} ({number}): {source}")]
     BindFailed { name: String, number: u16, source: io::Error },
     #[error(
-        "{0}, the program of `run`, is no program that can be started; correct that variable, and `synod up` \
+        "{0} in `run` does not name an executable program; fix that variable and run `synod up` \
          again"
     )]
     InvalidProgramVariable(String),
-    // Neither says where: the value of PATH is the caller's, and reasons get into the store.
-    #[error("program {0} of PATH may not be executed; make its file executable with `chmod +x`")]
+    // These two omit the directory, because reasons are stored and the caller's PATH must not be.
+    #[error("program {0} in PATH is not executable; make its file executable with `chmod +x`")]
     NotExecutableInPath(String),
     #[error(
         "program {0} was not found in PATH; install it or give its path (`synod env` shows that PATH)"
@@ -63,22 +64,22 @@ pub(crate) enum InstanceStartError {
         program = .program.display(), dir = .dir.display())]
     ProgramMissing { program: PathBuf, dir: PathBuf },
     #[error(
-        "it is to run as {0}, which only root can arrange, and this daemon is not root's; run `sudo \
-        synod up`, or leave `user` out"
+        "it cannot run as {0}, because the daemon is not running as root; run `sudo synod up`, \
+         or remove `user`"
     )]
     RootRequired(String),
     #[error(
-        "there is no user {0} on this machine; install what brings it, make it with `useradd \
-        --system {0}`, or correct `user`"
+        "there is no user {0} on this machine; install the package that provides it, create it \
+         with `useradd --system {0}`, or correct `user`"
     )]
     UserUnknown(String),
-    #[error("whether there is a user {name} could not be found out: {source}")]
+    #[error("failed to look up user {name}: {source}")]
     UserLookupFailed { name: String, source: io::Error },
 }
 
 impl InstanceStartError {
-    /// The same in the words of `run` where a variable of the caller names the program: reasons get into the
-    /// store, and values do not.
+    /// Hides the program's name if it comes from a variable of the caller. Reasons are written to
+    /// the store, and such values must not be.
     pub(crate) fn redact(self, run: &[Template]) -> Self {
         let is_env_reference =
             |segment: &TemplateSegment| matches!(segment, TemplateSegment::Env { .. });
@@ -90,7 +91,7 @@ impl InstanceStartError {
     }
 }
 
-/// The file that `program` names: with a slash, relative to `dir`; without, found in `path`.
+/// Resolves `program` relative to `dir` if it contains a slash, and otherwise searches `path`.
 pub(crate) fn find_program(
     program: &str,
     dir: &Path,
@@ -128,7 +129,7 @@ pub(crate) fn find_program(
     Err(to_error(program.to_owned()))
 }
 
-/// A number for each port: the manifest's, if nobody listens there, or a free one that is not among
+/// Assigns each port its fixed number, which must be free, or else a free number that is not
 /// `used`.
 pub(crate) fn choose_ports(
     ports: &[Port],
@@ -166,7 +167,7 @@ fn check_port(name: &str, number: u16) -> Result<(), InstanceStartError> {
     }
 }
 
-/// `None` when there is no such file.
+/// Returns `None` if the file does not exist.
 fn is_executable(file: &Path) -> Option<bool> {
     let metadata = fs::metadata(file).ok().filter(fs::Metadata::is_file)?;
     Some(metadata.permissions().mode() & 0o111 != 0)

@@ -1,7 +1,7 @@
-//! A program that the daemon itself needs: the members of a cluster on one machine.
+//! Supervises programs that the daemon itself needs, such as the members of a local cluster.
 //!
-//! What a store says should run can't be the store. So the daemon keeps such a program by itself, but
-//! under a shim like any instance: it outlives a daemon that dies, and the next one takes it up.
+//! The store cannot schedule its own members, so the daemon runs them directly. They run under a
+//! shim like any instance: they outlive a daemon that dies, and the next daemon adopts them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,14 +22,14 @@ use crate::last_start;
 use crate::offline;
 use crate::process_set::ProcessSet;
 
-/// From one end to the next start: first little, so that a kill is hardly noticed.
+/// The restart delay. It starts small, so that a kill is barely noticeable.
 const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
-/// Who ran for so long did not fail at its start.
+/// The run time after which the backoff is reset.
 const BACKOFF_RESET: Duration = Duration::from_secs(10);
-/// From the signal to end to the kill.
+/// The time between the stop signal and the kill.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// This very program with other arguments, kept running beside the daemon.
+/// A supervised process that runs the current executable with other arguments.
 #[derive(Clone, Debug)]
 pub struct SystemProcess {
     name: String,
@@ -39,33 +39,34 @@ pub struct SystemProcess {
 }
 
 impl SystemProcess {
-    /// `directory` is for this companion alone: it gets the records, and the output in `logs/`. An
-    /// existing one says what runs already, whatever its arguments were.
+    /// `directory` must be exclusive to this process. It holds the records, and the output in
+    /// `logs/`. A process already recorded there is adopted, whatever its arguments.
     #[must_use]
     pub fn new(name: &str, directory: PathBuf, args: Vec<String>) -> Self {
         Self { name: name.to_owned(), directory, args, main_process_only: false }
     }
 
-    /// The same for a program that may start a daemon: that is no part of it.
+    /// Excludes descendants from supervision, for a program that may start a daemon.
     #[must_use]
     pub fn main_process_only(self) -> Self {
         Self { main_process_only: true, ..self }
     }
 
-    /// Sees to it that it runs, for ever: takes it up if it does, and starts it again whenever it
-    /// ends.
+    /// Adopts or starts the process, and restarts it whenever it exits. Never returns.
     ///
-    /// Cancel safety: may be dropped at any time; the program runs on.
+    /// Cancel safety: may be dropped at any time; the process keeps running.
     pub async fn supervise(self) {
         let (mut delay, mut previous) = (BACKOFF.min, None);
         loop {
             let started = Instant::now();
             match self.run_once(previous.take()).await {
                 Ok((cause, link)) => {
-                    tracing::warn!(name = self.name, ?cause, "ended; it is started again");
+                    tracing::warn!(name = self.name, ?cause, "process exited; restarting it");
                     previous = link;
                 }
-                Err(error) => tracing::warn!(name = self.name, %error, "could not be started"),
+                Err(error) => {
+                    tracing::warn!(name = self.name, %error, "failed to start the process")
+                }
             }
             if started.elapsed() > BACKOFF_RESET {
                 delay = BACKOFF.min;
@@ -75,15 +76,15 @@ impl SystemProcess {
         }
     }
 
-    /// The process that it was last.
+    /// Returns the most recently started process.
     ///
     /// # Errors
-    /// When the record of it can't be read.
+    /// Fails if its record cannot be read.
     pub fn process(&self) -> io::Result<Option<Process>> {
         Ok(self.shim_directory().start_record()?.map(|start| start.instance.into()))
     }
 
-    /// Waits until it has ended by itself, and does not start it again.
+    /// Waits for the process to exit, without restarting it.
     pub async fn wait(&self) {
         while let Adoption::Running(mut link, mut status) =
             ShimLink::adopt(&self.shim_directory()).await
@@ -100,13 +101,14 @@ impl SystemProcess {
         }
     }
 
-    /// Ends it and waits until nothing of it is left. Whoever keeps it has to be gone before.
+    /// Stops the process and waits until it is gone. [`SystemProcess::supervise`] must be cancelled
+    /// first.
     ///
     /// # Errors
-    /// When it can't be ended.
+    /// Fails if the process cannot be stopped.
     pub async fn stop(self) -> io::Result<()> {
         let directory = self.shim_directory();
-        // Blocking work that ends by itself within seconds, so it needs no place in the task tree.
+        // This blocks for a few seconds at most, so it need not be in the task tree.
         tokio::task::spawn_blocking(move || offline::stop(&directory, Some(GRACE))).await?
     }
 
@@ -114,8 +116,9 @@ impl SystemProcess {
         InstanceDirectory::from_path(self.directory.join("run"))
     }
 
-    /// From a start, or from where another daemon left off, to the end, and the shim that told of it. The shim of the
-    /// run `before` stays until the next one is there: one of them notices when this daemon dies.
+    /// Starts or adopts the process and waits for it to exit. Returns the cause and the link to its
+    /// shim. The `previous` shim is kept until the next one runs, so that one of them notices if
+    /// this daemon dies.
     async fn run_once(
         &self,
         previous: Option<ShimLink>,
@@ -137,13 +140,13 @@ impl SystemProcess {
             }
             match link.next().await {
                 Some(next) => status = next,
-                // If only the connection is gone, the next turn takes it up again.
+                // If only the connection was lost, the next call adopts the process again.
                 None => return Ok((ExitCause::ShimLost, None)),
             }
         }
     }
 
-    /// Starts it. Unless the run before `is_over`, what is left of that is ended.
+    /// Starts the process. Unless the previous run `has_exited`, kills that first.
     async fn start(&self, has_exited: bool) -> io::Result<(ShimLink, ShimStatus)> {
         let directory = self.shim_directory();
         let processes = tokio::task::spawn_blocking({
@@ -152,12 +155,12 @@ impl SystemProcess {
                 if !has_exited {
                     offline::stop(&directory, Some(Duration::ZERO))?;
                 }
-                // The next one leaves records of its own.
+                // Remove the previous run's records.
                 last_start::archive_and_remove(&directory)?;
                 directory.create()?;
                 let mut processes = ProcessSet::create()?;
                 if main_process_only {
-                    // What it starts would be in it, too.
+                    // A cgroup would also contain the descendants.
                     processes.remove_cgroup();
                 }
                 directory.write_assignment(&processes)?;
@@ -190,7 +193,7 @@ impl SystemProcess {
             credentials: None,
             open_input: false,
             is_service: false,
-            // It needs as many as there are.
+            // Inherit the daemon's raised limit.
             open_files: None,
             umask: None,
             main_process_only: self.main_process_only,

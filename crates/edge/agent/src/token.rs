@@ -1,10 +1,12 @@
-//! Who asks: the token that each instance is given, with which it reaches what its app has in Synod.
+//! Tokens with which instances authenticate to Synod's app API.
 //!
-//! A token is a MAC over who the instance is. So the next daemon knows those that it takes up without having kept
-//! them, and nobody can make one who can't read the key. It opens something only while its instance is there.
+//! A token is a MAC over the instance's identity. So a new daemon can recompute the tokens of the
+//! instances it adopts, and forging one requires the key. A token is valid only while its instance
+//! exists.
 //!
-//! A command that tests an app has a token of the whole app: instances may come and go meanwhile. That token names
-//! the command's process and expires with it, so it is useless for a later app of the same name.
+//! A command that tests an app gets a token for the whole app, because instances may come and go
+//! during the test. That token names the command's process and expires with it, so it is useless
+//! for a later app of the same name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -20,7 +22,7 @@ use tokio::sync::watch;
 
 const KEY_BYTES: usize = 32;
 
-/// The tokens of a node's instances. Clones are the same.
+/// Issues and verifies the tokens of a node's instances. Clones share their state.
 #[derive(Clone)]
 pub struct TokenRegistry(Arc<TokenRegistryInner>);
 
@@ -29,30 +31,31 @@ struct TokenRegistryInner {
     key: HmacKey,
     boot_id: String,
     owners: RwLock<HashMap<Vec<u8>, Arc<TokenOwner>>>,
-    /// Whether every instance that runs is known.
+    /// Whether all adopted instances have been registered.
     recovered: watch::Sender<bool>,
 }
 
-/// The instance that a token was given to.
+/// The instance to which a token was issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenOwner {
     pub app: String,
     pub service: String,
-    /// Its id.
+    /// The instance's id.
     pub instance: String,
 }
 
-/// The right of an instance to ask, until this is dropped.
+/// An instance's token, which is valid until dropped.
 pub(crate) struct InstanceToken {
     registry: TokenRegistry,
     token: String,
 }
 
 impl TokenRegistry {
-    /// For instances that ask at `url`. The key is in `pass.key` of the data directory, and made where it is missing.
+    /// Creates a registry for the app API at `url`. Reads the key from `pass.key` in the data
+    /// directory, or generates it.
     ///
     /// # Errors
-    /// When the key can be neither read nor made.
+    /// Fails if the key cannot be read or created.
     pub fn new(data_dir: &Path, url: String) -> io::Result<Self> {
         let path = data_dir.join("pass.key");
         let key = match fs::read(&path) {
@@ -70,13 +73,13 @@ impl TokenRegistry {
         Ok(Self(Arc::new(TokenRegistryInner { url, key, boot_id, owners, recovered })))
     }
 
-    /// The instance that has this token, if it is there.
+    /// Returns the instance that owns `token`, if the token is valid.
     #[must_use]
     pub fn owner(&self, token: &[u8]) -> Option<Arc<TokenOwner>> {
         self.0.owners.read().unwrap_or_else(PoisonError::into_inner).get(token).cloned()
     }
 
-    /// Completes once every instance that an earlier daemon has left is known. Cancel safe.
+    /// Waits until all instances adopted from an earlier daemon are registered. Cancel safe.
     pub async fn wait_recovered(&self) {
         let _ = self.0.recovered.subscribe().wait_for(|recovered| *recovered).await;
     }
@@ -85,7 +88,7 @@ impl TokenRegistry {
         self.0.recovered.send_replace(true);
     }
 
-    /// The variables that give access to a whole app for as long as this process runs.
+    /// Returns the variables that give access to a whole app for as long as this process runs.
     #[must_use]
     pub fn app_variables(&self, app: &str) -> BTreeMap<String, String> {
         // Without /proc no instance starts either; the token is then never valid.
@@ -93,7 +96,8 @@ impl TokenRegistry {
         self.variables(&self.app_token(app, owner))
     }
 
-    /// The same for a daemon of release 0.2.0. Later daemons reject this token, because it never expires.
+    /// Like [`TokenRegistry::app_variables`], for a 0.2.0 daemon. Later daemons reject this token,
+    /// because it never expires.
     #[must_use]
     pub fn legacy_app_variables(&self, app: &str) -> BTreeMap<String, String> {
         let tag = self.0.key.sign(&app_mac_input(app));
@@ -111,7 +115,8 @@ impl TokenRegistry {
         app_mac_input(&format!("{claim}\0{}", self.0.boot_id))
     }
 
-    /// The app that this token is for as a whole, unless it has expired. The caller checks that the app exists.
+    /// Verifies an app token and returns its app, unless it has expired. The caller checks that the
+    /// app exists.
     #[must_use]
     pub fn verify_app_token(&self, token: &[u8]) -> Option<String> {
         let (claim, tag) = std::str::from_utf8(token).ok()?.rsplit_once('.')?;
@@ -132,7 +137,7 @@ impl TokenRegistry {
         variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }
 
-    /// Lets an instance ask. `created_ms` tells it from a later one of the same id.
+    /// Issues an instance's token. `created_ms` distinguishes instances with the same id.
     pub(crate) fn issue(&self, owner: TokenOwner, created_ms: u64) -> InstanceToken {
         let created = created_ms.to_string();
         let identity = [&*owner.app, &*owner.service, &*owner.instance, &*created].join("\0");
@@ -145,13 +150,14 @@ impl TokenRegistry {
 }
 
 impl InstanceToken {
-    /// What the instance is told.
+    /// Returns the instance's `SYNOD_URL` and `SYNOD_TOKEN`.
     pub(crate) fn environment(&self) -> BTreeMap<String, String> {
         self.registry.variables(&self.token)
     }
 }
 
-/// What the token of a whole app is made of. No instance's begins so.
+/// Returns the MAC input of an app token. The leading zero byte separates it from that of any
+/// instance token.
 fn app_mac_input(app: &str) -> Vec<u8> {
     [&[0], app.as_bytes()].concat()
 }

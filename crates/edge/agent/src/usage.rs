@@ -1,6 +1,6 @@
-//! What instances take of the machine.
+//! Resource usage of instances.
 //!
-//! It is read when somebody asks, and at most twice a second: it costs nothing while nobody looks.
+//! Usage is read on demand and at most twice a second, so it costs nothing when unused.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,21 +13,19 @@ use synod_sys::usage::{self, ResourceUsage};
 
 use crate::assignment_record::AssignmentRecord;
 
-/// How long what was read is good.
 const CACHE_TTL: Duration = Duration::from_millis(500);
 
-/// An instance that runs on this node, and what it takes with all that it has started.
+/// The resource usage of a running instance, including its descendants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceUsage {
     pub app: String,
     pub service: String,
     /// The instance's id.
     pub instance: String,
-    /// What it takes.
     pub usage: ResourceUsage,
 }
 
-/// Reads what the instances of a data directory take. Clones share what was read last.
+/// Reads the resource usage of a data directory's instances. Clones share the cache.
 #[derive(Clone, Debug)]
 pub struct UsageReader {
     data_dir: PathBuf,
@@ -37,18 +35,17 @@ pub struct UsageReader {
 type UsageSample = (Instant, Vec<InstanceUsage>);
 
 impl UsageReader {
-    /// Reads nothing yet.
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
         Self { data_dir: data_dir.to_owned(), cache: Arc::default() }
     }
 
-    /// The instances that run, and when that was read. Blocks.
+    /// Returns the time of the sample and the usage of each running instance. Blocks.
     ///
     /// # Errors
-    /// When the data directory can't be read.
+    /// Fails if the data directory cannot be read.
     pub fn read(&self) -> io::Result<(Instant, Vec<InstanceUsage>)> {
-        // What panics meanwhile leaves the last reading.
+        // A panic under the lock leaves the previous sample intact.
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         match &*cache {
             Some(sample) if sample.0.elapsed() < CACHE_TTL => Ok(sample.clone()),

@@ -1,4 +1,4 @@
-//! What all instances of a node share.
+//! State shared by all instance tasks of a node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,10 +17,9 @@ use crate::environment::AddressBook;
 use crate::probe::ProbeRegistry;
 use crate::token::TokenRegistry;
 
-/// From a failed write to the store to the next attempt.
+/// The delay before a failed store write is retried.
 pub(crate) const STORE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// What all instances of a node share.
 pub(crate) struct AgentContext {
     pub(crate) node: String,
     pub(crate) data_dir: PathBuf,

@@ -11,8 +11,8 @@ use synod_task::TaskKind;
 use super::Agent;
 
 impl Agent {
-    /// Deletes what a service needs no more. What somebody owns yet is looked at again when an instance of the
-    /// service has ended.
+    /// Deletes a service's unneeded data directories. Locked ones are retried when an instance of
+    /// the service exits.
     pub(super) fn delete_unneeded(&self, app: &str, service: &str) {
         let assignments = self.assignments.iter().filter(|((assigned_app, _), assignment)| {
             assigned_app == app && assignment.job.spec.name == service
@@ -24,7 +24,7 @@ impl Agent {
         }
         self.tasks.spawn(TaskKind::transient("unneeded-data"), async move {
             let delete = move || paths.iter().for_each(|path| delete(path));
-            // It ends by itself, and what it leaves is found by the next agent.
+            // The deletion finishes on its own, and the next agent deletes anything it misses.
             let _ = tokio::task::spawn_blocking(delete).await;
         });
     }
@@ -44,9 +44,11 @@ fn delete(path: &Path) {
     });
     let path = path.display();
     match deleted {
-        Ok(true) => tracing::info!(%path, "deleted: a rebuild has replaced it"),
+        Ok(true) => tracing::info!(%path, "deleted a data directory left by a rebuild"),
         Ok(false) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => tracing::warn!(%path, %error, "what a rebuild has replaced was not deleted"),
+        Err(error) => {
+            tracing::warn!(%path, %error, "failed to delete a data directory left by a rebuild")
+        }
     }
 }

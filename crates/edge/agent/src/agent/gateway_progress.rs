@@ -1,4 +1,4 @@
-//! How far the gateway follows the registry.
+//! Waits for the gateway to apply registry changes.
 
 use std::time::Duration;
 
@@ -6,29 +6,29 @@ use synod_store::Revision;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long a gateway may take. It gives up what it waits for itself before, and is started again within
-/// that time if it dies.
+/// The longest wait for the gateway. The gateway's own timeouts are shorter, and it is restarted
+/// within this time if it dies.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The revisions that the gateway has come to. When their senders are gone, there is no gateway, and
-/// nobody waits for it.
+/// The registry revisions that the gateway has reached. If the senders are dropped, there is no
+/// gateway, and waits return at once.
 #[derive(Clone, Debug)]
 pub struct GatewayProgress {
-    /// Up to here it sends requests to whom the registry names. An instance is told to be ready once
-    /// it is reached.
+    /// The gateway routes to all instances registered up to this revision. An instance is reported
+    /// ready only then.
     pub routed: watch::Receiver<Revision>,
-    /// Up to here it is also done with what was taken out of the registry. An instance that stops is
-    /// asked to end only then.
+    /// The gateway has also drained all instances deregistered up to this revision. An instance
+    /// gets its stop signal only then.
     pub applied: watch::Receiver<Revision>,
 }
 
 impl GatewayProgress {
-    /// Waits until the gateway reaches what `revision` names.
+    /// Waits until the gateway routes to the instances registered at `revision`.
     pub(crate) async fn wait_routed(&self, revision: Revision) {
         wait_for_revision(self.routed.clone(), revision).await;
     }
 
-    /// Waits until the gateway is done with what `revision` took out.
+    /// Waits until the gateway has drained the instances deregistered at `revision`.
     pub(crate) async fn wait_applied(&self, revision: Revision) {
         wait_for_revision(self.applied.clone(), revision).await;
     }
@@ -36,10 +36,10 @@ impl GatewayProgress {
 
 async fn wait_for_revision(mut progress: watch::Receiver<Revision>, revision: Revision) {
     let reached = progress.wait_for(|reached| *reached >= revision);
-    // Without a gateway there is nobody to wait for.
+    // A closed channel means that there is no gateway.
     if timeout(GATEWAY_TIMEOUT, reached).await.is_err() {
         tracing::warn!(
-            "the gateway has said nothing for {GATEWAY_TIMEOUT:?}, and is not waited for"
+            "timed out after {GATEWAY_TIMEOUT:?} waiting for the gateway; continuing without it"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! One instance's life: prepared, started, watched over, ended.
+//! Drives the lifecycle of one instance: launch, monitor and stop.
 
 mod adopt;
 mod data;
@@ -31,39 +31,39 @@ use crate::probe::{HealthState, PreviousHealth, ProbeTarget, Prober};
 use crate::process_set::ProcessSet;
 use crate::token::{InstanceToken, TokenOwner};
 
-/// What is said of an instance whose program has ended by itself, and others of it have not.
-const ORPHANS_REASON: &str =
-    "its program has ended, and what that left in the background ends, too";
-/// What is said of an instance that could take requests.
-const REBUILD_REASON: &str = "fills another directory, and takes over when it has caught up";
-const STANDBY_REASON: &str = "takes over again should the new one fail at its start";
-/// How long a shim may take to answer before that is said.
+/// The status reason when the main process has exited and others remain.
+const ORPHANS_REASON: &str = "its main process has exited; stopping its background processes";
+/// The status reason of a healthy instance that is rebuilding.
+const REBUILD_REASON: &str = "rebuilding in a new directory; takes over when it has caught up";
+const STANDBY_REASON: &str = "on standby in case the new instance fails to start";
+/// The time after which an unresponsive shim is reported in the status.
 const SLOW_SHIM_THRESHOLD: Duration = Duration::from_millis(500);
-/// How long past its grace an instance may take to be gone before its shim is given up.
+/// The time beyond the grace period after which the shim is considered lost.
 const SHIM_STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// From one attempt to clear up what does not end to the next.
+/// The delay between attempts to kill orphaned processes.
 const KILL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What should become of an instance that has a task. Moves only forward, but that one that rests may run again.
+/// The desired state that an instance task follows. It only moves forward, except from `Standby`
+/// back to `Run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DesiredMode {
-    /// It fills the directory of a rebuild, and gets no requests.
+    /// Rebuild a data directory, without getting requests.
     Rebuild,
     Run,
-    /// It runs on without requests.
+    /// Keep running without getting requests.
     Standby,
-    /// It does not start, but runs to its end if it has started.
+    /// Do not start, but run to completion if already started.
     Finish,
     Stop,
 }
 
 impl DesiredMode {
-    /// What should become of it when `next` is asked for.
+    /// Returns the mode that results from requesting `next`.
     pub(crate) fn transition_to(self, next: Self) -> Self {
         if (self, next) == (Self::Standby, Self::Run) { next } else { self.max(next) }
     }
 
-    /// Why it gets no requests, though it could take them.
+    /// Returns the reason why a healthy instance gets no requests in this mode.
     fn standby_reason(self) -> Option<&'static str> {
         match self {
             Self::Rebuild => Some(REBUILD_REASON),
@@ -73,7 +73,7 @@ impl DesiredMode {
     }
 }
 
-/// Takes one instance through its life.
+/// The task that drives one instance.
 pub(crate) struct InstanceTask {
     context: Arc<AgentContext>,
     app: String,
@@ -81,29 +81,28 @@ pub(crate) struct InstanceTask {
     directory: InstanceDirectory,
     desired: watch::Receiver<DesiredMode>,
     status: InstanceStatus,
-    /// The last status written, or on its way.
+    /// The last status queued for writing.
     reported: Option<InstanceStatus>,
-    /// How its output can't be kept.
+    /// The error that prevents writing the instance's log, if any.
     log_error: Option<String>,
-    /// Its ports, from when they are chosen to its end.
+    /// The instance's ports, reserved until it exits.
     ports: Option<PortReservation>,
-    /// Its right to ask Synod, from before its start to its end.
+    /// Keeps the instance's API token valid from before its start until it exits.
     token: Option<InstanceToken>,
 }
 
-/// Why watching over an instance ended.
+/// The reason `monitor` returned.
 enum MonitorOutcome {
-    /// It ended by itself.
+    /// The instance exited on its own.
     Exited(ExitRecord),
-    /// The connection to its shim is gone.
+    /// The connection to the shim was lost.
     Disconnected,
     ProbeFailed(String),
-    /// It is not wanted any more.
     StopRequested,
 }
 
 impl InstanceTask {
-    /// The instance as others are told of it, who may belong to another app.
+    /// Returns the instance's name for messages, which may be shown to another app.
     fn name(&self) -> String {
         format!("{} of app {}", self.id, self.app)
     }
@@ -142,14 +141,14 @@ impl InstanceTask {
         }
     }
 
-    /// Lets the instance ask Synod from now on.
+    /// Lets the instance call Synod's app API.
     pub(crate) fn register_token(&mut self, service: &str, created_ms: u64) {
         let (app, instance) = (self.app.clone(), self.id.clone());
         let owner = TokenOwner { app, service: service.to_owned(), instance };
         self.token = self.context.tokens.as_ref().map(|tokens| tokens.issue(owner, created_ms));
     }
 
-    /// Starts an instance that never was, and sees it to its end.
+    /// Starts a new instance and drives it until it exits.
     pub(crate) async fn run_new(mut self, assignment: Assignment) {
         match self.launch(&assignment).await {
             Ok((link, status, record)) => {
@@ -163,7 +162,7 @@ impl InstanceTask {
         }
     }
 
-    /// From a shim that answers to the end.
+    /// Drives an instance with a connected shim until it exits.
     async fn run(
         &mut self,
         mut link: ShimLink,
@@ -217,8 +216,8 @@ impl InstanceTask {
                 }
             };
             if matches!(outcome, MonitorOutcome::ProbeFailed(_) | MonitorOutcome::StopRequested) {
-                // The connection of a probe that is under way would keep a server with one worker from
-                // the requests that are waited for.
+                // Cancel any probe in flight. Its connection would keep a single-worker server from
+                // finishing the requests being drained.
                 probing = Box::pin(pending());
             }
             match outcome {
@@ -260,8 +259,8 @@ impl InstanceTask {
         self.finish(self.classify_exit(record, exit));
     }
 
-    /// Takes up a shim that was started before. While it does not answer, its instance is taken for what it was
-    /// last.
+    /// Reconnects to an existing shim. Until the shim responds, the instance keeps its last known
+    /// status.
     async fn adopt(&mut self, entry: &mut RegistryEntry) -> Adoption {
         let directory = self.directory.clone();
         let mut adopted = pin!(ShimLink::adopt(&directory));
@@ -273,7 +272,7 @@ impl InstanceTask {
             started.is_some_and(|started| Process::from(started.instance).is_running());
         self.status.ready &= is_running;
         self.status.standby = self.status.standby.filter(|_| is_running);
-        self.status.reason = Some("its shim does not answer yet".to_owned());
+        self.status.reason = Some("its shim is not responding yet".to_owned());
         entry.sync(self.status.ready).await;
         self.report_status();
         tokio::select! {
@@ -281,11 +280,11 @@ impl InstanceTask {
             adoption = &mut adopted => return adoption,
             () = self.wait_for_mode(DesiredMode::Stop) => {}
         }
-        // Nobody else can end it.
+        // Give up on the shim eventually, because only this task can stop the instance.
         timeout(SHIM_STOP_TIMEOUT, adopted).await.unwrap_or(Adoption::Lost)
     }
 
-    /// Watches over an instance that runs, and tells what changes, until something has to be done.
+    /// Monitors a running instance and reports status changes, until the caller has to act.
     async fn monitor(
         &mut self,
         link: &mut ShimLink,
@@ -299,7 +298,7 @@ impl InstanceTask {
             }
             entry.set_address(health.borrow().address);
             entry.sync(self.status.ready).await;
-            // Who is told to be ready can be reached.
+            // Report only after registering, so that a ready instance is always reachable.
             self.report_status();
             tokio::select! {
                 biased;
@@ -326,13 +325,13 @@ impl InstanceTask {
     }
 
     fn on_shim_status(&mut self, status: &ShimStatus) {
-        // What its program left behind serves nobody.
+        // Once the main process has exited, the remaining processes do not count as running.
         let is_stopping = status.stopping || status.process.is_none();
         self.status.phase = if is_stopping { Phase::Stopping } else { Phase::Running };
         self.status.pid = status.process.map(|process| process.pid);
         self.log_error = status.log_error.as_ref().map(|error| {
             let dropped = status.dropped_lines;
-            format!("its output can't be kept, {dropped} lines are lost: {error}")
+            format!("failed to write its log, {dropped} lines dropped: {error}")
         });
     }
 
@@ -356,15 +355,15 @@ impl InstanceTask {
         (self.status.ready, self.status.standby) = (false, None);
     }
 
-    /// Asks the shim to end the instance.
+    /// Sends a stop request to the shim.
     async fn stop(&mut self, link: &mut ShimLink, reason: StopReason) {
         self.status.phase = Phase::Stopping;
         self.report_status();
-        // A shim that is gone is found out by whoever waits for the end.
+        // `wait_for_exit` detects a lost shim.
         let _ = link.stop(reason).await;
     }
 
-    /// Waits for the end of an instance that was asked to end.
+    /// Waits for the instance to exit after a stop request.
     async fn wait_for_exit(
         &mut self,
         link: &mut ShimLink,
@@ -391,7 +390,10 @@ impl InstanceTask {
                     }
                 },
                 Err(_) => {
-                    tracing::warn!(instance = self.id, "its shim does not end it; both are killed");
+                    tracing::warn!(
+                        instance = self.id,
+                        "the shim failed to stop the instance in time; killing both"
+                    );
                     self.kill_orphans(&record.processes).await;
                     return ExitRecord { stop_requested: true, ..shim_lost_exit() };
                 }
@@ -399,17 +401,17 @@ impl InstanceTask {
         }
     }
 
-    /// Kills what is left of an instance whose shim is gone. Returns when nothing is, and not before:
-    /// the next one in its slot must not find it there.
+    /// Kills the processes of an instance whose shim is gone. Retries until none is left, so that
+    /// the slot's next instance never overlaps with them.
     async fn kill_orphans(&mut self, processes: &ProcessSet) {
         loop {
             let (processes, directory) = (processes.clone(), self.directory.clone());
-            // Blocking work that ends by itself within seconds, so it needs no place in the task tree.
+            // This blocks for a few seconds at most, so it need not be in the task tree.
             let result = tokio::task::spawn_blocking(move || processes.kill_all(&directory)).await;
             let Err(error) = result.unwrap_or_else(|error| Err(error.into())) else { return };
             let reason = Some(one_line(&error.to_string()));
             if self.status.reason != reason {
-                tracing::error!(instance = self.id, %error, "what is left of it does not end");
+                tracing::error!(instance = self.id, %error, "failed to kill the instance's remaining processes");
             }
             self.mark_unready();
             self.status.phase = Phase::Stopping;
@@ -426,7 +428,7 @@ impl InstanceTask {
         Exit { failure, cause: exit.cause, at_ms: exit.at_ms, unobserved: false }
     }
 
-    /// The end, in the status.
+    /// Reports the instance's exit.
     fn finish(&mut self, exit: Exit) {
         tracing::info!(instance = self.id, cause = ?exit.cause, "instance ended");
         self.mark_unready();
@@ -437,8 +439,8 @@ impl InstanceTask {
         self.report_status();
     }
 
-    /// Has the status written, unless it is known. The first end that was told is the right one: what is
-    /// found out later only says what an earlier agent has tidied up.
+    /// Queues the status for writing if it has changed. The first reported exit is final, because a
+    /// later one only reflects an earlier agent's cleanup.
     fn report_status(&mut self) {
         let has_exited =
             self.reported.as_ref().is_some_and(|reported| reported.phase == Phase::Exited);
@@ -449,12 +451,11 @@ impl InstanceTask {
     }
 }
 
-/// As [`ShimLink::adopt`], for a shim that has to answer by then.
+/// Like [`ShimLink::adopt`], but treats the shim as lost at `deadline`.
 async fn adopt_with_deadline(deadline: Instant, directory: &InstanceDirectory) -> Adoption {
     timeout_at(deadline, ShimLink::adopt(directory)).await.unwrap_or(Adoption::Lost)
 }
 
-/// The end of an instance whose shim is gone.
 fn shim_lost_exit() -> ExitRecord {
     ExitRecord { cause: ExitCause::ShimLost, stop_requested: false, at_ms: now_ms() }
 }

@@ -1,4 +1,4 @@
-//! The ports of a node's instances.
+//! Allocates ports to a node's instances.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,18 +8,17 @@ use tokio::sync::watch;
 
 use crate::start_check::{InstanceStartError, choose_ports};
 
-/// The ports that instances have, with the names of those that have each: a fixed one may for a moment
-/// belong to two.
+/// Maps reserved ports to their instances. A fixed port may briefly have two.
 #[derive(Debug, Default)]
 pub(crate) struct PortAllocator {
-    /// The gateway's own, if there is one.
+    /// The gateway's port, if any.
     gateway: Option<u16>,
     held: Mutex<BTreeMap<u16, Vec<String>>>,
-    /// Told whenever some are let go.
+    /// Notified whenever ports are released.
     freed: watch::Sender<()>,
 }
 
-/// Ports of one instance, kept from others until this is dropped.
+/// Reserves an instance's ports until dropped.
 #[derive(Debug)]
 pub(crate) struct PortReservation {
     allocator: Arc<PortAllocator>,
@@ -32,11 +31,11 @@ impl PortAllocator {
         Self { gateway, ..Self::default() }
     }
 
-    /// Chooses ports that no other instance has, and holds them at once: it may be long until the
-    /// instance listens, and till then the system would give them to the next that asks.
+    /// Chooses unused ports and reserves them at once. The instance may take long to listen, and
+    /// until then the kernel could hand them out again.
     ///
     /// # Errors
-    /// `PortHeld` when another instance listens at a fixed one.
+    /// Fails with `PortHeld` if another instance listens on a fixed port.
     pub(crate) fn allocate(
         self: &Arc<Self>,
         instance: &str,
@@ -67,12 +66,12 @@ impl PortAllocator {
         Ok(PortReservation { allocator: Arc::clone(self), instance: instance.to_owned(), numbers })
     }
 
-    /// Changes whenever an instance lets its ports go.
+    /// Returns a receiver that is notified whenever ports are released.
     pub(crate) fn freed(&self) -> watch::Receiver<()> {
         self.freed.subscribe()
     }
 
-    /// Holds the ports of an instance that runs already.
+    /// Reserves the ports of an instance that is already running.
     pub(crate) fn reserve(
         self: &Arc<Self>,
         instance: &str,
@@ -82,7 +81,7 @@ impl PortAllocator {
         PortReservation { allocator: Arc::clone(self), instance: instance.to_owned(), numbers }
     }
 
-    /// No code that may panic runs under this lock, so poison cannot mean a torn map.
+    /// Ignores poisoning, because nothing that can panic runs under this lock.
     fn held(&self) -> MutexGuard<'_, BTreeMap<u16, Vec<String>>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -129,7 +128,7 @@ mod tests {
             (0..2000).map(|_| ports.allocate("web-0-1", &wanted).unwrap()).collect();
         let numbers: BTreeSet<u16> = chosen.iter().map(|held| held.numbers["http"]).collect();
         assert_eq!(numbers.len(), chosen.len());
-        // Taken up by another agent task while the first still has it.
+        // A second task adopts the instance while the first still holds its port.
         let again = ports.reserve("web-0-1", chosen[0].numbers.clone());
         drop(chosen);
         assert_eq!(ports.held().len(), 1);

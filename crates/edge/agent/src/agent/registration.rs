@@ -1,4 +1,4 @@
-//! An instance's entry in the registry, kept as the instance is.
+//! Keeps an instance's registration in sync with its health.
 
 use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,22 +14,21 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::context::{AgentContext, STORE_RETRY_DELAY};
 use crate::assignment_record::AssignmentRecord;
 
-/// How long the way out of the registry may take before an instance is ended without it.
+/// The time after which deregistration is abandoned.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an instance waits for the gateway before it is called ready, or not ready, without it.
+/// The longest wait for the gateway before a readiness change is reported anyway.
 const ROUTING_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the gateway may take to be done with an instance. It gives requests 5 seconds to be
-/// answered; the rest is for a busy machine, since ending the instance without its word may cost a
-/// request.
+/// The longest wait for the gateway to drain an instance. The gateway allows requests 5 seconds.
+/// The rest is margin for a busy machine, because stopping the instance early may fail a request.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct RegistryEntry {
     context: Arc<AgentContext>,
-    /// `None` for a task, which serves nobody.
+    /// `None` for a task, which is never registered.
     registration: Option<Registration>,
-    /// What the registry holds, as far as we know.
+    /// The values last written to the registry.
     registered: Option<(LeaseId, InstanceHealth, IpAddr)>,
-    /// Whether an entry of an earlier agent may be there.
+    /// Whether an earlier agent may have registered the instance.
     may_be_registered: bool,
     retry_at: Option<Instant>,
 }
@@ -65,8 +64,8 @@ impl RegistryEntry {
         }
     }
 
-    /// Takes over where an earlier agent found the instance, so that no request goes elsewhere until it is
-    /// asked again.
+    /// Restores the address that an earlier agent registered, so that requests keep going there
+    /// until the next probe.
     pub(crate) async fn restore_address(&mut self) {
         let Some(registration) = &mut self.registration else { return };
         let filter = RegistryFilter::service(&registration.app, &registration.service);
@@ -76,15 +75,15 @@ impl RegistryEntry {
         registration.address = own.map_or(registration.address, |own| own.address);
     }
 
-    /// Where the instance takes connections, once that is known.
+    /// Sets the instance's address, if it is known.
     pub(crate) fn set_address(&mut self, address: Option<IpAddr>) {
         if let (Some(registration), Some(address)) = (&mut self.registration, address) {
             registration.address = address;
         }
     }
 
-    /// Makes the entry say whether the instance is ready, and waits until the gateway goes by that. One that never was
-    /// has no entry.
+    /// Writes the instance's readiness to the registry and waits for the gateway to apply it. An
+    /// instance that has never been ready is not registered.
     pub(crate) async fn sync(&mut self, ready: bool) {
         let Some(registration) = &mut self.registration else { return };
         if !ready && self.registered.is_none() && !self.may_be_registered {
@@ -108,12 +107,12 @@ impl RegistryEntry {
                     tracing::warn!(
                         instance,
                         ready,
-                        "the gateway does not know yet whether it is ready"
+                        "timed out waiting for the gateway to apply the instance's readiness"
                     );
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, instance = registration.instance, "not registered");
+                tracing::warn!(%error, instance = registration.instance, "failed to register the instance");
                 self.retry_at = Some(Instant::now() + STORE_RETRY_DELAY);
             }
         }
@@ -127,8 +126,8 @@ impl RegistryEntry {
         }
     }
 
-    /// Tells the gateway to send no new requests, and waits until it says that those it sent are
-    /// answered, up to a limit.
+    /// Marks the instance as draining, and waits up to [`DRAIN_TIMEOUT`] for the gateway to finish
+    /// its requests in flight.
     pub(crate) async fn drain(&mut self) {
         if self.registered.is_none() && !self.may_be_registered {
             return;
@@ -143,15 +142,17 @@ impl RegistryEntry {
                 .await
             {
                 Ok(revision) => self.context.gateway.wait_applied(revision).await,
-                Err(error) => tracing::debug!(%error, "not registered any more"),
+                Err(error) => tracing::debug!(%error, "failed to mark the instance as draining"),
             }
         };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
-            tracing::warn!(instance = key.instance, "the gateway did not follow in time");
+            tracing::warn!(
+                instance = key.instance,
+                "timed out waiting for the gateway to drain the instance"
+            );
         }
     }
 
-    /// Takes the entry out of the registry.
     pub(crate) async fn deregister(&mut self) {
         if self.registered.is_none() && !self.may_be_registered {
             return;
@@ -162,11 +163,12 @@ impl RegistryEntry {
             while let Err(error) =
                 self.context.registry.deregister(&key.app, &key.service, &key.instance).await
             {
-                tracing::warn!(%error, instance = key.instance, "not taken out of the registry");
+                tracing::warn!(%error, instance = key.instance, "failed to deregister the instance");
                 tokio::time::sleep(STORE_RETRY_DELAY).await;
             }
         };
-        // Past that the entry ends with the node's lease, or is replaced at the next start.
+        // After a timeout, the entry expires with the node's lease or is replaced at the next
+        // start.
         let _ = timeout(DEREGISTER_TIMEOUT, deregistered).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Statuses on their way to the store: the newest of each instance, written in batches.
+//! Writes the latest status of each instance to the store in batches.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,11 +11,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::context::STORE_RETRY_DELAY;
 
-/// From one transaction to the next. The first status after a pause is written at once.
+/// The minimum time between transactions. When idle, a status is written at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Statuses that are not written yet. A newer one of an instance replaces an older one, so there
-/// are never more than instances.
+/// Statuses waiting to be written. Only the latest per instance is kept, which bounds the queue.
 #[derive(Debug, Default)]
 pub(crate) struct StatusQueue {
     unwritten: Mutex<BTreeMap<(String, String), InstanceStatus>>,
@@ -23,13 +22,13 @@ pub(crate) struct StatusQueue {
 }
 
 impl StatusQueue {
-    /// Has a status written soon.
+    /// Queues a status for writing.
     pub(crate) fn set(&self, app: &str, status: InstanceStatus) {
         self.unwritten().insert((app.to_owned(), status.id.clone()), status);
         self.notify.notify_one();
     }
 
-    /// Writes what is set, for ever.
+    /// Writes queued statuses. Never returns.
     pub(crate) async fn run(&self, writer: &StatusWriter) {
         loop {
             self.notify.notified().await;
@@ -46,7 +45,7 @@ impl StatusQueue {
             match writer.write(&updates).await {
                 Ok(()) => sleep_until(started + BATCH_INTERVAL).await,
                 Err(error) => {
-                    tracing::warn!(%error, count = updates.len(), "statuses were not written");
+                    tracing::warn!(%error, count = updates.len(), "failed to write instance statuses");
                     self.requeue(batch);
                     sleep(STORE_RETRY_DELAY).await;
                 }
@@ -62,7 +61,7 @@ impl StatusQueue {
         self.notify.notify_one();
     }
 
-    /// No code that may panic runs under this lock, so poison cannot mean a torn map.
+    /// Ignores poisoning, because nothing that can panic runs under this lock.
     fn unwritten(&self) -> MutexGuard<'_, BTreeMap<(String, String), InstanceStatus>> {
         self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
     }

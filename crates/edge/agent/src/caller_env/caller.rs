@@ -1,4 +1,4 @@
-//! The environment of who applies a manifest, and what a service makes of it.
+//! The environment of the command that applies a manifest, and the parts of it that a service uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,45 +9,46 @@ use synod_spec::{Service, Template, TemplateSegment};
 
 use crate::opentelemetry;
 
-/// Who an instance is. Only Synod says so, and not the shell of an instance in which `synod up` was called.
+/// Variables that identify an instance. They are never inherited, even if `synod up` runs in
+/// another instance's shell.
 const IDENTITY_VARIABLES: [&str; 6] =
     ["SYNOD_APP", "SYNOD_DATA", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT", MARK_VARIABLE];
 
-/// Where an instance asks Synod, and as whom. A manifest may give these names another meaning; a shell that has
-/// them is another instance's.
+/// Variables for the app API. A manifest may override them, but they are not inherited, because a
+/// shell that has them belongs to another instance.
 const API_VARIABLES: [&str; 2] = ["SYNOD_TOKEN", "SYNOD_URL"];
 
-/// The environment of who applies a manifest, and what files beside the manifest add to it. Fields are only
-/// ever added, with a default: it is sent and kept in this form.
+/// The environment of the command that applies a manifest, and the variables from the files next to
+/// the manifest. It is sent and stored in this form, so fields are only ever added, with a default.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Surroundings"))]
 pub struct SuppliedEnvironment {
-    /// The environment itself.
+    /// The caller's environment variables.
     pub environment: BTreeMap<String, String>,
-    /// What `.env` says. References find it where the environment has nothing by that name.
+    /// The variables from `.env`. References fall back to these if the environment lacks a name.
     #[serde(default)]
     pub dotenv: BTreeMap<String, String>,
-    /// By service, what the files of its `env_file` say.
+    /// The variables from each service's `env_file`, by service.
     #[serde(default)]
     pub env_files: BTreeMap<String, BTreeMap<String, String>>,
-    /// How many files the caller may open, and so the instances. The daemon's own start says it where this is
-    /// missing.
+    /// The caller's open file limit, which instances inherit. Defaults to the limit that the daemon
+    /// started with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_files: Option<u64>,
-    /// The caller's umask, and so that of the instances.
+    /// The caller's umask, which instances inherit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub umask: Option<u32>,
 }
 
-/// A `${env.NAME}` of a manifest.
+/// A `${env.NAME}` reference in a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EnvReference<'a> {
     pub name: &'a str,
-    /// What stands for it where it is not set, or empty.
+    /// The value to use if the variable is unset or empty.
     pub default: Option<&'a str>,
 }
 
-/// The references of a service to its caller's environment.
+/// Returns a service's references to its caller's environment.
 pub fn references(service: &Service) -> impl Iterator<Item = EnvReference<'_>> {
     let texts = service.run.iter().chain(service.env.values());
     texts.flat_map(|text| &text.segments).filter_map(|segment| match segment {
@@ -59,7 +60,7 @@ pub fn references(service: &Service) -> impl Iterator<Item = EnvReference<'_>> {
 }
 
 impl SuppliedEnvironment {
-    /// The value of a reference; `None` where there is none.
+    /// Resolves a reference. Returns `None` if the variable is unset and has no default.
     #[must_use]
     pub fn value<'a>(&'a self, reference: EnvReference<'a>) -> Option<&'a str> {
         let EnvReference { name, default } = reference;
@@ -70,7 +71,7 @@ impl SuppliedEnvironment {
         }
     }
 
-    /// The service with the values of its references to the environment in their place.
+    /// Returns the service with its environment references replaced by their values.
     pub(crate) fn substitute(&self, service: &Service) -> Service {
         let fill = |text: &Template| {
             let segments = text.segments.iter().map(|segment| match segment {
@@ -89,7 +90,7 @@ impl SuppliedEnvironment {
         }
     }
 
-    /// What an instance inherits, before Synod and the manifest add to it.
+    /// Returns the variables that an instance inherits, before Synod and the manifest add theirs.
     pub(crate) fn inherited(&self, service: &str) -> BTreeMap<String, String> {
         let has_injected_otel = opentelemetry::is_injected(&self.environment);
         let is_instance_specific = |name: &str| {
@@ -105,7 +106,8 @@ impl SuppliedEnvironment {
         own.chain(added).collect()
     }
 
-    /// What the service's files add. Where it listens is Synod's to say.
+    /// Returns the variables from the service's `env_file`, except the port and identity variables
+    /// that Synod sets.
     pub(super) fn env_file_variables(&self, service: &str) -> impl Iterator<Item = (&str, &str)> {
         let variables = self.env_files.get(service).into_iter().flatten();
         let is_reserved = |name: &str| {
@@ -115,20 +117,20 @@ impl SuppliedEnvironment {
         added.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// The variables that somebody seems to have set since `old`.
+    /// Returns the variables that the user seems to have set or changed since `old`.
     pub(super) fn changed_variables(&self, old: &Self) -> Vec<String> {
         let now = self.environment.iter();
         let new = now.filter(|(name, value)| old.environment.get(*name) != Some(*value));
         new.filter(|(name, _)| !is_session_variable(name)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// The variables that the service's manifest names and that have another value than in `old`.
+    /// Returns the variables that the service uses by name and whose values differ from `old`.
     pub(super) fn changed_for_service(&self, service: &Service, old: &Self) -> Vec<String> {
         let referred =
             references(service).filter(|reference| self.value(*reference) != old.value(*reference));
         let mut changed: BTreeSet<&str> = referred.map(|reference| reference.name).collect();
         let name = service.name.as_str();
-        // Where the files themselves are new, that says enough.
+        // Adding or removing `env_file` already counts as a change of its own.
         if old.env_files.contains_key(name) && self.env_files.contains_key(name) {
             let now: BTreeSet<_> = self.env_file_variables(name).collect();
             let before: BTreeSet<_> = old.env_file_variables(name).collect();
@@ -138,7 +140,7 @@ impl SuppliedEnvironment {
     }
 }
 
-/// Whether a variable differs from one terminal, login or shell to the next without anybody's doing.
+/// Returns whether a variable routinely differs between terminals, logins or shells.
 fn is_session_variable(name: &str) -> bool {
     const NAMES: [&str; 26] = [
         "COLORTERM",
@@ -193,7 +195,7 @@ fn is_session_variable(name: &str) -> bool {
     NAMES.contains(&name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Names alone: values are nobody's business.
+/// Prints only names, because values may be secret.
 impl fmt::Debug for SuppliedEnvironment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.environment.keys()).finish()

@@ -1,4 +1,4 @@
-//! Where a node keeps the surroundings of its callers: `surroundings/<id>.json` in the data directory.
+//! Saves callers' environments as `surroundings/<id>.json` in the data directory.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -16,43 +16,42 @@ use synod_sys::file::{Durability, replace};
 use super::{SuppliedEnvironment, references};
 use crate::current_process::inherited_environment;
 
-/// How many random bytes an id has.
+/// The number of random bytes in an id.
 const ID_BYTES: usize = 8;
 
-/// The surroundings that a node keeps. Clones are the same.
+/// The caller environments saved on a node. Clones use the same files.
 #[derive(Clone, Debug)]
 pub struct EnvironmentStore {
     directory: PathBuf,
-    /// Those of this process, for jobs that were applied without any.
+    /// This process's environment, for jobs that were applied without one.
     daemon: Arc<SuppliedEnvironment>,
-    /// The ids of those that an earlier daemon has left.
+    /// The ids of the environments that an earlier daemon saved.
     preexisting: Arc<[String]>,
 }
 
 impl EnvironmentStore {
-    /// Those of a daemon's data directory. Must be called before anybody can apply an app to that daemon:
-    /// what is there by then, and no job refers to, is removed.
+    /// Opens the store in a daemon's data directory. Must be called before the daemon accepts apps,
+    /// because environments that exist at this point are removed unless a job refers to them.
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
         let directory = data_dir.join("surroundings");
         let environment = inherited_environment();
         let daemon =
             Arc::new(SuppliedEnvironment { environment, ..SuppliedEnvironment::default() });
-        // Who can't list them can't remove them either.
+        // If the files cannot be listed, they cannot be removed either.
         let preexisting = ids(&directory).unwrap_or_default().into();
         Self { directory, daemon, preexisting }
     }
 
-    /// Those of this process.
     #[must_use]
     pub fn daemon_environment(&self) -> &SuppliedEnvironment {
         &self.daemon
     }
 
-    /// One who applies a manifest on the node of that name.
+    /// Creates the [`CallerEnvironment`] for an apply on `node`.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// Fails if the system provides no randomness.
     pub fn caller(&self, node: &str, environment: SuppliedEnvironment) -> io::Result<ApplyCaller> {
         let mut merged = environment.clone();
         for (name, value) in &self.daemon.environment {
@@ -74,10 +73,10 @@ impl EnvironmentStore {
         })
     }
 
-    /// What the instances of a job inherit.
+    /// Loads the environment that a job's instances inherit.
     ///
     /// # Errors
-    /// When its surroundings are gone, or can't be read.
+    /// Fails if the saved environment is missing or unreadable.
     pub(crate) fn load(
         &self,
         reference: Option<&Surroundings>,
@@ -88,8 +87,8 @@ impl EnvironmentStore {
         }
     }
 
-    /// The variables that a job takes from its caller by name: by `${env.NAME}` and by `env_file`. None where they are
-    /// kept no longer, or on another node.
+    /// Returns the variables that a job uses through `${env.NAME}` and `env_file`. The map is empty
+    /// if the environment was removed or is on another node.
     #[must_use]
     pub fn referenced_variables(&self, job: &Job) -> BTreeMap<String, String> {
         let Ok(caller) = self.load(job.environment.as_ref()) else { return BTreeMap::new() };
@@ -99,7 +98,7 @@ impl EnvironmentStore {
         all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    /// Removes what an earlier daemon has left and nobody needs.
+    /// Removes the environments that an earlier daemon saved and no job needs.
     pub(crate) fn remove_unused(&self, may_need: impl Fn(&str) -> bool) {
         self.preexisting.iter().filter(|id| !may_need(id)).for_each(|id| self.remove(id));
     }
@@ -107,26 +106,26 @@ impl EnvironmentStore {
     pub(crate) fn remove(&self, id: &str) {
         match self.path(id).and_then(fs::remove_file) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(id, %error, "the environment of a caller was not removed");
+                tracing::warn!(id, %error, "failed to remove a saved environment");
             }
             _ => {}
         }
     }
 
-    /// Removes all of them. Only for a daemon that has no apps, and gets none any more.
+    /// Removes all environments. The daemon must have no apps and accept no more.
     pub fn clear(&self) {
         match fs::remove_dir_all(&self.directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%error, "the environments of callers were not removed");
+                tracing::warn!(%error, "failed to remove the saved environments");
             }
             _ => {}
         }
     }
 
     fn read(&self, id: &str) -> io::Result<SuppliedEnvironment> {
-        // The parser's own words would quote the value that it does not understand.
+        // Discard the parser's error, which might quote a secret value.
         serde_json::from_slice(&fs::read(self.path(id)?)?)
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the file is damaged"))
+            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the file is corrupt"))
     }
 
     fn write(&self, id: &str, environment: &SuppliedEnvironment) -> io::Result<()> {
@@ -134,7 +133,8 @@ impl EnvironmentStore {
         replace(&self.path(id)?, &serde_json::to_vec(environment)?, Durability::Durable)
     }
 
-    /// Ids come from the store, in which others may write: none leads out of the directory.
+    /// Rejects ids that could escape the directory. Ids come from the replicated store, which other
+    /// clients can write.
     fn path(&self, id: &str) -> io::Result<PathBuf> {
         if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             return Err(io::ErrorKind::NotFound.into());
@@ -150,15 +150,15 @@ fn ids(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names.map(str::to_owned).collect())
 }
 
-/// One who applies a manifest, with the environment that came along.
+/// The caller of one apply, with the environment that it sent.
 #[derive(Debug)]
 pub struct ApplyCaller {
     environments: EnvironmentStore,
     environment: SuppliedEnvironment,
     reference: Surroundings,
-    /// The same with the daemon's variables added; `None` if this has them already.
+    /// This caller with the daemon's variables added; `None` if it has them already.
     merged: Option<Box<ApplyCaller>>,
-    /// Most services of an app were made by the same `up`.
+    /// Caches the last loaded environment, which most services of an app share.
     last_read: Mutex<Option<(String, Arc<SuppliedEnvironment>)>>,
 }
 
@@ -181,7 +181,7 @@ impl CallerEnvironment for ApplyCaller {
     fn changed_references(&self, service: &Service, old: Option<&Surroundings>) -> Vec<String> {
         match self.load_previous(old) {
             Ok(previous) => self.environment.changed_for_service(service, &previous),
-            // One that is lost was as good as empty.
+            // Treat a lost environment as empty.
             Err(_) => {
                 self.environment.changed_for_service(service, &SuppliedEnvironment::default())
             }
@@ -202,7 +202,7 @@ impl CallerEnvironment for ApplyCaller {
         let (environments, id) = (self.environments.clone(), self.reference.id.clone());
         let environment = self.environment.clone();
         Box::pin(async move {
-            // It waits for the disk, but ends by itself.
+            // This blocks on the disk, but finishes on its own.
             tokio::task::spawn_blocking(move || environments.write(&id, &environment)).await?
         })
     }

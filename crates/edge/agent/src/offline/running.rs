@@ -1,4 +1,4 @@
-//! Listing the instances that run, without a daemon.
+//! Lists running instances without a daemon.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,30 +9,29 @@ use synod_shim::InstanceDirectory;
 use super::has_shim;
 use crate::assignment_record::AssignmentRecord;
 
-/// An instance that runs, as the files of its directory tell.
+/// A running instance, as recorded in its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningInstance {
     pub app: String,
     pub service: String,
-    /// The instance's id.
     pub id: String,
     pub slot: u32,
-    /// The job's version that it runs.
+    /// The job version that the instance runs.
     pub version: String,
-    /// Its process id.
     pub pid: u32,
-    /// The number of each of its ports, by name.
+    /// Port numbers by name.
     pub ports: BTreeMap<String, u16>,
-    /// When it was made, in milliseconds since the Unix epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// When it was started, in milliseconds since the Unix epoch.
+    /// The start time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
 }
 
-/// The instances that run on this node, by app, service and slot. One whose files can't be read is left out.
+/// Returns the instances running on this node, sorted by app, service and slot. Skips those whose
+/// records cannot be read.
 ///
 /// # Errors
-/// When the data directory can't be read.
+/// Fails if the data directory cannot be read.
 pub fn running(data_dir: &Path) -> io::Result<Vec<RunningInstance>> {
     let directories = InstanceDirectory::all(data_dir)?;
     let mut instances: Vec<RunningInstance> =

@@ -1,4 +1,4 @@
-//! A command beside the instance: in its directory and environment, and in the name of its user.
+//! `exec:` probes, which run a command with the instance's directory, environment and user.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -11,27 +11,25 @@ use tokio::net::unix::pipe;
 
 use super::target::HealthCheckError;
 
-/// As much of the last line is kept.
+/// The maximum length of the retained output line.
 const LINE_BYTES_MAX: usize = 4096;
-/// What a pipe holds.
+/// The capacity of a pipe.
 const PIPE_BYTES: usize = 1 << 16;
 
-/// The processes of a command, which end with this: when the command has ended, when its time is over, or
-/// when nobody asks the instance any more.
+/// Kills a command's process group on drop: when the command exits, times out or is cancelled.
 struct ProcessGroupGuard(u32);
 
 impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
-        // None may be left.
+        // The group may already be empty.
         let _ = signal_group(self.0, Signal::KILL);
     }
 }
 
-/// Gives the command to `shell` and waits for its end. If that is no good one, the last line of its output
-/// says why.
+/// Runs `command` in `shell`. If it fails, the error contains the last line of its output.
 pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), HealthCheckError> {
     let failed = |error: io::Error| {
-        HealthCheckError::no_response(format!("`{command}` can't be run: {error}"))
+        HealthCheckError::no_response(format!("failed to run `{command}`: {error}"))
     };
     let (read, write) = spawn::pipe().map_err(failed)?;
     let output = pipe::Receiver::from_owned_fd(read).map_err(failed)?;
@@ -42,7 +40,7 @@ pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), HealthC
             .stdout(write.try_clone().map_err(failed)?)
             .stderr(write)
             .process_group(0);
-        // Our ends of the pipe are closed with it.
+        // Dropping the command closes our write ends of the pipe.
         tokio::process::Command::from(shell).spawn().map_err(failed)?
     };
     let group = child.id().map(ProcessGroupGuard);
@@ -57,7 +55,7 @@ pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), HealthC
             }
         }
     };
-    // Nothing that it left behind prints any more.
+    // Kill background processes, so that they write no more output.
     drop(group);
     last.read(&output);
     if status.success() {
@@ -72,7 +70,7 @@ pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), HealthC
     })))
 }
 
-/// The last line of an output that has more than blanks.
+/// The last non-blank line of a command's output.
 #[derive(Default)]
 struct LastLine {
     line: Vec<u8>,
@@ -81,7 +79,8 @@ struct LastLine {
 }
 
 impl LastLine {
-    /// Takes what is there, and no more than a pipe holds: somebody may go on printing.
+    /// Reads the available output, but at most one pipe's capacity, because a process may keep
+    /// writing.
     fn read(&mut self, output: &pipe::Receiver) {
         let mut chunk = [0; 4096];
         for _ in 0..PIPE_BYTES / chunk.len() {

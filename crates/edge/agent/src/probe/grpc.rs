@@ -9,19 +9,17 @@ use tokio::net::TcpStream;
 
 use super::target::HealthCheckError;
 
-/// As much of an answer as is read; the message takes two bytes.
+/// The maximum response size that is read. The expected message has two bytes.
 const RESPONSE_BYTES_MAX: usize = 4096;
-/// Before each message: whether it is compressed, and its length in four bytes.
+/// The size of a message's prefix: a compression flag and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 
-/// `HealthCheckRequest`.
 #[derive(Message)]
 struct HealthCheckRequest {
     #[prost(string, tag = "1")]
     service: String,
 }
 
-/// `HealthCheckResponse`.
 #[derive(Message)]
 struct HealthCheckResponse {
     #[prost(enumeration = "Status", tag = "1")]
@@ -36,7 +34,7 @@ enum ServingStatus {
     ServiceUnknown = 3,
 }
 
-/// Asks how `service`, or for an empty name the whole server, is.
+/// Checks the health of `service`, or of the whole server if the name is empty.
 pub(super) async fn check(
     stream: TcpStream,
     port: u16,
@@ -58,14 +56,14 @@ pub(super) async fn check(
             }
             received.extend_from_slice(&chunk);
         }
-        // An answer without a message has the status in its head.
+        // A response without a message carries the status in its headers.
         let trailers = match head.headers.contains_key("grpc-status") {
             true => head.headers,
             false => body.trailers().await?.unwrap_or_default(),
         };
         Ok::<_, h2::Error>((head.status, received.freeze(), trailers))
     };
-    // When the connection ends, what waits for an answer is told so.
+    // If the connection closes, the call reports the error.
     let driving = async {
         let _ = connection.await;
         pending::<()>().await;
@@ -95,11 +93,11 @@ fn frame(message: &HealthCheckRequest) -> Bytes {
     let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + length);
     bytes.put_u8(0);
     bytes.put_u32(u32::try_from(length).expect("a manifest is short"));
-    message.encode(&mut bytes).expect("there is room");
+    message.encode(&mut bytes).expect("the buffer has enough capacity");
     bytes.freeze()
 }
 
-/// What an answer says, as in the health checking protocol and gRPC's status codes.
+/// Interprets a response according to the health checking protocol and gRPC's status codes.
 fn interpret_response(
     status: StatusCode,
     response: &[u8],
@@ -113,27 +111,25 @@ fn interpret_response(
         Some("12") => return Err("has no health service".to_owned()),
         Some(code) => {
             let message = text("grpc-message").unwrap_or_default();
-            return Err(format!("answered with gRPC status {code} {message}")
-                .trim_end()
-                .to_owned());
+            return Err(format!("returned gRPC status {code} {message}").trim_end().to_owned());
         }
-        None => return Err(format!("answered {}, and not by gRPC", status.as_u16())),
+        None => return Err(format!("returned HTTP {} without a gRPC status", status.as_u16())),
     }
     let message = response.get(PREFIX_BYTES..).unwrap_or_default();
     match HealthCheckResponse::decode(message).map(|response| response.status()) {
         Ok(ServingStatus::Serving) => Ok(()),
-        Ok(ServingStatus::NotServing) => Err("answered NOT_SERVING".to_owned()),
+        Ok(ServingStatus::NotServing) => Err("returned NOT_SERVING".to_owned()),
         Ok(ServingStatus::ServiceUnknown) => Err(format!("does not know service {service:?}")),
-        Ok(ServingStatus::Unknown) => Err("answered UNKNOWN".to_owned()),
-        Err(_) => Err("gave no answer of a health service".to_owned()),
+        Ok(ServingStatus::Unknown) => Err("returned UNKNOWN".to_owned()),
+        Err(_) => Err("returned an invalid health response".to_owned()),
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "it maps errors")]
+#[expect(clippy::needless_pass_by_value, reason = "used with `map_err`")]
 fn transport_error(error: h2::Error) -> HealthCheckError {
     let to_error =
         if error.is_io() { HealthCheckError::no_response } else { HealthCheckError::unhealthy };
-    to_error(format!("got no answer by HTTP/2: {error}"))
+    to_error(format!("got no HTTP/2 response: {error}"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The instances that are probed, with what each must know of the others and of the gateway.
+//! Connects the probers of a node with each other and with the gateway.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,22 +6,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use synod_placement::{ProbeFailure, is_last_resort};
 use tokio::sync::watch;
 
-/// The instances that an agent probes. Whoever notices that one of them may be gone says so here.
-/// Cheap to clone.
+/// The instances that an agent probes. Other components use it to request an immediate probe. Cheap
+/// to clone.
 #[derive(Clone, Debug, Default)]
 pub struct ProbeRegistry(Arc<Mutex<BTreeMap<String, ProbeEntry>>>);
 
 #[derive(Debug)]
 struct ProbeEntry {
-    /// The app, the service, and the number of the directory: who fills another one takes no requests for those that
-    /// do not.
+    /// The app, service and directory number. A rebuilding instance is grouped separately, because
+    /// it cannot serve in place of the others.
     service: (String, String, u32),
-    /// Whether it takes requests; `None` until it first did.
+    /// Whether the instance gets requests; `None` until it is first ready.
     serves: Option<bool>,
     rechecks: watch::Sender<()>,
 }
 
-/// One instance's place on the roster, until this is dropped.
+/// Keeps an instance in the registry until dropped.
 #[derive(Debug)]
 pub(crate) struct ProbeRegistration {
     registry: ProbeRegistry,
@@ -30,7 +30,7 @@ pub(crate) struct ProbeRegistration {
 }
 
 impl ProbeRegistry {
-    /// A connection to the instance failed. It is asked at once how it is, rather than when it is its turn.
+    /// Requests an immediate probe of an instance, after a connection to it has failed.
     pub fn request_probe(&self, instance: &str) {
         if let Some(entry) = self.entries().get(instance) {
             entry.rechecks.send_replace(());
@@ -50,27 +50,27 @@ impl ProbeRegistry {
         ProbeRegistration { registry: self.clone(), instance: instance.to_owned(), rechecks }
     }
 
-    /// No code that may panic runs under this lock, so poison cannot mean a torn map.
+    /// Ignores poisoning, because nothing that can panic runs under this lock.
     fn entries(&self) -> MutexGuard<'_, BTreeMap<String, ProbeEntry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ProbeRegistration {
-    /// Changes whenever somebody doubts that the instance is well.
+    /// Returns a receiver that is notified whenever an immediate probe is requested.
     pub(crate) fn rechecks(&self) -> watch::Receiver<()> {
         self.rechecks.subscribe()
     }
 
-    /// The instance takes requests.
+    /// Records that the instance is serving.
     pub(crate) fn record_success(&self) {
         if let Some(entry) = self.registry.entries().get_mut(&self.instance) {
             entry.serves = Some(true);
         }
     }
 
-    /// The instance failed for good. Returns whether it takes requests all the same. Two that fail at the
-    /// same time are judged one after the other.
+    /// Records that the instance reached its failure threshold, and returns whether it keeps
+    /// serving anyway. The lock serializes the decisions for simultaneous failures.
     pub(crate) fn record_failure(&self, failure: ProbeFailure) -> bool {
         let mut entries = self.registry.entries();
         let Some(own) = entries.get(&self.instance).filter(|entry| entry.serves.is_some()) else {

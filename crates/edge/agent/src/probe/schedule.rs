@@ -1,29 +1,28 @@
-//! How long to wait from one question to the next.
+//! Delays between probes.
 
 use std::time::Duration;
 
 use synod_base::Backoff;
 
-/// The first wait after an instance starts or fails. Each further one is twice as long.
+/// The first delay after an instance starts or fails. It doubles with each attempt.
 const INITIAL_DELAY: Duration = Duration::from_millis(20);
 
-/// How an instance took the last question.
+/// The outcome of the last probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProbeOutcome {
-    /// It passed.
     Passed,
-    /// It failed, and takes requests all the same.
+    /// The probe failed, but the instance still gets requests.
     Degraded,
-    /// It failed, and takes no requests.
+    /// The probe failed, and the instance gets no requests.
     Unready,
 }
 
-/// The waits between questions: long while the instance is well, short while somebody may wait for it,
-/// and growing while it is busy, since each question is one more thing that it has to do.
+/// Computes the delay before the next probe. It is long for a healthy instance and short for an
+/// unready one. For a degraded instance it keeps growing, because each probe adds load.
 #[derive(Debug)]
 pub(super) struct ProbeSchedule {
     previous: Duration,
-    /// The longest while it takes no requests.
+    /// The maximum delay while the instance is unready.
     unready_interval: Duration,
     healthy_interval: Duration,
 }

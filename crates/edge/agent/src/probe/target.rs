@@ -1,4 +1,4 @@
-//! One question to an instance.
+//! Runs a single probe against an instance.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -21,43 +21,45 @@ use crate::instance_command::instance_command;
 use crate::one_line::one_line;
 use crate::process_set::ProcessSet;
 
-/// How long to wait for the body of an error response, which often names the cause.
+/// The longest wait for the body of an error response, which often names the cause.
 const BODY_TIMEOUT: Duration = Duration::from_millis(50);
-/// As much of a body as is quoted.
+/// The maximum length of a quoted response body.
 const QUOTE_CHARS_MAX: usize = 120;
 
-/// Why an instance did not pass.
+/// A failed probe attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HealthCheckError {
     pub(crate) failure: ProbeFailure,
-    /// The same in one line.
+    /// A one-line description of the failure.
     pub(crate) text: String,
 }
 
-/// Where an instance is asked.
+/// The instance to probe.
 #[derive(Clone, Debug)]
 pub(crate) struct ProbeTarget {
     pub(crate) app: String,
     pub(crate) service: String,
     pub(crate) instance: String,
-    /// The number of the directory that it owns, if its service has data.
+    /// The number of its data directory, if the service has data.
     pub(crate) directory: u32,
     pub(crate) ports: BTreeMap<String, u16>,
     pub(crate) started_ms: u64,
     pub(crate) logs: LogReader,
     pub(crate) data_dir: PathBuf,
-    /// What marks the instance's processes.
+    /// The marker in the environment of the instance's processes.
     pub(crate) mark: String,
     /// Whether the manifest closes its standard input.
     pub(crate) close_stdin: bool,
 }
 
 impl ProbeTarget {
-    /// The question in words.
+    /// Describes the probe for messages.
     pub(crate) fn describe(&self, action: &ProbeAction) -> String {
         match action {
             ProbeAction::Exec { command } => format!("`{command}`"),
-            ProbeAction::Grpc { port, .. } => format!("health on port {}", self.port_label(port)),
+            ProbeAction::Grpc { port, .. } => {
+                format!("gRPC health check on port {}", self.port_label(port))
+            }
             ProbeAction::Http { port, path } => {
                 format!("GET {path} on port {}", self.port_label(port))
             }
@@ -66,7 +68,8 @@ impl ProbeTarget {
         }
     }
 
-    /// Asks once. Returns the address at which the instance was reached, if it was asked there.
+    /// Runs the probe once. For a network probe, returns the address at which it reached the
+    /// instance.
     pub(crate) async fn probe(
         &self,
         action: &ProbeAction,
@@ -91,7 +94,7 @@ impl ProbeTarget {
         })
     }
 
-    /// The address at which the instance takes connections to one of its ports, if there is one.
+    /// Returns an address at which one of the instance's ports accepts connections.
     pub(crate) async fn find_address(&self) -> Option<IpAddr> {
         for port in self.ports.keys() {
             if let Ok((_, address)) = self.connect(port).await {
@@ -101,19 +104,19 @@ impl ProbeTarget {
         None
     }
 
-    /// Waits until a line that matches was printed.
+    /// Waits until the instance logs a line that matches `pattern`.
     pub(crate) async fn wait_for_log_line(&self, pattern: &str) -> Result<(), String> {
         let regex = Regex::new(pattern).map_err(|error| format!("`{pattern}`: {error}"))?;
         let query = LogQuery {
             services: vec![self.service.clone()],
-            // Not by time: the clock may have been set back since the start.
+            // Filter by instance instead of time, because the clock may have been set back.
             instance: Some(self.instance.clone()),
             follow: true,
-            // What the pattern describes may be printed in parts.
+            // The matching line may be printed in several parts.
             whole_lines: true,
             ..LogQuery::new(&self.app)
         };
-        let failed = |error: std::io::Error| format!("the log can't be read: {error}");
+        let failed = |error: std::io::Error| format!("failed to read the log: {error}");
         let mut lines = self.logs.query(query).map_err(failed)?;
         while let Some(line) = lines.next().await.map_err(failed)? {
             if [Some(&line.text), line.raw.as_ref()]
@@ -130,12 +133,12 @@ impl ProbeTarget {
     async fn probe_exec(&self, command: &str) -> Result<(), HealthCheckError> {
         let (data_dir, app) = (self.data_dir.clone(), self.app.clone());
         let instance = self.instance.clone();
-        // Blocking work that ends by itself, so it needs no place in the task tree.
+        // This blocking work finishes on its own, so it need not be in the task tree.
         let shell =
             spawn_blocking(move || instance_command(&data_dir, &app, &instance, "/bin/sh")).await;
         let shell = shell.unwrap_or_else(|error| Err(error.into()));
         let failed =
-            |error| HealthCheckError::no_response(format!("`{command}` can't be run: {error}"));
+            |error| HealthCheckError::no_response(format!("failed to run `{command}`: {error}"));
         let mut shell = shell.map_err(failed)?;
         ProcessSet::mark_probe(&self.mark, &mut shell);
         self.mask_failure(exec::run(command, shell).await).await
@@ -161,7 +164,7 @@ impl ProbeTarget {
         })
     }
 
-    /// The beginning of a response's body, as it goes behind the status.
+    /// Formats the start of a response body, to be appended after the status code.
     async fn quote(&self, body: &str) -> String {
         let Some(line) = body.trim().lines().next() else { return String::new() };
         // Mask first: a value that is cut in half would not be found.
@@ -194,30 +197,31 @@ impl ProbeTarget {
         let response = StatusProbe::get(stream, path, &headers).await;
         let response = response.map_err(|error| match error {
             // A server that has too many connections closes some without a response.
-            ProbeError::Closed => HealthCheckError::no_response("got no HTTP answer".into()),
+            ProbeError::Closed => HealthCheckError::no_response("got no HTTP response".into()),
             ProbeError::Io(error) => HealthCheckError::no_response(format!("failed: {error}")),
-            ProbeError::NotHttp => HealthCheckError::unhealthy("got no HTTP answer".into()),
+            ProbeError::NotHttp => HealthCheckError::unhealthy("got no HTTP response".into()),
         })?;
         let status = response.status;
         if (200..400).contains(&status) {
             return Ok(Some(address));
         }
         let quote = self.quote(&response.body_start(BODY_TIMEOUT).await).await;
-        Err(HealthCheckError::unhealthy(format!("answered {status}{quote}")))
+        Err(HealthCheckError::unhealthy(format!("returned {status}{quote}")))
     }
 
-    /// Many a development server listens on `::1` only, where browsers find it as `localhost`.
+    /// Connects over IPv4, then IPv6. Many development servers listen only on `::1`, where browsers
+    /// find them as `localhost`.
     async fn connect(&self, port: &str) -> Result<(TcpStream, IpAddr), HealthCheckError> {
         let number = self.ports.get(port).copied().unwrap_or_default();
         let mut refused = false;
         for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
             match TcpStream::connect((address, number)).await {
-                // Where nobody listens the system may connect a socket to itself.
+                // Without a listener, the kernel may connect a socket to itself.
                 Ok(stream) if stream.local_addr().ok() != stream.peer_addr().ok() => {
                     return Ok((stream, address));
                 }
                 Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => {
-                    // Without IPv6 its address can't be asked, which is as good as refused.
+                    // If IPv4 was refused, treat unavailable IPv6 as refused too.
                     if !refused {
                         return Err(HealthCheckError::no_response(format!("failed: {error}")));
                     }
@@ -225,7 +229,7 @@ impl ProbeTarget {
                 _ => refused = true,
             }
         }
-        let text = "failed: nobody listens there".to_owned();
+        let text = "failed: connection refused".to_owned();
         Err(HealthCheckError { failure: ProbeFailure::Refused, text })
     }
 
@@ -235,12 +239,12 @@ impl ProbeTarget {
 }
 
 impl HealthCheckError {
-    /// The instance answered, and not well.
+    /// Creates the error for an instance that responded but is unhealthy.
     pub(super) fn unhealthy(text: String) -> Self {
         Self { failure: ProbeFailure::Unhealthy, text }
     }
 
-    /// It could not be asked, or said nothing.
+    /// Creates the error for a probe that got no response or could not be run.
     pub(super) fn no_response(text: String) -> Self {
         Self { failure: ProbeFailure::NoResponse, text }
     }

@@ -8,7 +8,8 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-/// A server that answers each connection with the next of some texts, the last one for ever.
+/// Starts a server that sends the next of `responses` on each connection, and then repeats the
+/// last.
 async fn server(responses: &'static [&'static str]) -> ProbeTarget {
     let listener = TcpListener::bind(synod_testkit::reserved_address()).await.unwrap();
     let number = listener.local_addr().unwrap().port();
@@ -16,7 +17,7 @@ async fn server(responses: &'static [&'static str]) -> ProbeTarget {
         for number in 0.. {
             let (mut stream, _) = listener.accept().await.unwrap();
             let response = responses[number.min(responses.len() - 1)];
-            // What was asked is read first: closing a socket with unread bytes resets it.
+            // Read the request first, because closing a socket with unread bytes resets it.
             let mut request = [0; 1024];
             let _ = stream.read(&mut request).await;
             let _ = stream.write_all(response.as_bytes()).await;
@@ -66,11 +67,11 @@ async fn http_status_decides_result() {
     for (response, expected) in [
         (GOOD, Ok(())),
         ("HTTP/1.0 302 Found\r\n\r\n", Ok(())),
-        (BAD, Err("answered 500: no stock")),
-        ("HTTP/1.1 404\r\n\r\n", Err("answered 404")),
-        ("HTTP/1.1 199 Odd\r\n\r\n", Err("answered 199")),
-        ("SSH-2.0-server\r\n", Err("got no HTTP answer")),
-        ("", Err("got no HTTP answer")),
+        (BAD, Err("returned 500: no stock")),
+        ("HTTP/1.1 404\r\n\r\n", Err("returned 404")),
+        ("HTTP/1.1 199 Odd\r\n\r\n", Err("returned 199")),
+        ("SSH-2.0-server\r\n", Err("got no HTTP response")),
+        ("", Err("got no HTTP response")),
     ] {
         let response: &'static str = response;
         let target = server(Box::leak(Box::new([response]))).await;
@@ -133,7 +134,7 @@ async fn start_probe_runs_before_others() {
     tokio::select! {
         failed = state.wait_for(|state| state.failed.is_some()) => {
             let reason = failed.unwrap().failed.clone().unwrap();
-            // Two failures of `start` were borne, the first of `live` was not.
+            // `start` tolerated two failures, and the first failure of `live` was fatal.
             assert!(reason.starts_with("live: GET /up"), "{reason}");
         }
         () = prober.run() => {}
@@ -203,7 +204,7 @@ async fn service_without_probes_is_ready_after_delay() {
     }
     assert!(started.elapsed() <= UNPROBED_READY_DELAY && !started.elapsed().is_zero());
 
-    // One that has run for long, as after a restart of the daemon, need not wait.
+    // An instance that has already run for long, as after a daemon restart, is ready at once.
     let started = Instant::now();
     let target = server(&[BAD]).await;
     let (prober, mut state) = Prober::new(
@@ -228,7 +229,7 @@ async fn service_without_probes_is_ready_after_delay() {
         &ProbeRegistry::default(),
     );
     tokio::select! {
-        _ = state.changed() => panic!("a task takes no requests"),
+        _ = state.changed() => panic!("a task must never become ready"),
         () = prober.run() => {}
         () = sleep(UNPROBED_READY_DELAY * 10) => {}
     }
@@ -249,7 +250,7 @@ async fn log_probe_ignores_clock_set_back() {
     }
 }
 
-/// An instance that was ready, and how it is doing after a time.
+/// Probes a previously ready instance for `time` and returns its health.
 async fn health_after(time: Duration, target: ProbeTarget, health: Health) -> HealthState {
     let previous = PreviousHealth { ready: true };
     let (prober, state) =
@@ -262,18 +263,18 @@ async fn health_after(time: Duration, target: ProbeTarget, health: Health) -> He
 
 #[tokio::test(start_paused = true)]
 async fn last_instance_serves_despite_timeouts() {
-    // Connections to it succeed, and nobody ever answers.
+    // This listener accepts connections but never responds.
     let listener = TcpListener::bind(synod_testkit::reserved_address()).await.unwrap();
     let number = listener.local_addr().unwrap().port();
     let target =
         ProbeTarget { ports: BTreeMap::from([("http".into(), number)]), ..server(&[""]).await };
     let health = Health { ready: Some(probe(1)), live: None, start: None };
     let state = health_after(Duration::from_secs(60), target.clone(), health.clone()).await;
-    assert!(state.ready && state.reason.unwrap().contains("not answered within 5s"));
+    assert!(state.ready && state.reason.unwrap().contains("no response within 5s"));
 
     drop(listener);
     let state = health_after(Duration::from_secs(60), target, health).await;
-    assert!(!state.ready && state.reason.unwrap().contains("nobody listens there"));
+    assert!(!state.ready && state.reason.unwrap().contains("connection refused"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -341,5 +342,5 @@ async fn masks_response_body_before_truncating() {
     directory.create().unwrap();
     directory.write_environment(&BTreeMap::from([("KEY".into(), secret)])).unwrap();
     let reason = target.probe(&http()).await.unwrap_err().text;
-    assert!(reason.ends_with("answered 500: bad key ${KEY}"), "{reason}");
+    assert!(reason.ends_with("returned 500: bad key ${KEY}"), "{reason}");
 }

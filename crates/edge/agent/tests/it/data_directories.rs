@@ -1,4 +1,4 @@
-//! Directories that instances own.
+//! Creating, locking and rebuilding data directories.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -11,7 +11,7 @@ use synod_sys::directory_lock::DirectoryLock;
 
 use crate::harness::{AgentHarness, instance, poll_until, text};
 
-/// A service that owns `dir` and says where that is.
+/// Returns a service that uses `dir` as its data directory and prints the path.
 fn service_with_data(harness: &AgentHarness, name: &str, dir: &Path, script: &str) -> Service {
     let name = name.to_owned();
     let data = Some(text(dir.to_str().unwrap()));
@@ -22,7 +22,8 @@ fn service_with_data(harness: &AgentHarness, name: &str, dir: &Path, script: &st
 async fn directory_stays_locked_until_last_process_exits() {
     let harness = AgentHarness::new().await;
     let (dir, link) = (harness.work_dir().join("pg/data"), harness.work_dir().join("link"));
-    // Keeps nothing that it inherited, leaves its group and outlives its parent.
+    // This script closes all inherited descriptors, leaves its process group and outlives its
+    // parent.
     let orphan_script = "import os, signal, time\n\
         signal.signal(signal.SIGTERM, signal.SIG_IGN)\n\
         os.setsid()\n\
@@ -45,7 +46,7 @@ async fn directory_stays_locked_until_last_process_exits() {
         let reason = status.reason.as_deref().unwrap_or_default();
         reason.contains("service web of app shop")
             && reason.contains(link.to_str().unwrap())
-            && reason.ends_with(" owns")
+            && reason.ends_with(" has locked")
     };
     harness.wait_for_status("next-0-2", is_waiting).await;
     harness.stop("web-0-1").await;
@@ -122,20 +123,20 @@ async fn rebuilding_instance_serves_once_directory_is_current() {
     harness.write_instance(&second).await;
     let status = harness.wait_for_status("web-0-2", |status| status.standby.is_some()).await;
     assert!(!status.ready && status.ready_ms.is_none(), "{status:?}");
-    assert!(status.reason.is_some_and(|reason| reason.contains("fills another directory")));
+    assert!(status.reason.is_some_and(|reason| reason.contains("rebuilding in a new directory")));
     harness.wait_for_line(&format!("has {}.1", dir.display())).await;
 
     directories.finish_rebuild(1);
     harness.set_directories(&web, directories.clone()).await;
     harness.wait_for_status("web-0-2", |status| status.ready && status.standby.is_none()).await;
 
-    // What nobody needs is deleted when nobody owns it any more.
+    // An unneeded directory is deleted once it is unlocked.
     directories.prune();
     harness.set_directories(&web, directories).await;
     assert!(dir.exists(), "its owner runs");
     harness.stop("web-0-1").await;
     harness.wait_for_exit("web-0-1").await;
-    poll_until("it stays", || !dir.exists()).await;
+    poll_until("the old directory was not deleted", || !dir.exists()).await;
     assert!(harness.work_dir().join("rows.1").exists());
     harness.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! A node with an agent, and the control plane's hand in its store.
+//! A test node with a real agent. Tests play the control plane by writing to its store.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,7 +24,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Far more than anything here takes; only a failure waits for it.
+/// A generous timeout that only failing tests reach.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) const APP: &str = "shop";
@@ -32,7 +32,7 @@ pub(crate) const APP: &str = "shop";
 pub(crate) struct AgentHarness {
     dir: TempDir,
     pub(crate) store: MemoryStore,
-    /// Up to where the gateway sends requests, and up to where it is done with what was withdrawn.
+    /// The simulated gateway's revisions; see [`GatewayProgress`].
     pub(crate) routed: watch::Sender<Revision>,
     pub(crate) applied: watch::Sender<Revision>,
     pub(crate) log_limits: SegmentLimits,
@@ -41,7 +41,7 @@ pub(crate) struct AgentHarness {
 }
 
 impl AgentHarness {
-    /// A node whose gateway follows at once, with its agent running.
+    /// Creates a node with a running agent and a gateway that is always up to date.
     pub(crate) async fn new() -> Self {
         let mut harness = Self::without_agent();
         harness.start_agent();
@@ -78,7 +78,7 @@ impl AgentHarness {
         self.agent = Some(tasks);
     }
 
-    /// Ends the agent as a killed daemon would: at once, telling nobody.
+    /// Stops the agent abruptly, as if the daemon were killed.
     pub(crate) async fn kill_agent(&mut self) {
         let tasks = self.agent.take().unwrap();
         assert!(tasks.shutdown(TIMEOUT).await.0.is_empty());
@@ -88,12 +88,12 @@ impl AgentHarness {
         self.dir.path().join("data")
     }
 
-    /// Where the services' working directory is.
+    /// Returns the services' working directory.
     pub(crate) fn work_dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// A service that runs a script with `sh`.
+    /// Returns a service that runs `script` with `sh`.
     pub(crate) fn script(&self, script: &str) -> Service {
         self.command(&["sh", "-c", script])
     }
@@ -127,7 +127,7 @@ impl AgentHarness {
         }
     }
 
-    /// Assigns an instance of `service` to the node, to be run.
+    /// Assigns an instance of `service` to the node, with the desired state `Run`.
     pub(crate) async fn assign(&self, id: &str, service: &Service) {
         self.assign_as(id, service, Desired::Run).await;
     }
@@ -160,7 +160,6 @@ impl AgentHarness {
         self.store.txn(Txn::new(ops)).await.unwrap();
     }
 
-    /// Changes which directories the instances of a service own.
     pub(crate) async fn set_directories(&self, service: &Service, directories: DataDirectories) {
         let job = Job { directories, ..job(service) };
         let op = put(&keys::job(APP, &service.name), &job);
@@ -172,12 +171,12 @@ impl AgentHarness {
         self.store.txn(Txn::new(vec![op])).await.unwrap();
     }
 
-    /// Asks for an instance's end.
+    /// Sets an instance's desired state to `Stop`.
     pub(crate) async fn stop(&self, id: &str) {
         self.write_instance(&instance(id, "web", Desired::Stop)).await;
     }
 
-    /// Deletes an instance's record and status, as the loop does with ended ones.
+    /// Deletes an instance's record and status, as the control loop does after an exit.
     pub(crate) async fn remove_instance(&self, id: &str) {
         let keys = [keys::instance(APP, id), keys::status(APP, id)];
         let delete = |key| Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(key)));
@@ -190,7 +189,7 @@ impl AgentHarness {
         found.kvs.first().map(|kv| keys::decode(kv).unwrap())
     }
 
-    /// The first status of an instance, from now on, that is as asked.
+    /// Waits until the instance's status meets `condition`, and returns it.
     pub(crate) async fn wait_for_status(
         &self,
         id: &str,
@@ -211,7 +210,9 @@ impl AgentHarness {
         });
         match waited.await {
             Ok(status) => status,
-            Err(_) => panic!("{id} stays {:?}", self.status(id).await),
+            Err(_) => {
+                panic!("timed out waiting for {id}; its status is {:?}", self.status(id).await)
+            }
         }
     }
 
@@ -231,7 +232,7 @@ impl AgentHarness {
         LogReader::new(&self.data_dir())
     }
 
-    /// The first line, from the beginning of the log, that contains a text.
+    /// Waits for the first line in the log that contains `part`.
     pub(crate) async fn wait_for_line(&self, part: &str) -> LogLine {
         let query = LogQuery { follow: true, ..LogQuery::new(APP) };
         let mut lines = self.logs().query(query).unwrap();
@@ -243,10 +244,12 @@ impl AgentHarness {
                 }
             }
         };
-        timeout(TIMEOUT, found).await.unwrap_or_else(|_| panic!("{part} is not printed"))
+        timeout(TIMEOUT, found)
+            .await
+            .unwrap_or_else(|_| panic!("timed out waiting for a line with {part}"))
     }
 
-    /// What was printed but for standard error.
+    /// Returns all log lines except those from stderr.
     pub(crate) async fn output(&self) -> Vec<String> {
         let mut lines = self.logs().query(LogQuery::new(APP)).unwrap();
         let mut texts = Vec::new();
@@ -263,15 +266,14 @@ impl AgentHarness {
         self.data_dir().join("instances").join(APP).join(id)
     }
 
-    /// The process id of an instance's shim.
     pub(crate) fn shim_pid(&self, id: &str) -> u32 {
         let text = fs::read(self.instance_dir(id).join("start.json")).unwrap();
         let record: serde_json::Value = serde_json::from_slice(&text).unwrap();
         record["shim"]["pid"].as_u64().unwrap().try_into().unwrap()
     }
 
-    /// The processes that work in this world's directories: all shims, and all instances that did
-    /// not change theirs.
+    /// Returns the processes whose working directory is in the harness's directory: all shims, and
+    /// all instances that did not change theirs.
     pub(crate) fn running_pids(&self) -> Vec<u32> {
         let root = fs::canonicalize(self.dir.path()).unwrap();
         let pids = fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| {
@@ -282,7 +284,7 @@ impl AgentHarness {
         pids.filter(|pid| Process::find(*pid).is_some()).collect()
     }
 
-    /// Removes every instance, and checks that nothing of them is left on the machine.
+    /// Removes all instances, and asserts that no processes or directories remain.
     pub(crate) async fn shutdown(mut self) {
         if self.agent.is_none() {
             self.start_agent();
@@ -302,12 +304,12 @@ impl AgentHarness {
 
 impl Drop for AgentHarness {
     fn drop(&mut self) {
-        // Also a test that failed leaves nothing running.
+        // Clean up even if the test failed.
         let _ = offline::stop_all(&self.data_dir(), APP, Some(Duration::ZERO));
     }
 }
 
-/// Waits for what nothing tells of: processes of others and their files.
+/// Polls until `condition` holds. Panics with `message` on a timeout.
 pub(crate) async fn poll_until(message: &str, condition: impl Fn() -> bool) {
     let polling = async {
         while !condition() {
@@ -317,7 +319,7 @@ pub(crate) async fn poll_until(message: &str, condition: impl Fn() -> bool) {
     assert!(timeout(TIMEOUT, polling).await.is_ok(), "{message}");
 }
 
-/// As [`poll_until`], for what has to be asked for.
+/// Like [`poll_until`], for an async condition.
 pub(crate) async fn poll_until_async(message: &str, condition: impl AsyncFn() -> bool) {
     let polling = async {
         while !condition().await {

@@ -1,4 +1,4 @@
-//! The agent with real shims and processes, over an in-memory store.
+//! Tests the agent with real shims and processes over an in-memory store.
 
 mod data_directories;
 mod harness;

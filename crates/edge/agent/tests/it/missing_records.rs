@@ -1,4 +1,4 @@
-//! Instances that were started before, and of which something on disk or in the store is gone.
+//! Recovery of instances whose records on disk or in the store are missing or corrupt.
 
 use std::fs;
 use std::path::PathBuf;
@@ -27,7 +27,8 @@ async fn watch(harness: &AgentHarness, key: String) -> Watch {
     harness.store.watch(request).await.unwrap()
 }
 
-/// Starts the next agent, and waits until it has read what is assigned: then it announces its node.
+/// Starts the next agent and waits until it registers its node, which it does after reading its
+/// assignments.
 async fn start_agent(harness: &mut AgentHarness) {
     let mut node = watch(harness, keys::node("local")).await;
     harness.start_agent();
@@ -39,7 +40,7 @@ async fn instance_survives_corrupt_records() {
     let corruptions: [fn(&AgentHarness); 4] = [
         |harness| fs::write(record_path(harness, "web-0-1"), "").unwrap(),
         |harness| fs::remove_file(record_path(harness, "web-0-1")).unwrap(),
-        // As a later release may write it.
+        // A value that a later release might write.
         |harness| {
             edit_record(harness, "web-0-1", |value| value["service"]["kind"] = json!("daemon"))
         },
@@ -91,14 +92,14 @@ async fn removes_unassigned_instance_with_corrupt_record() {
     fs::write(record_path(&harness, "web-0-1"), "{").unwrap();
     harness.remove_instance("web-0-1").await;
     harness.start_agent();
-    poll_until("it stays", || {
+    poll_until("the instance was not removed", || {
         harness.running_pids().is_empty() && !harness.instance_dir("web-0-1").exists()
     })
     .await;
     harness.shutdown().await;
 }
 
-/// A process that can't be killed is played by this one, in a control group that is none.
+/// Simulates an unkillable process by listing the test's own pid in a fake cgroup.
 #[tokio::test]
 async fn slot_stays_occupied_until_last_process_exits() {
     let mut harness = AgentHarness::new().await;
@@ -107,7 +108,7 @@ async fn slot_stays_occupied_until_last_process_exits() {
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
     harness.kill_agent().await;
     shim.signal(Signal::KILL).unwrap();
-    poll_until("the instance stays", || harness.running_pids().is_empty()).await;
+    poll_until("the instance did not exit", || harness.running_pids().is_empty()).await;
     let group = harness.work_dir().join("group");
     fs::create_dir(&group).unwrap();
     fs::write(group.join("cgroup.kill"), "").unwrap();
@@ -141,12 +142,12 @@ async fn reported_exit_is_final() {
     let before = harness.wait_for_exit("web-0-1").await;
     assert!(!before.exit.as_ref().unwrap().failure);
     harness.kill_agent().await;
-    // A full disk may have kept it from being written.
+    // A full disk could have prevented writing the exit record.
     fs::remove_file(harness.instance_dir("web-0-1").join("exit.json")).unwrap();
 
     let mut watch = watch(&harness, keys::status(APP, "web-0-1")).await;
     start_agent(&mut harness).await;
-    // Another one of this id is started when all is said of the first.
+    // A new instance with this id starts only after the first one's last status.
     let mut again = instance("web-0-1", "web", Desired::Run);
     again.created_ms = 2;
     harness.write_instance(&again).await;
@@ -174,6 +175,9 @@ async fn unreadable_app_keeps_running() {
     harness.assign("web-0-4", &service).await;
     harness.wait_for_status("web-0-4", |status| status.ready).await;
     assert_eq!(harness.status("web-0-1").await.unwrap(), before);
-    poll_until("what is not wanted stays", || !harness.instance_dir("web-0-2").exists()).await;
+    poll_until("the unassigned instance was not removed", || {
+        !harness.instance_dir("web-0-2").exists()
+    })
+    .await;
     harness.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! Probes decide over real instances.
+//! Probes against real instances.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ async fn readiness_follows_http_status() {
         })
         .await;
     let reason = status.reason.unwrap();
-    assert!(reason.contains("answered 503: no /healthy"), "{reason}");
+    assert!(reason.contains("returned 503: no /healthy"), "{reason}");
     assert_eq!((status.phase, status.ready), (Phase::Running, false));
 
     let file = harness.work_dir().join("healthy");
@@ -86,7 +86,7 @@ async fn readiness_follows_http_status() {
     harness.shutdown().await;
 }
 
-/// A server with one worker would wait for a probe that says nothing more, and answer nobody else.
+/// A single-worker server would block on the stalled probe's connection and serve no other client.
 #[tokio::test]
 async fn cancels_probe_before_draining() {
     let free = synod_testkit::reserved_address();
@@ -103,7 +103,7 @@ async fn cancels_probe_before_draining() {
     harness.wait_for_status("web-0-1", |status| status.ready).await;
 
     let (mut second, _) = server.accept().await.unwrap();
-    // The gateway still waits for answers.
+    // The gateway still has requests in flight.
     harness.applied.send_replace(Revision::ZERO);
     harness.stop("web-0-1").await;
     second.read_to_end(&mut Vec::new()).await.unwrap();
@@ -134,7 +134,6 @@ async fn log_line_makes_instance_ready() {
     harness.shutdown().await;
 }
 
-/// A command runs as a part of the instance would, and all that it started ends with it.
 #[tokio::test]
 async fn exec_probe_uses_instance_environment_and_cleans_up() {
     let harness = AgentHarness::new().await;
@@ -149,7 +148,7 @@ async fn exec_probe_uses_instance_environment_and_cleans_up() {
     std::fs::write(harness.work_dir().join("healthy"), "").unwrap();
     harness.wait_for_status("web-0-1", |status| status.ready).await;
 
-    // One that is under way ends with the instance.
+    // A running probe command is killed with the instance.
     let endless = "echo begun > begun; sleep 1000; true".to_owned();
     service.health.ready = Some(Probe {
         timeout: Duration::from_secs(1000),
@@ -157,7 +156,7 @@ async fn exec_probe_uses_instance_environment_and_cleans_up() {
     });
     harness.assign("web-0-2", &service).await;
     let started = harness.work_dir().join("begun");
-    poll_until("it is not asked", || started.exists()).await;
+    poll_until("the probe did not run", || started.exists()).await;
     harness.shutdown().await;
 }
 

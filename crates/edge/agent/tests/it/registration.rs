@@ -1,4 +1,4 @@
-//! What the registry and the gateway learn of instances.
+//! Registration of instances and coordination with the gateway.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ async fn wait_for_registry(
             revision = listing.revision;
         }
     });
-    waited.await.expect("the registry does not become as expected")
+    waited.await.expect("timed out waiting for the registry")
 }
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn restores_keys_after_lost_lease() {
     let lease = found.kvs[0].lease.unwrap();
     harness.store.lease_revoke(lease).await.unwrap();
     wait_for_registry(&harness, |listing| !listing.registrations.is_empty()).await;
-    crate::harness::poll_until_async("the node's record stays away", async || {
+    crate::harness::poll_until_async("the node's record was not restored", async || {
         let found = harness.store.range(request.clone(), Default::default()).await.unwrap();
         found.kvs.first().is_some_and(|kv| kv.lease.is_some_and(|now| now != lease))
     })

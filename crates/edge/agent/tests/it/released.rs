@@ -1,5 +1,5 @@
-//! An instance that the first release left behind. Its shim is played here, with the very lines that
-//! such a shim says.
+//! Adopts an instance of the first release, using a fake shim that sends that release's exact
+//! messages.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -15,7 +15,7 @@ use synod_sys::process::Process;
 
 use crate::harness::{AgentHarness, instance, poll_until};
 
-/// A shim of the first release, with an instance that sleeps.
+/// A fake shim of the first release, with a sleeping instance.
 struct OldShim {
     directory: std::path::PathBuf,
     sleeper: Child,
@@ -23,7 +23,7 @@ struct OldShim {
 }
 
 impl OldShim {
-    /// Leaves the records of an instance that runs, taken from `testdata/released`.
+    /// Writes the records of a running instance, based on `testdata/released`.
     fn start(harness: &AgentHarness, id: &str) -> Self {
         let sleeper = Command::new("sleep").arg("1000").process_group(0).spawn().unwrap();
         let directory = harness.instance_dir(id);
@@ -37,7 +37,7 @@ impl OldShim {
             serde_json::from_slice(&fs::read(orders.as_ref().unwrap().join(name)).unwrap()).unwrap()
         };
         let mut assignment = read("assignment.json");
-        // Only what tells this instance from others: nobody's mark, no control group.
+        // Change only the instance's identity. Use a mark that no process has, and no cgroup.
         assignment["instance"] = json!(id);
         assignment["created_ms"] = json!(1);
         assignment["mark"] = json!("nobody's");
@@ -45,7 +45,7 @@ impl OldShim {
         assignment["service"]["health"] = json!({ "ready": null, "live": null, "start": null });
         let process = Process::find(sleeper.id()).unwrap();
         let mut start = read("start.json");
-        // The shim's own would be this test's.
+        // Record the sleeper as the shim, because the fake shim is this test's process.
         start["shim"] = json!({ "pid": process.pid, "start": process.start });
         start["instance"] = start["shim"].clone();
         fs::write(directory.join("assignment.json"), assignment.to_string()).unwrap();
@@ -64,7 +64,7 @@ impl OldShim {
         )
     }
 
-    /// Serves one daemon until it has forgotten the instance; returns all that it said.
+    /// Serves one daemon until it sends `forget`. Returns the lines received.
     fn serve(mut self) -> Vec<String> {
         let (mut stream, _) = self.listener.accept().unwrap();
         let send = |stream: &mut UnixStream, line: String| writeln!(stream, "{line}").unwrap();
@@ -107,7 +107,7 @@ async fn adopts_and_stops_first_release_instance() {
     harness.write_instance(&instance("web-0-1", "web", Desired::Stop)).await;
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::Signal(15), false));
-    poll_until("the daemon does not let the shim go", || shim.is_finished()).await;
+    poll_until("the daemon did not release the shim", || shim.is_finished()).await;
     let received = shim.join().unwrap();
     assert_eq!(received.len(), 3, "{received:?}");
     harness.shutdown().await;

@@ -1,4 +1,4 @@
-//! Daemons come and go; instances stay.
+//! Instances survive daemon restarts.
 
 use synod_placement::{ExitCause, InstanceStatus, Phase};
 use synod_spec::ProbeAction;
@@ -11,7 +11,7 @@ use crate::harness::{AgentHarness, poll_until, probe};
 async fn next_daemon_adopts_instance() {
     let mut harness = AgentHarness::new().await;
     let mut service = harness.script("echo first; exec sleep 1000");
-    // A line that is not printed again: what was ready stays ready.
+    // The line is printed only once, so readiness must carry over.
     service.health.ready = Some(probe(ProbeAction::Log { pattern: "^first$".into() }));
     harness.assign("web-0-1", &service).await;
     let before = harness.wait_for_status("web-0-1", |status| status.ready).await;
@@ -19,7 +19,7 @@ async fn next_daemon_adopts_instance() {
     assert!(Process::find(before.pid.unwrap()).is_some());
 
     harness.start_agent();
-    // The next agent has handled what it found when it has started something new.
+    // Once the new agent starts an instance, it has processed the existing ones.
     harness.assign("web-0-2", &harness.script("exec sleep 1000")).await;
     harness.wait_for_running("web-0-2").await;
     let after = harness.status("web-0-1").await.unwrap();
@@ -30,12 +30,12 @@ async fn next_daemon_adopts_instance() {
     harness.shutdown().await;
 }
 
-/// An agent that is killed can't end the commands of its probes.
+/// A killed agent cannot clean up its probe commands.
 #[tokio::test]
 async fn next_daemon_kills_stale_probe_commands() {
     let mut harness = AgentHarness::new().await;
     let mut service = harness.script("exec sleep 1000");
-    // Out of the group, it is not found by the agent that asked either.
+    // The command leaves its process group, so the first agent does not kill it.
     let command = "test -e left && exit; setsid sh -c 'echo $$ > new; mv new left; exec sleep 1000' & \
                    while ! test -e left; do sleep 0.01; done";
     service.health.ready = Some(probe(ProbeAction::Exec { command: command.into() }));
@@ -46,7 +46,7 @@ async fn next_daemon_kills_stale_probe_commands() {
     let orphan = Process::find(pid.trim().parse().unwrap()).unwrap();
 
     harness.start_agent();
-    poll_until("what a probe started runs on", || !orphan.is_running()).await;
+    poll_until("the probe's child is still running", || !orphan.is_running()).await;
     assert!(harness.wait_for_running("web-0-1").await.ready);
     harness.shutdown().await;
 }
@@ -62,7 +62,7 @@ async fn waits_for_slow_shim() {
 
     harness.start_agent();
     let is_unresponsive = |status: &InstanceStatus| {
-        status.reason.as_ref().is_some_and(|reason| reason.contains("does not answer"))
+        status.reason.as_ref().is_some_and(|reason| reason.contains("is not responding"))
     };
     assert!(harness.wait_for_status("web-0-1", is_unresponsive).await.ready, "it serves");
     shim.signal(Signal::parse("CONT").unwrap()).unwrap();
@@ -85,7 +85,7 @@ async fn records_exit_without_daemon() {
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
     harness.kill_agent().await;
     Process::find(pid).unwrap().signal(Signal::parse("USR1").unwrap()).unwrap();
-    poll_until("the shim stays", || !shim.is_running()).await;
+    poll_until("the shim did not exit", || !shim.is_running()).await;
 
     harness.start_agent();
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
@@ -102,12 +102,12 @@ async fn detects_shim_killed_without_daemon() {
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
     harness.kill_agent().await;
     shim.signal(Signal::KILL).unwrap();
-    poll_until("the shim stays", || !shim.is_running()).await;
+    poll_until("the shim did not exit", || !shim.is_running()).await;
 
     harness.start_agent();
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::ShimLost, true));
-    poll_until("something is left", || harness.running_pids().is_empty()).await;
+    poll_until("processes are still running", || harness.running_pids().is_empty()).await;
     harness.shutdown().await;
 }
 
@@ -122,7 +122,7 @@ async fn stops_orphan_after_timeout() {
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
     let started = std::time::Instant::now();
     harness.kill_agent().await;
-    poll_until("the orphan stays", || !shim.is_running()).await;
+    poll_until("the orphan did not exit", || !shim.is_running()).await;
     assert!(started.elapsed().as_millis() >= 200, "{:?}", started.elapsed());
 
     harness.start_agent();
@@ -144,7 +144,10 @@ async fn next_daemon_applies_pending_stops() {
     harness.start_agent();
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert!(!exit.failure);
-    poll_until("the forgotten one stays", || !harness.instance_dir("web-0-2").exists()).await;
+    poll_until("the removed instance's directory still exists", || {
+        !harness.instance_dir("web-0-2").exists()
+    })
+    .await;
     harness.shutdown().await;
 }
 
@@ -156,12 +159,12 @@ async fn vanished_instance_is_lost_and_not_restarted() {
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
     harness.kill_agent().await;
     shim.signal(Signal::KILL).unwrap();
-    poll_until("the instance stays", || harness.running_pids().is_empty()).await;
+    poll_until("the instance did not exit", || harness.running_pids().is_empty()).await;
     let record = std::fs::read(harness.instance_dir("web-0-1").join("assignment.json")).unwrap();
     let record: serde_json::Value = serde_json::from_slice(&record).unwrap();
     std::fs::remove_dir_all(harness.instance_dir("web-0-1")).unwrap();
     if let Some(cgroup) = record["cgroup"].as_str() {
-        // Nobody else knows of it any more.
+        // Without the record, nothing else would remove the cgroup.
         let cgroup = synod_sys::cgroup::Cgroup::from_path(cgroup.into());
         cgroup.remove_within(crate::harness::TIMEOUT).unwrap();
     }

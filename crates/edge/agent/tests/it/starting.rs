@@ -1,4 +1,4 @@
-//! What an instance is given, and why one can't be started.
+//! The environment of started instances, and start failures.
 
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -44,7 +44,7 @@ async fn sets_environment_and_logs_output() {
     assert_eq!(line.text, format!("0 web-0-1 shop/{http} p={http} {admin}"));
     assert_eq!((line.service.as_str(), line.slot, line.instance.as_str()), ("web", 0, "web-0-1"));
 
-    // Who wants to run something beside it is told the same.
+    // `instance_environment` returns the same variables.
     let environment = instance_environment(&harness.data_dir(), APP, "web-0-1").unwrap().unwrap();
     let path = std::env::var("PATH").unwrap();
     assert_eq!((&environment["PORT"], &environment["PATH"]), (&http.to_string(), &path));
@@ -69,7 +69,7 @@ print('open' if poll.poll(0) == [] else 'over', os.environ['PWD'])
 import time; time.sleep(1000)";
     let mut service = harness.command(&["python3", "-c", script]);
     harness.assign("web-0-1", &service).await;
-    // Python would keep the line back for ever.
+    // Without `PYTHONUNBUFFERED`, Python would never flush this line.
     let line = harness.wait_for_line("open").await;
     assert_eq!(line.text, format!("open {}", harness.work_dir().display()));
     service.kind = Kind::Task;
@@ -104,8 +104,8 @@ async fn finished_task_does_not_rerun() {
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::Code(0), false));
 
-    // Neither the same agent nor another starts it again; both have handled this when the
-    // instance behind it is started.
+    // Neither this agent nor the next restarts the task. Once an agent has started a later
+    // instance, it has processed the task.
     let again = harness.script("exec sleep 1000");
     harness.assign("web-0-2", &again).await;
     harness.wait_for_running("web-0-2").await;
@@ -139,7 +139,7 @@ async fn missing_file_error_names_directory() {
 
 #[tokio::test]
 async fn bad_interpreter_fails_start() {
-    // One that is not there, and one that may not be run.
+    // One interpreter is missing, and the other is not executable.
     for interpreter in ["/no/such/interpreter", "/dev/null"] {
         let harness = AgentHarness::new().await;
         let file = harness.work_dir().join("tool");
@@ -159,7 +159,7 @@ async fn reports_port_in_use() {
     let mut service = harness.script("exec sleep 1000");
     service.ports = vec![port("http", Some(number))];
     let cause = start_failure(&harness, &service).await;
-    assert!(cause.contains(&format!("port http ({number}) is taken")), "{cause}");
+    assert!(cause.contains(&format!("port http ({number}) is already in use")), "{cause}");
     assert!(cause.contains("auto"), "{cause}");
     harness.shutdown().await;
 }
@@ -170,7 +170,7 @@ async fn waits_for_port_of_other_instance() {
     let free = synod_testkit::reserved_address().port();
     let addresses = AddressStore::for_node(std::sync::Arc::new(harness.store.clone()), "local");
     for name in ["web", "api"] {
-        // A start would wait for it.
+        // Bind the service address, or the start would wait for it.
         let address = "127.0.0.1:4711".parse::<std::net::SocketAddr>().unwrap().into();
         addresses.put(&AddressKey::service(APP, name, "http"), address).await.unwrap();
     }
@@ -184,7 +184,7 @@ time.sleep(1000)";
     harness.wait_for_line("listens").await;
     service.name = "api".into();
     harness.assign("api-0-2", &service).await;
-    let reason = format!("waits for port http ({free}), which web-0-1 of app {APP} has");
+    let reason = format!("waiting for port http ({free}), which is in use by web-0-1 of app {APP}");
     harness.wait_for_status("api-0-2", |status| status.reason.as_ref() == Some(&reason)).await;
     harness.stop("web-0-1").await;
     harness.wait_for_running("api-0-2").await;
@@ -257,7 +257,7 @@ async fn outdated_task_runs_to_completion() {
     harness.wait_for_line("begun").await;
     let earlier = instance("web-0-1", &task.name, Desired::Stop);
     harness.write_instance(&Instance { version: "earlier".into(), ..earlier }).await;
-    // The agent has handled that when an instance behind it runs.
+    // Once a later instance runs, the agent has processed the stop.
     harness.assign("web-1-2", &task).await;
     harness.wait_for_running("web-1-2").await;
     std::fs::write(harness.work_dir().join("go"), "").unwrap();

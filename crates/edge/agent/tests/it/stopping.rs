@@ -1,4 +1,4 @@
-//! How instances end, and that all of each does.
+//! Stopping instances, reporting their exits, and cleaning up their processes.
 
 use std::fs;
 use std::io::Write;
@@ -65,8 +65,8 @@ async fn kills_instance_after_grace() {
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert!(started.elapsed() >= service.stop.grace);
     assert_eq!((exit.cause, exit.failure), (ExitCause::Signal(9), false));
-    // A database that starts again says that it was interrupted, and not by whom.
-    harness.wait_for_line("killed, since it had not ended").await;
+    // Log the kill: a restarted database only reports that it was interrupted, not why.
+    harness.wait_for_line("killed because it had not exited").await;
     harness.shutdown().await;
 }
 
@@ -82,7 +82,7 @@ async fn logs_kill_of_child_after_main_process_exits() {
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert!(!exit.failure, "{exit:?}");
     let printed = harness.output().await;
-    assert!(printed.last().unwrap().starts_with("killed, since it had not ended"), "{printed:?}");
+    assert!(printed.last().unwrap().starts_with("killed because it had not exited"), "{printed:?}");
     harness.shutdown().await;
 }
 
@@ -112,7 +112,7 @@ async fn stops_processes_outside_process_group() {
     harness.shutdown().await;
 }
 
-/// What a second signal would end in the middle of its last answers.
+/// Counts its SIGTERMs. A second signal would abort a real server's graceful shutdown.
 const SERVER: &str = "import os, signal, time
 told = []
 def on_term(*_):
@@ -145,9 +145,9 @@ async fn signals_wrapped_server_once() {
         harness.stop("web-0-1").await;
         harness.wait_for_line("told 1").await;
         if is_shell {
-            // Once its shim has seen that.
+            // Wait until the shim has reaped the shell.
             let process = format!("/proc/{first}");
-            poll_until("the shell stays", || !fs::exists(&process).unwrap()).await;
+            poll_until("the shell did not exit", || !fs::exists(&process).unwrap()).await;
         }
         fs::write(harness.work_dir().join("go"), "").unwrap();
         harness.wait_for_exit("web-0-1").await;
@@ -291,12 +291,12 @@ async fn full_disk_only_drops_log_lines() {
     let pid = harness.wait_for_running("web-0-1").await.pid;
     let mut input = fs::OpenOptions::new().write(true).open(&fifo).unwrap();
 
-    // A file size limit refuses the shim's writes as a full disk does.
+    // A file size limit makes the shim's writes fail like a full disk.
     let shim = harness.shim_pid("web-0-1");
     synod_sys::limit::limit_file_size_of(shim, Some(0)).unwrap();
     writeln!(input, "lost").unwrap();
     let reports_loss = |status: &InstanceStatus| {
-        status.reason.as_ref().is_some_and(|reason| reason.contains("1 lines are lost"))
+        status.reason.as_ref().is_some_and(|reason| reason.contains("1 lines dropped"))
     };
     assert!(harness.wait_for_status("web-0-1", reports_loss).await.ready);
 
@@ -320,7 +320,10 @@ async fn removing_record_stops_instance_and_deletes_directory() {
     harness.wait_for_running("web-0-1").await;
     assert!(harness.instance_dir("web-0-1").exists());
     harness.remove_instance("web-0-1").await;
-    poll_until("its directory stays", || !harness.instance_dir("web-0-1").exists()).await;
+    poll_until("the instance's directory was not removed", || {
+        !harness.instance_dir("web-0-1").exists()
+    })
+    .await;
     assert_eq!(harness.status("web-0-1").await, None);
     harness.shutdown().await;
 }
@@ -358,7 +361,7 @@ async fn stops_instances_without_daemon() {
     assert!(stopped.iter().all(|stopped| stopped.was_running));
     assert_eq!(harness.running_pids(), [] as [u32; 0]);
 
-    // The next daemon learns how they ended.
+    // The next daemon reads the recorded exits.
     harness.start_agent();
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::Signal(15), false));
@@ -376,7 +379,7 @@ async fn logs_requested_kill() {
     let data_dir = harness.data_dir();
     let kill = move || offline::stop_all(&data_dir, APP, Some(Duration::ZERO));
     tokio::task::spawn_blocking(kill).await.unwrap().unwrap();
-    harness.wait_for_line("killed before its time to stop was over").await;
+    harness.wait_for_line("killed before the end of its grace period").await;
     harness.shutdown().await;
 }
 
@@ -396,7 +399,7 @@ async fn stops_instance_with_corrupt_record() {
     assert_eq!(harness.running_pids(), [] as [u32; 0]);
 }
 
-/// What it has left passes the probe at once, and is about to be ended.
+/// The background process passes the probe, but is about to be stopped.
 #[tokio::test]
 async fn daemonized_service_is_never_ready() {
     let harness = AgentHarness::new().await;

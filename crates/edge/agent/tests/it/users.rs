@@ -1,4 +1,4 @@
-//! Instances that run as another user than the daemon.
+//! Instances that run as a different user from the daemon.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
@@ -11,13 +11,13 @@ use synod_sys::user::SystemUser;
 
 use crate::harness::{AgentHarness, text};
 
-/// On every system, and the owner of nothing.
+/// A user that exists on every system and owns no files.
 const OTHER: &str = "nobody";
 
 fn is_root() -> bool {
     let is_root = synod_sys::user::id() == 0;
     if !is_root {
-        // Not by a macro, whose words are kept back when a test passes.
+        // Bypass `eprintln!`, whose output is captured when a test passes.
         let skipped = b"\nSKIPPED: only root can run an instance as another user\n\n";
         io::stderr().write_all(skipped).unwrap();
     }
@@ -59,14 +59,14 @@ async fn runs_as_user_and_chowns_data() {
     service.user = Some(OTHER.into());
     service.data = Some(text(data.to_str().unwrap()));
 
-    // As root's home is.
+    // The same mode as root's home directory.
     fs::set_permissions(harness.work_dir(), Permissions::from_mode(0o700)).unwrap();
     let reason = start_failure(&harness, "web-0-1", &service).await;
     let dir = harness.work_dir().display().to_string();
     assert!(reason.contains(&format!("chmod o+x {dir}")), "{reason}");
     fs::set_permissions(harness.work_dir(), Permissions::from_mode(0o755)).unwrap();
 
-    // Made by the start that was refused, or by one as root: as long as it is empty it is handed over.
+    // An empty directory is chowned, whether a failed start or a start as root created it.
     std::os::unix::fs::chown(&data, Some(0), Some(0)).unwrap();
     harness.assign("web-0-2", &service).await;
     harness.wait_for_line("made").await;

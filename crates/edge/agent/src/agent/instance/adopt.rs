@@ -1,4 +1,4 @@
-//! Taking up what an earlier agent started.
+//! Adopts instances that an earlier agent started.
 
 use synod_jobs::Assignment;
 use synod_placement::{Exit, ExitCause};
@@ -15,10 +15,10 @@ use crate::probe::PreviousHealth;
 use crate::process_set::ProcessSet;
 
 impl InstanceTask {
-    /// Takes up an instance that an earlier agent started, and sees it to its end.
+    /// Adopts an instance that an earlier agent started, and drives it until it exits.
     pub(crate) async fn run_adopted(mut self, record: AssignmentRecord) {
         let mut entry = RegistryEntry::new(self.context.clone(), &record, true);
-        // Before anything else: who wants one of them waits for this instance.
+        // Reserve the ports first, so that other instances that need them wait for this one.
         self.ports = Some(self.context.ports.reserve(&self.name(), record.ports.clone()));
         let previous = PreviousHealth {
             ready: self
@@ -28,7 +28,7 @@ impl InstanceTask {
         };
         match self.adopt(&mut entry).await {
             Adoption::Running(link, status) => {
-                tracing::info!(instance = self.id, "instance taken up");
+                tracing::info!(instance = self.id, "instance adopted");
                 kill_stale_probes(&record).await;
                 entry.restore_address().await;
                 self.run(*link, status, &record, entry, previous).await;
@@ -45,8 +45,8 @@ impl InstanceTask {
         }
     }
 
-    /// Starts an instance of which there is no record, or a damaged one. If it ran before it may still do,
-    /// and a second one beside it would work on the same files. So its processes are looked for first.
+    /// Drives an instance whose record is missing or corrupt. Searches for its processes before
+    /// starting it, because it may still be running and a second copy would use the same files.
     pub(crate) async fn run_without_record(mut self, assignment: Option<Assignment>) {
         let found = self.find_processes().await;
         let never_ran = self.status.pid.is_none() && self.status.exit.is_none();
@@ -54,26 +54,26 @@ impl InstanceTask {
             (Some(processes), Some(assignment)) => {
                 let record =
                     AssignmentRecord::new(&assignment, self.status.ports.clone(), processes);
-                // For the next agent, which can do without as this one can.
+                // Best effort: the next agent can also recover without the record.
                 let _ = self.directory.create();
                 let _ = self.directory.write_assignment(&record);
                 self.register_token(&record.service.name, record.created_ms);
                 return self.run_adopted(record).await;
             }
             (None, Some(assignment)) if never_ran => {
-                // What lies there is not of this one.
+                // Any existing directory belongs to an earlier instance.
                 let _ = last_start::archive_and_remove(&self.directory);
                 return self.run_new(assignment).await;
             }
             (Some(processes), None) => {
                 let directory = self.directory.clone();
-                // What does not end when it is asked to is killed below.
+                // Processes that ignore the stop request are killed below.
                 let _ = tokio::task::spawn_blocking(move || offline::stop(&directory, None)).await;
                 self.kill_orphans(&processes).await;
             }
             (None, _) => {}
         }
-        // It ran, and does no more: instances never start twice.
+        // The instance ran before and is gone. Instances never start twice.
         let (cause, at_ms) = (ExitCause::ShimLost, now_ms());
         self.finish(Exit { cause, failure: true, at_ms, unobserved: true });
     }
@@ -91,13 +91,13 @@ impl InstanceTask {
     }
 }
 
-/// The commands of probes end with the agent that asks, unless that was killed.
+/// Kills probe commands left behind by an agent that was killed.
 async fn kill_stale_probes(record: &AssignmentRecord) {
     let Health { ready, live, start } = &record.service.health;
     let is_command = |probe: &Probe| matches!(probe.action, ProbeAction::Exec { .. });
     if [ready, live, start].into_iter().flatten().any(is_command) {
         let processes = record.processes.clone();
-        // Blocking work that ends by itself within seconds, so it needs no place in the task tree.
+        // This blocks for a few seconds at most, so it need not be in the task tree.
         let _ = tokio::task::spawn_blocking(move || processes.kill_probes()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! The directory that an instance owns: made if it is missing, and waited for while others have it.
+//! Creates and locks an instance's data directory.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -18,12 +18,12 @@ use crate::one_line::one_line;
 use crate::run_as::ServiceUser;
 use crate::start_check::InstanceStartError;
 
-/// From one look at a directory that others own to the next: nothing tells when it is free.
+/// The polling interval for a locked directory. There is no notification when a lock is released.
 const POLL: Backoff = Backoff::from_millis(10, 1_000);
 
 impl InstanceTask {
-    /// Owns the directory of the instance's `data`, if its service has some; waits for as long as
-    /// somebody else does. `None` when the instance is not wanted any more.
+    /// Locks the instance's `data` directory, waiting while another process holds it. Returns
+    /// `Some(None)` if the service has no data, and `None` if the start is cancelled.
     pub(super) async fn lock_data_dir(
         &mut self,
         assignment: &Assignment,
@@ -38,7 +38,8 @@ impl InstanceTask {
             let lock = create_private_dir(&dir).and_then(|()| DirectoryLock::acquire(&dir));
             match lock {
                 Ok(Some(lock)) => {
-                    // Only now: others that have it may be filling it.
+                    // Change the owner only under the lock, because the previous holder may have
+                    // been writing files.
                     run_as.map_or(Ok(()), |run_as| run_as.prepare_data_dir(&dir))?;
                     return Ok(Some(Some(lock)));
                 }
@@ -56,7 +57,7 @@ impl InstanceTask {
     }
 }
 
-/// Makes the directory, for this user alone; those above it are as any.
+/// Creates the directory with mode 0700, and its parents with the default mode.
 fn create_private_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -65,7 +66,8 @@ fn create_private_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(dir)
 }
 
-/// Who owns the directory. One that another daemon runs is unknown to the commands that one asks here.
+/// Describes the process that holds the lock. Names its daemon if that is another one, since this
+/// daemon's commands do not show it.
 fn wait_reason(dir: &Path, data_dir: &Path) -> String {
     let holders = lock_holders(dir);
     let service = holders.iter().find_map(|&pid| {
@@ -79,5 +81,5 @@ fn wait_reason(dir: &Path, data_dir: &Path) -> String {
     let other = shims.filter_map(|shim| shim.data_dir()).find(|other| *other != own);
     let other = other.map(|other| format!(", under the daemon of {}", other.display()));
     let (dir, other) = (dir.display(), other.unwrap_or_default());
-    one_line(&format!("waits until {dir} is free, which {owner} owns{other}"))
+    one_line(&format!("waiting for {dir}, which {owner} has locked{other}"))
 }

@@ -1,4 +1,4 @@
-//! From an assignment to a running process.
+//! Prepares and starts the process of an assigned instance.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -29,14 +29,15 @@ use crate::run_as::ServiceUser;
 use crate::start_check::{InstanceStartError, find_program};
 use crate::token::InstanceToken;
 
-/// How long a start waits for addresses that nothing refers to but every instance is told.
+/// The longest wait for addresses that are injected into every instance, but that the manifest does
+/// not reference.
 const OPTIONAL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A running instance: its shim, how it stood first, and the record of it.
+/// A started instance's shim connection, initial status and record.
 pub(super) type LaunchedInstance = (ShimLink, ShimStatus, AssignmentRecord);
 
 impl InstanceTask {
-    /// Starts the instance, or says how it ended without.
+    /// Starts the instance. If it does not start, returns the exit to report.
     pub(super) async fn launch(
         &mut self,
         assignment: &Assignment,
@@ -45,7 +46,7 @@ impl InstanceTask {
             return Err(cancelled_exit());
         }
         if !assignment.is_current() {
-            // It is about to be replaced; its job is no longer what it was made for.
+            // The job has changed, so the instance is about to be replaced.
             self.start_cancelled().await;
             return Err(cancelled_exit());
         }
@@ -76,7 +77,7 @@ impl InstanceTask {
         }
     }
 
-    /// Finds and fills in all that the start needs. `None` when it is not wanted any more.
+    /// Resolves the ports, environment and program. Returns `None` if the start is cancelled.
     async fn prepare(
         &mut self,
         assignment: &Assignment,
@@ -99,9 +100,9 @@ impl InstanceTask {
         let program = match resolve_program(service, &command, &environment, run_as) {
             Ok(program) => program,
             Err(error) => {
-                // `synod env` shows in what it was looked for.
+                // Save the environment, so that `synod env` can show the PATH that was searched.
                 if let Err(error) = self.write_records(&record, &environment) {
-                    tracing::warn!(instance = self.id, %error, "how it was to start is not kept");
+                    tracing::warn!(instance = self.id, %error, "failed to save the instance's start records");
                 }
                 self.kill_orphans(&record.processes).await;
                 return Err(error);
@@ -123,7 +124,7 @@ impl InstanceTask {
             stop_grace_ms: millis(service.stop.grace),
             orphan_after_ms: assignment.app.orphan_after_ms,
             credentials: run_as.and_then(ServiceUser::credentials).cloned().map(Into::into),
-            // Some programs end with their input: watchers, and servers with a prompt.
+            // Some programs exit when stdin closes, such as watchers and servers with a prompt.
             open_input: service.kind == Kind::Service && !service.close_stdin,
             is_service: service.kind == Kind::Service,
             open_files: Some(caller.open_files.unwrap_or_else(initial_open_files)),
@@ -133,8 +134,8 @@ impl InstanceTask {
         Ok(Some((spec, record, caller)))
     }
 
-    /// Chooses the ports. Waits while another instance has a fixed one, as after a service was renamed. `None`
-    /// when the instance is not wanted any more.
+    /// Reserves the ports. Waits while another instance holds a fixed one, as after a service is
+    /// renamed. Returns `None` if the start is cancelled.
     async fn reserve_ports(
         &mut self,
         requested: &[Port],
@@ -162,8 +163,8 @@ impl InstanceTask {
         }
     }
 
-    /// The command and environment, once every address in them is there. `None` when the instance
-    /// is not wanted any more.
+    /// Returns the command and environment once all their addresses are bound, or `None` if the
+    /// start is cancelled.
     async fn resolve_command(
         &mut self,
         assignment: &Assignment,
@@ -251,20 +252,20 @@ impl InstanceTask {
         self.directory.write_environment(environment)
     }
 
-    /// Completes once the instance should no longer start.
+    /// Waits until the instance should no longer start.
     pub(super) async fn start_cancelled(&mut self) {
         self.wait_for_mode(DesiredMode::Finish).await;
     }
 
     pub(super) async fn wait_for_mode(&mut self, mode: DesiredMode) {
         if self.desired.wait_for(|desired| *desired >= mode).await.is_err() {
-            // The agent is ending, and this task with it.
+            // The agent is shutting down and will cancel this task.
             pending::<()>().await;
         }
     }
 }
 
-/// The file of the program, which the instance's user can reach.
+/// Finds the executable and checks that the instance's user can reach it.
 fn resolve_program(
     service: &Service,
     command: &[String],
@@ -295,7 +296,7 @@ fn start_failed_exit(error: &impl std::fmt::Display) -> Exit {
     }
 }
 
-/// The end of an instance that was stopped before it was started.
+/// Returns the exit of an instance that was stopped before it started.
 fn cancelled_exit() -> Exit {
     let cause = ExitCause::StartFailed("it was stopped before it was started".into());
     Exit { cause, failure: false, at_ms: shim_lost_exit().at_ms, unobserved: false }

@@ -4,13 +4,13 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-/// What a server answers: a message, if there is one, and the status of the call.
+/// An optional response message and the gRPC status.
 type MockResponse = (Option<&'static [u8]>, &'static str);
 
 fn send_response(mut respond: SendResponse<Bytes>, (message, status): MockResponse) {
     let head = Response::builder().header(header::CONTENT_TYPE, "application/grpc");
     let Some(message) = message else {
-        // What gRPC calls "trailers only".
+        // A "trailers-only" response.
         let head = head.header("grpc-status", status).header("grpc-message", "why");
         respond.send_response(head.body(()).unwrap(), true).unwrap();
         return;
@@ -22,7 +22,8 @@ fn send_response(mut respond: SendResponse<Bytes>, (message, status): MockRespon
     stream.send_trailers(trailers).unwrap();
 }
 
-/// Asks a server that answers so; returns the answer, and what was asked.
+/// Probes a server that sends `response`. Returns the result and the request that the server
+/// received.
 async fn check_mock(
     service: &str,
     response: MockResponse,
@@ -61,14 +62,14 @@ async fn follows_health_protocol() {
     let (result, (_, request_body)) = check_mock("", (Some(&[0, 0, 0, 0, 2, 8, 2]), "0")).await;
     assert_eq!(
         (result.unwrap_err().as_str(), &*request_body),
-        ("answered NOT_SERVING", &[0; 5][..])
+        ("returned NOT_SERVING", &[0; 5][..])
     );
     for (response, expected) in [
         // Fields that have their default are not sent: UNKNOWN.
-        ((Some(&[0, 0, 0, 0, 0][..]), "0"), "answered UNKNOWN"),
+        ((Some(&[0, 0, 0, 0, 0][..]), "0"), "returned UNKNOWN"),
         ((None, "5"), "does not know service \"x\""),
         ((None, "12"), "has no health service"),
-        ((None, "14"), "answered with gRPC status 14 why"),
+        ((None, "14"), "returned gRPC status 14 why"),
     ] {
         assert_eq!(check_mock("x", response).await.0.unwrap_err(), expected);
     }
@@ -90,5 +91,5 @@ async fn reports_non_http2_server() {
     };
     let (_stream, result) = tokio::join!(serving, probing);
     let text = result.unwrap_err().text;
-    assert!(text.starts_with("got no answer by HTTP/2: "), "{text}");
+    assert!(text.starts_with("got no HTTP/2 response: "), "{text}");
 }
