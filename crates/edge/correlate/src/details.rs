@@ -1,21 +1,22 @@
-//! What attributes say of a span, an exception or a log record, in a line.
+//! One-line descriptions of spans, exceptions and log records, built from their attributes.
 //!
-//! SDKs write the present names of OpenTelemetry's conventions or the earlier ones, so both are read.
+//! SDKs use both current and older names from OpenTelemetry's semantic conventions, so both are
+//! read.
 
 use serde_json::{Map, Value};
 use synod_telemetry::Span;
 
-/// Characters of a statement or URL, and of a field's value.
+/// Maximum characters of a statement or URL, and of a field value.
 const SUBJECT_MAX: usize = 200;
 const VALUE_MAX: usize = 80;
 
-/// So many fields of a log line are shown.
+/// Maximum number of fields shown per log line.
 const FIELDS_MAX: usize = 8;
 
-/// From when on the path that a server was asked for is of interest, in microseconds.
+/// A successful server span shows its request path only if it takes at least this long.
 const SLOW_US: u64 = 1_000_000;
 
-/// Fields that every line of a logger has, or that say what the line's place in the trace says already.
+/// Fields that are on every log line, or that the line's position in the trace already implies.
 const BOILERPLATE_FIELDS: [&str; 16] = [
     "@timestamp",
     "hostname",
@@ -36,7 +37,7 @@ const BOILERPLATE_FIELDS: [&str; 16] = [
 ];
 const BOILERPLATE_PREFIXES: [&str; 3] = ["code.", "exception.", "otel"];
 
-/// What the frames of libraries and runtimes have in them.
+/// Substrings that identify stack frames of libraries and runtimes.
 const LIBRARY_MARKERS: [&str; 7] = [
     "/site-packages/",
     "/dist-packages/",
@@ -49,7 +50,7 @@ const LIBRARY_MARKERS: [&str; 7] = [
 
 type Attributes = Map<String, Value>;
 
-/// A span's name, with why it failed or else what it worked on.
+/// Returns the span's name with its failure reason, or else with its [`subject`].
 #[must_use]
 pub fn title(span: &Span) -> String {
     if span.is_error {
@@ -57,18 +58,18 @@ pub fn title(span: &Span) -> String {
         return format!("{} failed{reason}", span.name);
     }
     let title = match subject(span) {
-        // Statements are named by their first word.
+        // A statement's span is named after its first word.
         Some(subject) if subject.to_lowercase().starts_with(&span.name.to_lowercase()) => subject,
         Some(subject) => format!("{} {subject}", span.name),
         None => span.name.clone(),
     };
     match status(span) {
-        Some(status @ 400..) => format!("{title} answered {status}"),
+        Some(status @ 400..) => format!("{title} returned {status}"),
         _ => title,
     }
 }
 
-/// What a span worked on, unless its name says so: a statement, a URL or a path.
+/// Returns the span's statement, URL or path, unless the span's name already ends with it.
 #[must_use]
 pub fn subject(span: &Span) -> Option<String> {
     let attribute = |names: &[&str]| first_attribute(&span.attributes, names);
@@ -80,7 +81,7 @@ pub fn subject(span: &Span) -> Option<String> {
     subject.filter(|subject| !span.name.ends_with(subject)).map(|text| one_line(&text, SUBJECT_MAX))
 }
 
-/// The status of its answer by HTTP.
+/// Returns the span's HTTP response status.
 #[must_use]
 pub fn status(span: &Span) -> Option<u16> {
     first_attribute(&span.attributes, &["http.response.status_code", "http.status_code"])?
@@ -88,7 +89,7 @@ pub fn status(span: &Span) -> Option<u16> {
         .ok()
 }
 
-/// Why a span failed, as far as it says.
+/// Returns the failure reason that the span records, if any.
 #[must_use]
 pub fn failure(span: &Span) -> Option<String> {
     let status_message = Some(span.status_message.clone()).filter(|message| !message.is_empty());
@@ -97,7 +98,7 @@ pub fn failure(span: &Span) -> Option<String> {
         .or_else(|| first_attribute(&span.attributes, &["error.type"]))
 }
 
-/// The kind and message of an exception, if the attributes tell of one.
+/// Returns the exception's type and message, if the attributes describe one.
 #[must_use]
 pub fn exception_summary(attributes: &Attributes) -> Option<String> {
     let parts =
@@ -106,10 +107,10 @@ pub fn exception_summary(attributes: &Attributes) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(": "))
 }
 
-/// Where it was thrown: the innermost frame of the program's own, or else of any.
+/// Returns the exception's innermost stack frame, preferring application code to libraries.
 pub(crate) fn frame(attributes: &Attributes) -> Option<String> {
     let lines = attributes.get("exception.stacktrace")?.as_str()?.lines().map(str::trim);
-    // Python writes the innermost last, the others first.
+    // Python prints the innermost frame last; other languages print it first.
     let python = lines.clone().rev().filter(|line| line.starts_with("File \""));
     let mut frames = python.chain(lines.filter(|line| line.starts_with("at ")));
     let app_frame =
@@ -117,12 +118,13 @@ pub(crate) fn frame(attributes: &Attributes) -> Option<String> {
     app_frame.or_else(|| frames.next()).map(|line| one_line(line, SUBJECT_MAX))
 }
 
-/// What tells an exception from others. Logs and spans word its kind and message differently.
+/// Returns a key for deduplicating exceptions. Prefers the stack frame, because logs and spans
+/// format the type and message differently.
 pub(crate) fn exception_key(attributes: &Attributes) -> Option<String> {
     frame(attributes).or_else(|| exception_summary(attributes))
 }
 
-/// The fields of a log line that say something, each behind a space.
+/// Formats a log line's fields as ` name=value`, omitting boilerplate.
 #[must_use]
 pub fn fields<'a>(all: impl IntoIterator<Item = (&'a String, &'a Value)>) -> String {
     let is_boilerplate = |name: &str| {
@@ -136,14 +138,14 @@ pub fn fields<'a>(all: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Str
     informative.map(field).collect()
 }
 
-/// The first of these attributes that says anything.
+/// Returns the first non-empty attribute among `names`.
 #[must_use]
 pub fn first_attribute(attributes: &Attributes, names: &[&str]) -> Option<String> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     names.iter().filter_map(|name| attributes.get(*name)).map(text).find(|text| !text.is_empty())
 }
 
-/// In one line of at most so many characters.
+/// Collapses whitespace and truncates to `max` characters.
 fn one_line(text: &str, max: usize) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     synod_text::truncate(&line, max)

@@ -1,7 +1,7 @@
-//! What spans, log records and printed lines tell together.
+//! Correlates spans, SDK log records and the output of processes.
 //!
-//! Telemetry keeps the first two and the agent the third. The command line, the admin API and the console all
-//! show them as one, and this crate has what they share. It draws nothing.
+//! The telemetry store holds the first two and the agent the third. The command line, the admin API
+//! and the console show them together, and this crate has their shared logic. It does no rendering.
 
 pub mod details;
 mod line_search;

@@ -1,4 +1,4 @@
-//! Finds what instances printed at a time.
+//! Searches the output of instances by time range.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,22 +9,22 @@ use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_task::BoxFuture;
 use synod_telemetry::{Span, Trace};
 
-/// So many lines are found.
+/// Maximum number of lines returned.
 const LINES_MAX: usize = 1000;
 
-/// What is printed so soon after the end still belongs to a trace.
+/// Lines printed within this time after a trace ends still belong to it.
 const TRACE_GRACE_US: u64 = 5_000_000;
 
-/// In the logs of so many apps.
+/// Maximum number of apps searched per trace.
 const APPS_MAX: usize = 8;
 
-/// How long the lines of an app are looked through.
+/// Time limit for searching one app's logs.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the instances of its apps printed with the trace's id while it went on.
+/// Returns the lines with the trace's id that its apps printed during the trace.
 ///
 /// # Errors
-/// When the logs can't be read.
+/// Fails if the logs cannot be read.
 pub fn trace_lines<'a>(
     reader: &'a LogReader,
     trace: &'a Trace,
@@ -35,7 +35,7 @@ pub fn trace_lines<'a>(
         let end_us = trace.spans.iter().map(Span::end_us).max().unwrap_or(0);
         let apps: BTreeSet<&str> = trace.spans.iter().map(|span| &*span.app).collect();
         let mut found = Vec::new();
-        // An app's name becomes a path, and what services say is no name.
+        // App names in spans are untrusted and become paths, so only known apps are searched.
         let known = reader.services()?;
         for app in apps.into_iter().filter(|app| known.contains_key(*app)).take(APPS_MAX) {
             let time = start_us..=end_us.saturating_add(TRACE_GRACE_US);
@@ -49,10 +49,11 @@ pub fn trace_lines<'a>(
     })
 }
 
-/// The first lines of a query that were printed in a time and are wanted, as far as they are found soon.
+/// Returns the first lines of `query` within `time_us` that satisfy `is_wanted`. The result is
+/// partial if the search times out.
 ///
 /// # Errors
-/// When the logs can't be read.
+/// Fails if the logs cannot be read.
 pub fn lines_between<'a>(
     reader: &'a LogReader,
     query: LogQuery,
@@ -74,7 +75,7 @@ pub fn lines_between<'a>(
             }
             Ok::<_, io::Error>(())
         };
-        // What was found by then is worth more than an error.
+        // On timeout, a partial result is more useful than an error.
         if let Ok(read) = tokio::time::timeout(SEARCH_TIMEOUT, reading).await {
             read?;
         }
@@ -82,7 +83,7 @@ pub fn lines_between<'a>(
     })
 }
 
-/// Whether a line has an id in its text or in one of its fields.
+/// Returns whether the line's text or one of its fields contains `id`.
 #[must_use]
 pub fn mentions(line: &LogLine, id: &str) -> bool {
     line.text.contains(id)

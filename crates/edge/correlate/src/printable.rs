@@ -1,8 +1,7 @@
-//! What services print, as text that steers nothing.
+//! Sanitizes the output of services for display.
 
-/// The line with nothing in it that steers a terminal, but for colours and weights where it is
-/// `colored`; those end with the line. Whatever else does so, or reverses the order of what is
-/// read, is shown escaped.
+/// Escapes terminal control sequences and bidirectional overrides. Color and style sequences are
+/// kept if `colored` is set, and reset at the end of the line; otherwise they are removed.
 #[must_use]
 pub fn printable(line: &str, colored: bool) -> String {
     let mut output = String::with_capacity(line.len());
@@ -28,7 +27,8 @@ pub fn printable(line: &str, colored: bool) -> String {
     output
 }
 
-/// The line for a page: without the sequences that steer a terminal, and printable.
+/// Strips terminal escape sequences and escapes other control characters, for display in a web
+/// page.
 #[must_use]
 pub fn plain_text(line: &str) -> String {
     let mut parts = line.split('\x1b');
@@ -38,7 +38,7 @@ pub fn plain_text(line: &str) -> String {
             Some(b'[') => part[1..]
                 .trim_start_matches(|c| matches!(c, ' '..='?'))
                 .strip_prefix(|c| matches!(c, '@'..='~')),
-            // A title or a link, up to a bell or to the next sequence.
+            // An OSC sequence (title or hyperlink) ends at BEL or at the next escape.
             Some(b']') => Some(part.split_once('\x07').map_or("", |(_, after)| after)),
             Some(b'(' | b')') => part.get(2..),
             Some(b'\\' | b'7' | b'8' | b'=' | b'>') => part.get(1..),
@@ -51,7 +51,7 @@ pub fn plain_text(line: &str) -> String {
 
 const RESET: &str = "\x1b[0m";
 
-/// The length of the sequence that sets colours and weights at the start of `text`.
+/// Returns the length of the SGR (color and style) sequence at the start of `text`.
 fn sgr_len(text: &str) -> Option<usize> {
     let parameters = text.strip_prefix("\x1b[")?;
     let end = parameters.find(|c: char| !c.is_ascii_digit() && c != ';')?;

@@ -1,4 +1,4 @@
-//! Log records of SDKs among printed lines. Many loggers do both with each line.
+//! Merges SDK log records with printed lines. Many loggers emit each message both ways.
 
 use serde_json::Value;
 use synod_logs::{LogLevel, LogLine, LogStream};
@@ -6,15 +6,15 @@ use synod_telemetry::Log;
 
 use crate::{details, printable};
 
-/// A record and the line that was printed of it are at most so far apart, in microseconds.
+/// Maximum time between a record and its printed copy.
 pub const DUPLICATE_WINDOW_US: u64 = 2_000_000;
 
-/// Removes the record that was printed as this line, if there is one. The oldest record is the first.
+/// Removes the record that was printed as `line`, if any. `logs` must be sorted oldest first.
 pub fn drop_printed(logs: &mut Vec<Log>, line: &LogLine) {
     let from =
         logs.partition_point(|log| log.at_us.saturating_add(DUPLICATE_WINDOW_US) < line.at_us);
     let is_near = |log: &&Log| log.at_us <= line.at_us + DUPLICATE_WINDOW_US;
-    // `INFO order paid` has the records `order` and `order paid` in it, and is the longer one.
+    // Prefer the longest match: `INFO order paid` contains both `order` and `order paid`.
     let mut best: Option<(usize, usize)> = None;
     for (index, log) in logs[from..].iter().take_while(is_near).enumerate() {
         if best.is_none_or(|(_, len)| len < log.text.len()) && is_printed_as(log, line) {
@@ -26,7 +26,8 @@ pub fn drop_printed(logs: &mut Vec<Log>, line: &LogLine) {
     }
 }
 
-/// Whether the line says what the record says. A plain one has a time, a level or more around its message.
+/// Returns whether `line` is the printed copy of `log`. An unstructured line may surround the
+/// message with a time, a level or other text.
 #[must_use]
 pub fn is_printed_as(log: &Log, line: &LogLine) -> bool {
     let is_plain = line.fields.is_empty() && line.level.is_none();
@@ -35,7 +36,7 @@ pub fn is_printed_as(log: &Log, line: &LogLine) -> bool {
         && (line.text == log.text || is_plain && first.is_some_and(|it| has_words(&line.text, it)))
 }
 
-/// Whether `words` stand in `text`, colours aside, and not as a part of longer words.
+/// Returns whether `text` contains `words` at word boundaries, ignoring colors.
 fn has_words(text: &str, words: &str) -> bool {
     if text.contains('\x1b') || words.contains('\x1b') {
         return has_words(&printable(text, false), &printable(words, false));
@@ -49,7 +50,8 @@ fn has_words(text: &str, words: &str) -> bool {
         })
 }
 
-/// A record as a logger would have printed it, with its further lines and an exception's stack below.
+/// Formats a record as a logger would print it, followed by its continuation lines and any stack
+/// trace.
 #[must_use]
 pub fn as_lines(log: &Log) -> Vec<LogLine> {
     let exception =
@@ -70,12 +72,13 @@ pub fn as_lines(log: &Log) -> Vec<LogLine> {
     std::iter::once(head).chain(rest.map(continuation)).collect()
 }
 
-/// The lines of a text. A carriage return ends one too: what stands before it in a line is not shown.
+/// Splits `text` into lines. A carriage return also ends a line, or it would hide the preceding
+/// text.
 fn split(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'))
 }
 
-/// A record as a line that says `text`.
+/// Converts a record to a log line with the given text.
 #[must_use]
 pub fn as_line(log: &Log, text: String) -> LogLine {
     const LEVELS: [LogLevel; 5] =
@@ -98,7 +101,7 @@ pub fn as_line(log: &Log, text: String) -> LogLine {
     }
 }
 
-/// Where a level begins among OTLP's numbers.
+/// Returns the lowest OTLP severity number of `level`.
 #[must_use]
 pub fn severity(level: LogLevel) -> u8 {
     match level {

@@ -1,4 +1,4 @@
-//! What was said during a trace, span by span.
+//! Assigns a trace's log messages and events to its spans.
 
 use std::collections::{HashMap, HashSet};
 
@@ -8,23 +8,22 @@ use synod_telemetry::{Log, Span, SpanId};
 
 use crate::{details, is_printed_as};
 
-/// An event of a span, a record of an SDK, or a printed line.
+/// A span event, an SDK log record or a printed line.
 #[derive(Clone, Debug)]
 pub struct SpanMessage {
-    /// When, in microseconds since 1970.
+    /// Microseconds since 1970.
     pub at_us: u64,
-    /// Who said it.
     pub service: String,
-    /// What, with its fields.
+    /// The message with its fields.
     pub text: String,
     /// Set for warnings and errors.
     pub level: Option<LogLevel>,
-    /// Where an exception was thrown.
+    /// The stack frame that threw, for an exception.
     pub frame: Option<String>,
     span: Option<SpanId>,
 }
 
-/// What was said in each span, by its place among `spans`, the oldest first.
+/// Returns each span's messages, oldest first, keyed by the span's index in `spans`.
 #[must_use]
 pub fn messages_by_span(
     spans: &[Span],
@@ -35,7 +34,7 @@ pub fn messages_by_span(
 }
 
 impl SpanMessage {
-    /// `known` are the exceptions that spans tell of.
+    /// `known` holds the exceptions that span events already report.
     fn from_record(log: Log, known: &HashSet<String>) -> Self {
         let (prefix, level) = match log.severity {
             17.. => ("ERROR ", Some(LogLevel::Error)),
@@ -80,7 +79,7 @@ impl SpanMessage {
     }
 }
 
-/// What was logged and printed. Many loggers do both with each line, and then it is told once.
+/// Merges records and printed lines, and drops lines that duplicate a record.
 fn deduplicate(spans: &[Span], logs: Vec<Log>, mut printed: Vec<LogLine>) -> Vec<SpanMessage> {
     for log in &logs {
         if let Some(duplicate) = printed.iter().position(|line| is_printed_as(log, line)) {
@@ -93,8 +92,8 @@ fn deduplicate(spans: &[Span], logs: Vec<Log>, mut printed: Vec<LogLine>) -> Vec
     logged.chain(printed.into_iter().map(SpanMessage::from_line)).collect()
 }
 
-/// A line that names no span belongs to the last one of its service that had
-/// begun, or to the first of all.
+/// Groups messages by span. A message without a span id goes to its service's most recently started
+/// span, or else to the first span.
 fn assign_to_spans(spans: &[Span], messages: Vec<SpanMessage>) -> HashMap<usize, Vec<SpanMessage>> {
     let by_id: HashMap<SpanId, usize> =
         spans.iter().enumerate().map(|(index, span)| (span.span_id, index)).collect();

@@ -1,4 +1,5 @@
-//! The spans of a trace as a tree. Services say who belongs to whom, so parents may be missing, or in a circle.
+//! The spans of a trace as a tree. Services supply the parent ids, so parents may be missing or
+//! form a cycle.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -6,7 +7,7 @@ use std::ops::Range;
 
 use synod_telemetry::{Span, SpanId};
 
-/// Spans by their places in a trace.
+/// Parent-child relations between spans, by span index.
 pub struct SpanTree<'a> {
     spans: &'a [Span],
     children: Vec<Vec<usize>>,
@@ -14,7 +15,7 @@ pub struct SpanTree<'a> {
 }
 
 impl<'a> SpanTree<'a> {
-    /// The tree of spans that stand in the order in which they began.
+    /// Builds the tree. `spans` must be sorted by start time.
     #[must_use]
     pub fn new(spans: &'a [Span]) -> Self {
         let by_id: HashMap<SpanId, usize> =
@@ -27,23 +28,22 @@ impl<'a> SpanTree<'a> {
                 _ => roots.push(index),
             }
         }
-        // A root comes before those whose parents are missing.
+        // True roots come before spans whose parent is missing.
         roots.sort_by_key(|root| spans[*root].parent_id.is_some());
         Self { spans, children, roots }
     }
 
-    /// The spans whose parent this one is.
     #[must_use]
     pub fn children(&self, index: usize) -> &[usize] {
         &self.children[index]
     }
 
-    /// The depth and place of each span, each behind its parent.
+    /// Returns the depth and index of each span, with parents before their children.
     #[must_use]
     pub fn preorder(&self) -> Vec<(usize, usize)> {
         let mut visited = vec![false; self.spans.len()];
         let mut order = Vec::with_capacity(self.spans.len());
-        // Those of a circle are reached from none of the others.
+        // Spans in a cycle are unreachable from the roots.
         for root in self.roots.iter().copied().chain(0..self.spans.len()) {
             let mut stack = vec![(0, root)];
             while let Some((depth, index)) = stack.pop() {
@@ -57,9 +57,11 @@ impl<'a> SpanTree<'a> {
         order
     }
 
-    /// For each span, the times in which the trace waited for that span itself and for none of its parts.
+    /// Returns, for each span, the time ranges in which the trace waited for that span and not for
+    /// one of its children.
     ///
-    /// The path goes back from the end of the longest top span, always into the part that ended last.
+    /// The path runs backward from the end of the longest root, always into the child that ended
+    /// last.
     #[must_use]
     pub fn critical_path(&self) -> Vec<Vec<Range<u64>>> {
         let mut segments = vec![Vec::new(); self.spans.len()];
@@ -74,7 +76,8 @@ impl<'a> SpanTree<'a> {
             let mut until_us = time.end;
             for child in children {
                 let span = &self.spans[child];
-                // Only the first may have outlasted its parent; any other ran beside a part that is on the path.
+                // Only the first child may outlast its parent. Any other overlapping child ran
+                // concurrently with one on the path.
                 let is_concurrent = span.end_us() > until_us && until_us < time.end;
                 let within = span.start_us.max(time.start)..span.end_us().min(until_us);
                 if is_concurrent || within.is_empty() {
