@@ -1,8 +1,8 @@
-//! A place in a slot's segments, moving forward.
+//! Reads a slot's segments in order.
 //!
-//! As a rule only the newest segment grows. But while one instance replaces another, both write, and
-//! one of the first release stays in its segment until it has filled that by itself. So segments that were
-//! read to their end are kept open and looked into again.
+//! Normally only the newest segment grows. But two instances write while one replaces the other,
+//! and a shim of the first release stays in its segment until it has filled that by itself. So
+//! finished segments are kept open and checked for new records.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,8 @@ use crate::line::LogLine;
 use crate::segment::{segment_path, segments};
 use crate::segment_reader::SegmentReader;
 
-/// How many segments that are read are kept open. Those that grew last stay longest.
+/// The maximum number of finished segments kept open. The one that grew least recently is closed
+/// first.
 const FINISHED_SEGMENTS_MAX: usize = 8;
 
 /// Reads the lines of one slot in the order in which they were written.
@@ -24,35 +25,34 @@ pub(crate) struct SlotCursor {
     slot: u32,
     joiner: LineJoiner,
     segment: Option<SegmentReader>,
-    /// Older ones, that which grew last at the end.
+    /// Segments that were read to their end. The one that grew most recently is last.
     finished: Vec<SegmentReader>,
-    /// The first segment to look at; older ones are not wanted or were read.
+    /// The lowest segment still to read.
     next_sequence: u64,
     last: Option<LastRecord>,
-    /// What lies behind this is not read.
+    /// The position at which reading stops.
     end: Option<EndPosition>,
 }
 
-/// The record that was read last.
 #[derive(Debug, Default)]
 struct LastRecord {
     at_us: u64,
     instance: String,
-    /// How much of its segment was read.
+    /// The number of bytes read from its segment.
     segment_bytes: u64,
 }
 
-/// What came of looking for the next segment.
+/// The result of opening the next segment.
 enum NextSegment {
-    /// The next one was removed; this says so.
+    /// Segments were deleted before they were read. Holds the notice for the reader.
     Gap(LogLine),
-    /// There is none that is wanted.
+    /// There is no further segment to read.
     Exhausted,
-    /// Unless it has just been removed, it is open.
+    /// The segment is open, unless it was just deleted.
     Opened,
 }
 
-/// A place in a slot's segments: so many bytes into one of them.
+/// A byte offset in one of a slot's segments.
 #[derive(Clone, Copy, Debug)]
 struct EndPosition {
     sequence: u64,
@@ -60,8 +60,8 @@ struct EndPosition {
 }
 
 impl SlotCursor {
-    /// At the beginning of what is kept of a slot. With `whole`, a line whose beginning was given before its
-    /// end was there is given again, whole.
+    /// Creates a cursor at the slot's oldest record. With `whole`, a line that was returned in part
+    /// is returned again in full once it is complete.
     pub(crate) fn new(directory: PathBuf, service: String, slot: u32, whole: bool) -> Self {
         Self {
             joiner: LineJoiner::new(service.clone(), slot, whole),
@@ -76,7 +76,7 @@ impl SlotCursor {
         }
     }
 
-    /// Moves to before the last `lines` lines, or a little further back.
+    /// Seeks to the last `lines` lines, or slightly before them.
     pub(crate) fn seek_tail(&mut self, lines: usize) -> io::Result<()> {
         let mut remaining = lines;
         for sequence in segments(&self.directory)?.into_iter().rev() {
@@ -84,7 +84,7 @@ impl SlotCursor {
             let (start, found) = segment.tail_start(remaining)?;
             remaining = remaining.saturating_sub(found);
             self.next_sequence = sequence;
-            // What the first record goes on with is in the segment before.
+            // At offset 0, the first record may continue a line from the previous segment.
             if remaining == 0 && start > 0 {
                 segment.seek(start);
                 self.segment = Some(segment);
@@ -94,12 +94,12 @@ impl SlotCursor {
         Ok(())
     }
 
-    /// Moves past segments that hold nothing from `since_us` on.
+    /// Skips the segments whose records are all older than `since_us`.
     pub(crate) fn seek_since(&mut self, since_us: u64) -> io::Result<()> {
         for sequence in segments(&self.directory)?.into_iter().rev() {
             let Some(mut segment) = SegmentReader::open(&self.directory, sequence)? else { break };
             self.next_sequence = sequence;
-            // A segment that begins earlier holds everything later in it or behind it.
+            // If this segment starts before `since_us`, older segments are not needed.
             let first = segment.next_record(|record| record.at_us)?;
             if first.is_some_and(|at_us| at_us < since_us) {
                 break;
@@ -108,8 +108,8 @@ impl SlotCursor {
         Ok(())
     }
 
-    /// Makes what is there now the end, so that a reader catches up with an instance that prints
-    /// faster than it is read.
+    /// Limits reading to the current end of the log, so that a reader finishes even if the instance
+    /// prints faster than it reads.
     pub(crate) fn set_end(&mut self) -> io::Result<()> {
         let mut end = EndPosition { sequence: 0, offset: 0 };
         if let Some(&newest) = segments(&self.directory)?.last() {
@@ -119,7 +119,7 @@ impl SlotCursor {
         Ok(())
     }
 
-    /// Has what is added to segments that are passed over read, too, once it goes on.
+    /// Opens the skipped segments, so that records appended to them later are read too.
     pub(crate) fn watch_skipped(&mut self) -> io::Result<()> {
         for sequence in segments(&self.directory)? {
             if sequence < self.next_sequence
@@ -135,18 +135,18 @@ impl SlotCursor {
     fn length(&self, sequence: u64) -> io::Result<u64> {
         match fs::metadata(segment_path(&self.directory, sequence)) {
             Ok(metadata) => Ok(metadata.len()),
-            // It was removed for newer ones.
+            // The segment was rotated out.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
             Err(error) => Err(error),
         }
     }
 
-    /// Goes on past [`SlotCursor::set_end`].
+    /// Removes the limit set by [`SlotCursor::set_end`].
     pub(crate) fn clear_end(&mut self) {
         self.end = None;
     }
 
-    /// The next line; `None` when there is no more for now.
+    /// Returns the next line, or `None` if there is none yet.
     pub(crate) fn next(&mut self) -> io::Result<Option<LogLine>> {
         loop {
             let Some(segment) = &mut self.segment else {
@@ -175,19 +175,20 @@ impl SlotCursor {
                 let unfinished = || self.joiner.next_partial(self.end.is_some());
                 return Ok(grown.or_else(unfinished));
             }
-            // A writer moves on only after its last record here. So a later segment seen first, and
-            // nothing more read after that, means that this one is done, but for other writers.
+            // A writer starts a new segment only after its last record in this one. So if a read
+            // after seeing the new segment finds nothing, that writer has finished this one. Other
+            // writers may still append to it.
             let line = next_line(segment, &mut self.joiner, &mut self.last)?;
             if line.is_some() {
                 return Ok(line);
             }
             self.next_sequence = sequence + 1;
-            let read = self.segment.take().expect("it was read");
+            let read = self.segment.take().expect("a segment is open");
             self.keep_open(read);
         }
     }
 
-    /// What was added to segments that are read.
+    /// Returns the next line appended to a finished segment.
     fn next_from_finished(&mut self) -> io::Result<Option<LogLine>> {
         if self.end.is_some() {
             return Ok(None);
@@ -210,7 +211,6 @@ impl SlotCursor {
         self.finished.push(segment);
     }
 
-    /// Opens the next segment.
     fn open_next_segment(&mut self) -> io::Result<NextSegment> {
         let next =
             segments(&self.directory)?.into_iter().find(|&sequence| sequence >= self.next_sequence);
@@ -219,8 +219,8 @@ impl SlotCursor {
         if let (Some(last), 1..) = (&self.last, removed) {
             let megabytes = (removed * last.segment_bytes).div_ceil(1 << 20);
             let text = format!(
-                "lines are missing here, about {megabytes} MiB: they made room for newer ones before they were \
-                 read"
+                "lines are missing here, about {megabytes} MiB: they were rotated out before \
+                 they were read"
             );
             let notice =
                 LogLine::notice(&self.service, self.slot, last.at_us, &last.instance, &text);
@@ -229,13 +229,13 @@ impl SlotCursor {
         if self.end.is_some_and(|end| end.is_reached(sequence, 0)) {
             return Ok(NextSegment::Exhausted);
         }
-        // One may have been removed since it was listed.
+        // The segment may have been deleted since it was listed.
         self.segment = SegmentReader::open(&self.directory, sequence)?;
         Ok(NextSegment::Opened)
     }
 }
 
-/// Reads on to the end of a line.
+/// Reads records until they complete a line.
 fn next_line(
     segment: &mut SegmentReader,
     joiner: &mut LineJoiner,

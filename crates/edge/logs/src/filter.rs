@@ -1,23 +1,24 @@
-//! Which lines a query wants by what they say.
+//! Filters log lines by level, text and trace.
 
 use crate::line::{LogLevel, LogLine};
 use crate::record::LogStream;
 
-/// How far into a plain line its level is looked for: behind the time, the process and the logger's name.
+/// The length of the prefix in which a plain line's level is searched. It allows for a time, a
+/// process id and a logger name.
 const HEAD_BYTES: usize = 120;
 
-/// What a line has to say to be wanted.
+/// Conditions on the content of a line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogFilter {
-    /// Only lines at least as important. Those that tell no level are not wanted.
+    /// The minimum level. Lines without a level do not match.
     pub level: Option<LogLevel>,
-    /// Only lines with this text in them, in either case of ASCII.
+    /// Text that the line must contain, ignoring ASCII case.
     pub text: Option<String>,
-    /// Only lines that name this trace; see [`trace_id`].
+    /// A trace id that the line must contain; see [`trace_id`].
     pub trace: Option<String>,
 }
 
-/// The trace that a word names: 32 hexadecimal digits, alone or in a `traceparent`. In lower case.
+/// Parses a trace id of 32 hex digits, alone or in a `traceparent`, and returns it in lowercase.
 #[must_use]
 pub fn trace_id(word: &str) -> Option<String> {
     let ([id] | [_, id, _, _]) = word.split('-').collect::<Vec<_>>()[..] else { return None };
@@ -25,7 +26,7 @@ pub fn trace_id(word: &str) -> Option<String> {
     is_id.then(|| id.to_ascii_lowercase())
 }
 
-/// The levels of the last lines of a slot: what is indented under a line is as important as that.
+/// Tracks the last level in each stream of a slot, which continuation lines inherit.
 #[derive(Debug, Default)]
 pub(crate) struct LevelTracker {
     last: Vec<(String, LogStream, Option<LogLevel>)>,
@@ -33,7 +34,8 @@ pub(crate) struct LevelTracker {
 
 impl LogFilter {
     pub(crate) fn matches(&self, levels: &mut LevelTracker, line: &LogLine) -> bool {
-        // Every line is looked at, for the sake of those that follow it.
+        // Track every line, even one that does not match, because later lines may inherit its
+        // level.
         let level = self.level.is_some().then(|| levels.track(line)).flatten();
         let printed = line.raw.as_ref().unwrap_or(&line.text);
         self.level.is_none_or(|min| level.is_some_and(|level| level >= min))
@@ -43,7 +45,7 @@ impl LogFilter {
                 .all(|text| contains_ignore_ascii_case(printed, text))
     }
 
-    /// Whether every line is wanted.
+    /// Returns whether the filter matches every line.
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -58,7 +60,7 @@ impl LevelTracker {
             *instance == line.instance && *stream == line.stream
         };
         let index = self.last.iter().position(is_same).unwrap_or_else(|| {
-            // The slot's instances come one after the other, so the others have ended.
+            // A slot's instances run one after another, so the others have exited.
             self.last.retain(|(instance, ..)| *instance == line.instance);
             self.last.push((line.instance.clone(), line.stream, None));
             self.last.len() - 1
@@ -72,14 +74,14 @@ impl LevelTracker {
 }
 
 impl LogLine {
-    /// The level that it tells by itself, in a field or in its first words.
+    /// Returns the line's own level, from its JSON fields or the start of its text.
     #[must_use]
     pub fn detected_level(&self) -> Option<LogLevel> {
         self.level.or_else(|| detect_level(&self.text))
     }
 }
 
-/// Whether a plain line belongs to the one before it.
+/// Returns whether a plain line continues the previous message.
 fn is_continuation(text: &str) -> bool {
     const POSTGRES_CONTINUATIONS: [&str; 5] =
         [" CONTEXT: ", " DETAIL: ", " HINT: ", " QUERY: ", " STATEMENT: "];
@@ -87,7 +89,8 @@ fn is_continuation(text: &str) -> bool {
     is_indented || text.is_empty() || POSTGRES_CONTINUATIONS.iter().any(|word| text.contains(word))
 }
 
-/// The level that a plain line tells: `ERROR`, `[error]`, `level=error`, `error:`, or an exception's name at its start.
+/// Detects a plain line's level from `ERROR`, `[error]`, `level=error`, `error:`, or a leading
+/// exception name.
 fn detect_level(text: &str) -> Option<LogLevel> {
     let end = (0..=text.len().min(HEAD_BYTES)).rev().find(|end| text.is_char_boundary(*end))?;
     let head = &text[..end];
@@ -105,7 +108,7 @@ fn detect_level(text: &str) -> Option<LogLevel> {
         let word = part.trim_end_matches(|character: char| !character.is_ascii_alphabetic());
         let after = part[word.len()..].chars().next().unwrap_or(' ');
         let preceding = std::mem::replace(&mut before, after);
-        // A colour ends with an m.
+        // An ANSI colour code ends with `m`.
         let upper = word.trim_start_matches('m');
         let is_upper = upper.len() > 2 && upper.bytes().all(|byte| byte.is_ascii_uppercase());
         match word {
@@ -120,7 +123,6 @@ fn detect_level(text: &str) -> Option<LogLevel> {
     })
 }
 
-/// Whether the text is there, in either case of ASCII.
 fn contains_ignore_ascii_case(line: &str, text: &str) -> bool {
     let mut windows = line.as_bytes().windows(text.len().max(1));
     text.is_empty() || windows.any(|window| window.eq_ignore_ascii_case(text.as_bytes()))

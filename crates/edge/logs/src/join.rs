@@ -1,22 +1,22 @@
-//! Printed lines from their records: long ones are in several, and so are those that came in parts.
+//! Reassembles lines that are stored in several records.
 //!
-//! A record that is cut for its length is followed by the next one at once. One that is shorter was
-//! written because the instance had paused in the middle of a line: what there is of it can be shown.
+//! A record that was split for length is followed at once by the rest. A shorter partial record
+//! means that the instance paused mid-line, so that part can be shown right away.
 
 use crate::line::LogLine;
 use crate::record::{LogStream, PIECE_BYTES_MIN, SegmentRecord};
 
-/// The most of a printed line that is held in memory; the rest follows as a line of its own.
+/// The maximum buffered length of a line. The rest is emitted as a separate line.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
 
-/// The lines of one slot that have begun and not ended.
+/// Buffers the incomplete lines of one slot.
 #[derive(Debug)]
 pub(crate) struct LineJoiner {
     service: String,
     slot: u32,
-    /// Whether a line is given whole at its end, also if its beginning was given before.
+    /// Whether to emit a completed line in full, even if its start was already emitted.
     whole: bool,
-    /// At most one for each instance and stream, so a few.
+    /// At most one per instance and stream, so the list is short.
     open: Vec<OpenLine>,
 }
 
@@ -25,13 +25,13 @@ struct OpenLine {
     instance: String,
     stream: LogStream,
     at_us: u64,
-    /// What was not given yet, or, where lines are given whole, all of it.
+    /// The text not yet emitted or, with `whole`, the entire line so far.
     text: Vec<u8>,
     /// Whether the last record ended because the instance had paused.
     paused: bool,
-    /// Whether all of `text` was given.
+    /// Whether all of `text` has been emitted.
     emitted: bool,
-    /// Whether something before `text` was given.
+    /// Whether a part before `text` has been emitted.
     continued: bool,
 }
 
@@ -40,7 +40,7 @@ impl LineJoiner {
         Self { service, slot, whole, open: Vec::new() }
     }
 
-    /// Takes the next record, and gives the line that it ends.
+    /// Adds a record, and returns the line that it completes, if any.
     pub(crate) fn push(&mut self, record: &SegmentRecord<'_>) -> Option<LogLine> {
         let is_same =
             |line: &OpenLine| line.stream == record.stream && line.instance == record.instance;
@@ -68,8 +68,8 @@ impl LineJoiner {
         full
     }
 
-    /// What there is of a line whose end has not come: where the instance paused, or, when `all` is
-    /// wanted, of any. Each part is given once.
+    /// Returns an incomplete line at which the instance paused or, with `all`, any incomplete line.
+    /// Each part is returned once.
     pub(crate) fn next_partial(&mut self, all: bool) -> Option<LogLine> {
         let is_due =
             |line: &OpenLine| !line.emitted && !line.text.is_empty() && (all || line.paused);
@@ -126,7 +126,7 @@ mod tests {
     fn joins_records_before_parsing_json() {
         let mut joiner = joiner(false);
         let text = format!(r#"{{"msg":"ü{}","n":1}}"#, "x".repeat(PIECE_BYTES_MIN));
-        // In the middle of a character, as the first release cut them.
+        // Split inside a character, as the first release did.
         let (first, rest) = text.as_bytes().split_at(9);
         assert_eq!(joiner.push(&record(LogStream::Stdout, first, true)), None);
         let other = joiner.push(&record(LogStream::Stderr, b"between", false)).unwrap();
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!((first.text.as_str(), first.continues, first.continued), ("half ", true, false));
         assert_eq!(joiner.next_partial(true), None);
         let rest = joiner.push(&record(LogStream::Stdout, br#"{"msg":"x"}"#, false)).unwrap();
-        assert_eq!(rest.text, r#"{"msg":"x"}"#, "a part is no line that could be taken apart");
+        assert_eq!(rest.text, r#"{"msg":"x"}"#, "a partial line is not parsed as JSON");
         assert!(!rest.continues && rest.continued);
     }
 

@@ -1,4 +1,4 @@
-//! A line as it is shown: who printed it, when, and what a structured one says.
+//! Log lines as readers see them, with JSON lines parsed into fields.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::record::{LogStream, SegmentRecord};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LogLine {
-    /// When it was printed, in microseconds since the Unix epoch.
+    /// The time it was printed, in microseconds since the Unix epoch.
     pub at_us: u64,
     /// The service.
     pub service: String,
@@ -19,47 +19,47 @@ pub struct LogLine {
     pub slot: u32,
     /// The instance.
     pub instance: String,
-    /// Where it came from.
+    /// The stream it was printed to.
     pub stream: LogStream,
-    /// What was printed; of a structured line, its message. Bytes that are no UTF-8 are replaced.
+    /// The printed text, or the message of a JSON line. Invalid UTF-8 is replaced.
     pub text: String,
-    /// How important a structured line says that it is.
+    /// The level of a JSON line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<LogLevel>,
-    /// What else a structured line says.
+    /// The other fields of a JSON line.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fields: BTreeMap<String, Value>,
-    /// Whether its end has not come yet, or it is too long: the instance's next line of the same stream
-    /// goes on with it.
+    /// Whether the line is incomplete or too long, and continues in the instance's next line on the
+    /// same stream.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues: bool,
-    /// Whether it goes on with the instance's line before it of the same stream.
+    /// Whether the line continues the instance's previous line on the same stream.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continued: bool,
-    /// The whole of a line that was taken apart, as it was printed. Only where it is read.
+    /// The original text of a JSON line. It is not serialized.
     #[serde(skip)]
     pub raw: Option<String>,
 }
 
-/// How important a line is, least first.
+/// The severity of a line, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LogLevel"))]
 #[serde(rename_all = "kebab-case")]
 pub enum LogLevel {
-    /// For following every step.
+    /// Step-by-step detail.
     Trace,
-    /// For finding faults.
+    /// Detail for debugging.
     Debug,
-    /// What happens.
+    /// Normal operation.
     Info,
-    /// Something is odd.
+    /// A possible problem.
     Warn,
-    /// Something failed.
+    /// A failure.
     Error,
 }
 
 impl LogLevel {
-    /// The level that a word of common logging libraries means.
+    /// Parses the level names of common logging libraries.
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
         Some(match word.to_ascii_lowercase().as_str() {
@@ -73,7 +73,7 @@ impl LogLevel {
         })
     }
 
-    /// The level of a value: a word, or a number as pino and bunyan write them.
+    /// Parses a level name, or a number as pino and bunyan write it.
     fn from_json(value: &Value) -> Option<Self> {
         match value {
             Value::String(word) => Self::parse(word),
@@ -90,7 +90,7 @@ impl LogLevel {
 }
 
 impl LogLine {
-    /// A line, or a part of one, which is never taken apart.
+    /// Creates a line from a record. Only complete lines are parsed as JSON.
     pub(crate) fn new(
         service: &str,
         slot: u32,
@@ -116,13 +116,14 @@ impl LogLine {
         line
     }
 
-    /// A word of ours between the lines.
+    /// Creates a notice from Synod itself.
     pub(crate) fn notice(service: &str, slot: u32, at_us: u64, instance: &str, text: &str) -> Self {
         let (stream, continues, line) = (LogStream::Synod, false, text.as_bytes());
         Self::new(service, slot, &SegmentRecord { at_us, stream, continues, instance, line }, false)
     }
 
-    /// Takes a line that is a JSON object with a message apart. Any other stays as it is.
+    /// Splits a JSON object with a message into text, level and fields. Leaves other lines
+    /// unchanged.
     fn parse_json(&mut self) {
         if !self.text.starts_with('{') {
             return;

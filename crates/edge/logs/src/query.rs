@@ -1,4 +1,4 @@
-//! Reading an app's output: its slots merged by time, to the end or on and on.
+//! Queries an app's logs: merges its slots by time, and optionally follows new output.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
@@ -15,10 +15,10 @@ use crate::filter::{LevelTracker, LogFilter};
 use crate::line::LogLine;
 use crate::record::LogStream;
 
-/// Lines that wait for a slow reader. Past them reading the segments pauses; nothing is lost, for
-/// they are on disk.
+/// The number of lines buffered for a slow consumer. When the buffer is full, reading pauses and
+/// the lines stay on disk.
 const CHANNEL_CAPACITY: usize = 256;
-/// A longer tail is cut to this: its lines are held in memory until the last one is known.
+/// The maximum tail length, because the tail is buffered in memory.
 const TAIL_LINES_MAX: usize = 100_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,20 +30,20 @@ pub struct LogQuery {
     pub instance: Option<String>,
     /// Only lines printed at or after this time, in milliseconds since the Unix epoch.
     pub since_ms: Option<u64>,
-    /// Only lines that say this.
+    /// Only lines that match this filter.
     pub filter: LogFilter,
-    /// Only the last so many of what is there now, 100,000 at most; `None` for all of it.
+    /// Only this many of the most recent existing lines, at most 100,000; `None` for all.
     pub tail: Option<usize>,
-    /// Whether to go on with lines as they are printed.
+    /// Whether to keep returning new lines as they are printed.
     pub follow: bool,
-    /// Whether a line whose beginning came before its end was there comes again at its end, whole.
+    /// Whether a line that was returned in part is returned again in full once it is complete.
     pub whole_lines: bool,
-    /// While following, how long lines may wait to be read together with those that come after them.
+    /// The delay for batching new lines while following.
     pub batch_delay: Duration,
 }
 
 impl LogQuery {
-    /// Everything that an app printed, up to now.
+    /// Creates a query for all existing output of an app.
     pub fn new(app: impl Into<String>) -> Self {
         Self { app: app.into(), ..Self::default() }
     }
@@ -56,16 +56,15 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// The logs in a daemon's data directory.
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
         Self { logs: data_dir.join("logs") }
     }
 
-    /// The apps that have printed something, running or not, and which of their services have.
+    /// Returns the services that have logs, by app, whether or not they are running.
     ///
     /// # Errors
-    /// When the data directory can't be read.
+    /// Fails if the data directory cannot be read.
     pub fn services(&self) -> io::Result<BTreeMap<String, BTreeSet<String>>> {
         let apps = directories(&self.logs)?.into_iter().map(|(app, directory)| {
             let services = directories(&directory)?.into_iter().map(|(service, _)| service);
@@ -74,17 +73,15 @@ impl LogReader {
         apps.collect()
     }
 
-    /// Starts reading. The lines of one slot come in the order of printing, those of several by
-    /// time.
+    /// Starts a query. The lines of one slot keep their order, and slots are merged by time.
     ///
     /// # Errors
-    /// When the system is out of threads or descriptors, or, to follow, of watches.
+    /// Fails if the system is out of threads, file descriptors or inotify watches.
     pub fn query(&self, query: LogQuery) -> io::Result<LogLines> {
         let (sender, lines) = mpsc::channel(CHANNEL_CAPACITY);
         let (cancelled, cancel) = synod_sys::spawn::pipe()?;
         let mut merge = SlotMerger::new(self.logs.clone(), query)?;
-        // A thread, because files and their changes are waited for by blocking. It ends with
-        // `LogLines`.
+        // Reading and watching files blocks, so use a thread. It exits when `LogLines` is dropped.
         std::thread::Builder::new().name("synod-logs".into()).spawn(move || {
             if let Err(error) = merge.run(&sender, &cancelled) {
                 let _ = sender.blocking_send(Err(error));
@@ -94,7 +91,7 @@ impl LogReader {
     }
 }
 
-/// Lines being read; dropping it ends the reading.
+/// The lines of a running query. Dropping this cancels the query.
 #[derive(Debug)]
 pub struct LogLines {
     lines: mpsc::Receiver<io::Result<LogLine>>,
@@ -103,18 +100,18 @@ pub struct LogLines {
 }
 
 impl LogLines {
-    /// The next line; `None` after the last, which never comes when following.
+    /// Returns the next line, or `None` after the last. A following query has no last line.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
     ///
     /// # Errors
-    /// When the segments can't be read. Reading has ended then.
+    /// Fails if a segment cannot be read, which ends the query.
     pub async fn next(&mut self) -> io::Result<Option<LogLine>> {
         self.lines.recv().await.transpose()
     }
 }
 
-/// The slots of a query and their next lines.
+/// Merges the slots of a query by time.
 struct SlotMerger {
     logs: PathBuf,
     query: LogQuery,
@@ -126,11 +123,10 @@ struct SlotReader {
     cursor: SlotCursor,
     next: Option<LogLine>,
     levels: LevelTracker,
-    /// Whether its end was reached since the last change.
+    /// Whether the cursor has reached the end since the last file change.
     exhausted: bool,
 }
 
-/// The reader went away.
 struct ReceiverDropped;
 
 impl SlotMerger {
@@ -153,14 +149,14 @@ impl SlotMerger {
             slot.exhausted = false;
         }
         while self.watch.is_some() {
-            // Slots that are new now have printed everything since the query began.
+            // All output of a slot that appears now is newer than the query.
             self.find_slots(StartPosition::Beginning)?;
             if self.send_all(sender)?.is_err() {
                 return Ok(());
             }
-            let watch = self.watch.as_ref().expect("the loop's condition");
+            let watch = self.watch.as_ref().expect("checked by the loop condition");
             watch.wait(cancelled.as_fd(), None)?;
-            // Each round lists all directories of the app, so a timer bounds how often a busy one causes that.
+            // Each round lists all directories of the app, so limit the rate of rounds.
             std::thread::sleep(self.query.batch_delay);
             if sender.is_closed() {
                 return Ok(());
@@ -170,7 +166,7 @@ impl SlotMerger {
         Ok(())
     }
 
-    /// Sends what is there at the start.
+    /// Sends the lines that existed when the query started.
     fn send_existing(
         &mut self,
         sender: &mpsc::Sender<io::Result<LogLine>>,
@@ -178,7 +174,7 @@ impl SlotMerger {
         let Some(tail) = self.query.tail else { return self.send_all(sender) };
         let tail = tail.min(TAIL_LINES_MAX);
         let mut last = VecDeque::new();
-        // Words of ours take no line's place.
+        // Synod's own notices do not count toward the tail.
         let is_printed = |line: &LogLine| line.stream != LogStream::Synod;
         let mut printed = 0;
         while let Some(line) = self.next(sender)? {
@@ -208,10 +204,10 @@ impl SlotMerger {
         Ok(Ok(()))
     }
 
-    /// The earliest wanted line that no slot has given yet.
+    /// Returns the earliest unread matching line of all slots.
     fn next(&mut self, sender: &mpsc::Sender<io::Result<LogLine>>) -> io::Result<Option<LogLine>> {
         for slot in self.slots.values_mut() {
-            // A flood of lines that nobody wants must not outlive the reader.
+            // Check for cancellation, or a flood of non-matching lines would keep the thread alive.
             while slot.next.is_none() && !slot.exhausted && !sender.is_closed() {
                 match slot.cursor.next()? {
                     Some(line) if matches_query(&self.query, &mut slot.levels, &line) => {
@@ -227,9 +223,9 @@ impl SlotMerger {
         Ok(earliest.and_then(|slot| slot.next.take()))
     }
 
-    /// Takes up slots that are there and not read yet.
+    /// Opens a cursor for each new slot.
     fn find_slots(&mut self, start: StartPosition) -> io::Result<()> {
-        // Watched before they are looked into, so that what appears in between is noticed.
+        // Watch each directory before listing it, so that no new entry is missed.
         if let Some(watch) = &self.watch {
             fs::create_dir_all(&self.logs)?;
             watch.add(&self.logs)?;
@@ -277,7 +273,7 @@ impl SlotMerger {
 
     fn seek(&self, cursor: &mut SlotCursor) -> io::Result<()> {
         match (self.query.tail, self.query.since_ms) {
-            // Other lines may follow the ones asked for, so counting is for later.
+            // Seek by line count only without filters, because the last lines may not match.
             (Some(tail), _) if self.query.instance.is_none() && self.query.filter.is_empty() => {
                 cursor.seek_tail(tail)
             }
@@ -295,12 +291,12 @@ impl SlotMerger {
     }
 }
 
-/// Where to begin in a slot.
+/// The position at which to start reading a slot.
 #[derive(Clone, Copy)]
 enum StartPosition {
-    /// At the beginning of what is kept.
+    /// The oldest retained record.
     Beginning,
-    /// Where the query says.
+    /// The position given by the query's `tail` or `since_ms`.
     FromQuery,
 }
 
@@ -310,7 +306,7 @@ fn matches_query(query: &LogQuery, levels: &mut LevelTracker, line: &LogLine) ->
         && query.filter.matches(levels, line)
 }
 
-/// The directories in a directory, by name; none when it does not exist.
+/// Returns the names and paths of the subdirectories, or none if `parent` does not exist.
 fn directories(parent: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     let entries = match fs::read_dir(parent) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -2,19 +2,19 @@
 //!
 //! ```text
 //! 1764000000123456 o web-0-7 listening on 40123
-//! └ µs since 1970  │ └ instance └ what was printed, as it was, up to its line break
-//!                  └ stream; a `+` behind it: the line goes on in the next record of the same
+//! └ µs since 1970  │ └ instance └ the raw output, up to its line break
+//!                  └ stream; with a `+`, the line continues in the next record of the same
 //!                    instance and stream
 //! ```
 //!
-//! A record is whole once its line break is there; what has none yet is not read.
+//! Readers ignore a record until its line break is written.
 //!
-//! A line goes on in another record for its length, or because the instance paused in the middle of it.
-//! Only the first kind is as long as [`PIECE_BYTES_MIN`], so readers can tell the two apart.
+//! A line is split into several records if it is too long, or if the instance paused mid-line. Only
+//! the first kind of part reaches [`PIECE_BYTES_MIN`], which lets readers distinguish the two.
 
 use serde::{Deserialize, Serialize};
 
-/// Where a line came from.
+/// The source of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LogStream"))]
 #[serde(rename_all = "kebab-case")]
@@ -23,17 +23,18 @@ pub enum LogStream {
     Stderr,
     /// Standard output.
     Stdout,
-    /// Synod itself, about the instance's log.
+    /// A notice from Synod about the instance or its log.
     Synod,
 }
 
-/// The most bytes of a printed line that one record holds; longer ones are cut into several.
+/// The maximum output bytes per record. Longer lines are split.
 pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
-/// The fewest bytes of a record whose line is cut for its length. It is cut before a character that does
-/// not fit, which has four bytes at most.
+/// The minimum length of a part of a line that was split for length. Splits respect UTF-8
+/// characters, which have at most four bytes.
 pub(crate) const PIECE_BYTES_MIN: usize = LINE_BYTES_MAX - 3;
 
-/// How many of the first `most` bytes of `text` are whole characters; all of them where it is no UTF-8.
+/// Returns the length of the first `max` bytes of `text`, less any incomplete UTF-8 character at
+/// the end. Invalid UTF-8 is not trimmed.
 pub(crate) fn utf8_prefix_len(text: &[u8], max: usize) -> usize {
     let text = &text[..max.min(text.len())];
     let last = text.iter().rev().take(4).position(|byte| byte & 0xc0 != 0x80);
@@ -54,7 +55,7 @@ pub(crate) struct SegmentRecord<'a> {
     /// Microseconds since the Unix epoch.
     pub(crate) at_us: u64,
     pub(crate) stream: LogStream,
-    /// Whether the printed line goes on in the next record.
+    /// Whether the line continues in the next record.
     pub(crate) continues: bool,
     pub(crate) instance: &'a str,
     pub(crate) line: &'a [u8],
@@ -76,8 +77,8 @@ impl<'a> SegmentRecord<'a> {
         out.push(b'\n');
     }
 
-    /// Reads a record without its line break; `None` for what is none, such as the rest of one that
-    /// was cut off.
+    /// Parses a record without its line break. Returns `None` if it is invalid, such as the
+    /// remainder of a torn record.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let mut parts = bytes.splitn(4, |&byte| byte == b' ');
         let mut text = || std::str::from_utf8(parts.next()?).ok();

@@ -1,4 +1,4 @@
-//! The segments of a slot: numbered files, the highest being written.
+//! Segment files. They are numbered, and writers append to the highest.
 
 use std::fs;
 use std::io;
@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// How much of a slot's output is kept.
+/// The retention limits of a slot's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentLimits {
     /// The size past which a segment is closed.
     pub segment_bytes: u64,
-    /// How many segments a slot keeps.
+    /// The number of segments to keep.
     pub segments: usize,
 }
 
@@ -22,7 +22,7 @@ impl Default for SegmentLimits {
     }
 }
 
-/// Where a slot's segments are.
+/// Returns the directory of a slot's segments.
 #[must_use]
 pub fn slot_directory(logs: &Path, app: &str, service: &str, slot: u32) -> PathBuf {
     logs.join(app).join(service).join(slot.to_string())
@@ -32,7 +32,7 @@ pub(crate) fn segment_path(directory: &Path, sequence: u64) -> PathBuf {
     directory.join(format!("{sequence:010}.log"))
 }
 
-/// The segments in a directory, oldest first; none when it does not exist.
+/// Returns the segment numbers in a directory, oldest first, or none if it does not exist.
 pub(crate) fn segments(directory: &Path) -> io::Result<Vec<u64>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -1,4 +1,4 @@
-//! A segment that is being read, record by record.
+//! Reads one segment record by record.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,22 +10,22 @@ use crate::record::{LINE_BYTES_MAX, LogStream, SegmentRecord};
 use crate::segment::segment_path;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// No record is longer, whatever its instance is called; what seems to be is not a record.
+/// An upper bound on a record's length, including the instance id. Longer lines are invalid.
 const RECORD_BYTES_MAX: usize = LINE_BYTES_MAX + 4096;
 
-/// A segment's file and a place in it.
+/// A buffered reader of a segment file.
 #[derive(Debug)]
 pub(crate) struct SegmentReader {
     sequence: u64,
     file: File,
-    /// Where in the file `chunk[start..]` begins.
+    /// The file offset of `chunk[start]`.
     offset: u64,
     chunk: Vec<u8>,
     start: usize,
 }
 
 impl SegmentReader {
-    /// At the beginning; `None` when there is no such segment any more.
+    /// Opens a segment. Returns `None` if it has been deleted.
     pub(crate) fn open(directory: &Path, sequence: u64) -> io::Result<Option<Self>> {
         match File::open(segment_path(directory, sequence)) {
             Ok(file) => Ok(Some(Self { sequence, file, offset: 0, chunk: Vec::new(), start: 0 })),
@@ -38,20 +38,19 @@ impl SegmentReader {
         self.sequence
     }
 
-    /// How far it was read.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Goes to the beginning of a record.
+    /// Seeks to `offset`, which should be the start of a record.
     pub(crate) fn seek(&mut self, offset: u64) {
         self.chunk.clear();
         (self.offset, self.start) = (offset, 0);
     }
 
-    /// Goes behind the last whole record of its first `length` bytes.
+    /// Seeks past the last complete record in the first `length` bytes.
     pub(crate) fn seek_end(&mut self, length: u64) -> io::Result<()> {
-        // In the middle of a record, perhaps; but there is a line break in what follows.
+        // This may land inside a record, but a line break follows.
         self.seek(length.saturating_sub(RECORD_BYTES_MAX as u64));
         while let Some(line) = self.line_length()?
             && self.offset + (line as u64) < length
@@ -61,8 +60,8 @@ impl SegmentReader {
         Ok(())
     }
 
-    /// Reads all of it, and says where the last `lines` lines begin, and how many lines there are, up to that
-    /// number. Lines whose end is not here begin there or behind it, too.
+    /// Scans the segment. Returns the offset of its last `lines` lines and the number found, at
+    /// most `lines`. The offset also covers lines that are incomplete in this segment.
     pub(crate) fn tail_start(&mut self, lines: usize) -> io::Result<(u64, usize)> {
         let mut starts = VecDeque::new();
         let mut open: Vec<(LogStream, String, u64)> = Vec::new();
@@ -94,7 +93,7 @@ impl SegmentReader {
         Ok((start, starts.len()))
     }
 
-    /// Reads on to the next record; what is none is passed over.
+    /// Reads the next record, skipping invalid lines.
     pub(crate) fn next_record<T>(
         &mut self,
         mut read: impl FnMut(&SegmentRecord<'_>) -> T,
@@ -110,7 +109,7 @@ impl SegmentReader {
         Ok(None)
     }
 
-    /// Moves over a line of so many bytes and its line break.
+    /// Skips `length` bytes and a line break.
     fn skip_line(&mut self, length: usize) {
         self.advance(length + 1);
     }
@@ -120,8 +119,7 @@ impl SegmentReader {
         self.offset += bytes as u64;
     }
 
-    /// The length of the next line, which then lies whole in the chunk; `None` when its line break
-    /// is not there yet.
+    /// Buffers the next line and returns its length, or `None` if it has no line break yet.
     fn line_length(&mut self) -> io::Result<Option<usize>> {
         let mut searched = 0;
         loop {
@@ -131,13 +129,13 @@ impl SegmentReader {
             }
             searched = rest.len();
             if searched > RECORD_BYTES_MAX {
-                // Not a record: pass over what was read of it.
+                // Too long to be a record, so discard the buffered part.
                 self.advance(searched);
                 searched = 0;
             }
             if !self.fill()? {
-                // What follows the last line break is read again: a writer that could not write a
-                // record whole cuts it off and puts another one there.
+                // Read the incomplete tail again next time. After a failed write, the writer
+                // truncates it and writes another record in its place.
                 self.chunk.truncate(self.start);
                 return Ok(None);
             }

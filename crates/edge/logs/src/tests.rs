@@ -132,7 +132,7 @@ async fn skips_torn_record() {
     logs.print("web", 0, &[(1, "whole")]);
     append(&logs.slot("web", 0), b"2 o web-0-1 to");
     assert_eq!(logs.read(query_all()).await, ["whole"]);
-    // The torn text is closed and stays a record of what there is of it.
+    // The next writer terminates the torn record, which makes its partial text readable.
     logs.print("web", 0, &[(3, "next")]);
     assert_eq!(logs.read(query_all()).await, ["whole", "to", "next"]);
     append(&logs.slot("web", 0), b"\xff\xfenonsense\n");
@@ -192,7 +192,7 @@ async fn incomplete_line_is_read_in_parts_then_whole() {
     let mut writer = logs.writer("web", 0, SegmentLimits::default());
     let mut follower = logs.query(LogQuery { follow: true, ..query_all() });
     let mut probe = logs.query(LogQuery { follow: true, whole_lines: true, ..query_all() });
-    // The end of the character is still to come, and a carriage return may belong to the line's end.
+    // An incomplete character is held back, and so is a carriage return that may start a CRLF.
     for (printed, expected) in [(&b"fetching \xc3"[..], "fetching "), (b"\xbc 10%\r", "ü 10%")] {
         writer.print(1, LogStream::Stdout, printed);
         let due = writer.next_flush().unwrap();
@@ -251,8 +251,8 @@ async fn tail_starts_at_line_boundary_across_segments() {
     }
 }
 
-/// While an instance replaces another, both write. One of the first release goes on in the segment that it
-/// began with, whatever the other one does.
+/// Two instances write during a replacement, and a shim of the first release stays in its original
+/// segment.
 #[tokio::test]
 async fn follows_all_writers_of_slot() {
     let logs = TestLogs::new();
@@ -284,7 +284,7 @@ async fn follows_all_writers_of_slot() {
         }
     }
     assert_eq!(followers.len(), 2);
-    // Of two that write now, none does so where its lines go unseen.
+    // Both current writers have moved on to retained segments.
     let kept = logs.read(query_all()).await;
     assert!(kept.ends_with(&["new 39".into(), "old 39".into()]), "{kept:?}");
 }
@@ -314,7 +314,7 @@ async fn counts_and_reports_dropped_lines() {
     let logs = TestLogs::new();
     let directory = logs.slot("web", 0);
     let mut writer = logs.writer("web", 0, SegmentLimits::default());
-    // A file where the directory should be refuses every write, also for root.
+    // A file in place of the directory makes every write fail, even for root.
     fs::create_dir_all(directory.parent().unwrap()).unwrap();
     fs::write(&directory, "").unwrap();
     writer.print(1, LogStream::Stdout, b"one\ntwo\n");
@@ -328,7 +328,7 @@ async fn counts_and_reports_dropped_lines() {
     assert_eq!(lines[1..], ["four"]);
 }
 
-/// A query for what is there ends, however fast more is printed.
+/// A query without `follow` finishes, however fast the instance prints.
 #[tokio::test]
 async fn query_stops_at_initial_end() {
     let logs = TestLogs::new();
@@ -349,7 +349,7 @@ async fn query_stops_at_initial_end() {
     cursor.clear_end();
     assert_eq!(rest(&mut cursor), ["c", "d"]);
 
-    // The same through the front door, where the printing never pauses.
+    // The same through the public API, with a writer that never pauses.
     let done = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let printing = {
         let mut writer = logs.writer("web", 1, SegmentLimits::default());
@@ -370,7 +370,7 @@ async fn query_stops_at_initial_end() {
     let ended = tokio::time::timeout(std::time::Duration::from_secs(20), read).await;
     done.store(true, std::sync::atomic::Ordering::Relaxed);
     printing.join().unwrap();
-    ended.expect("reading ends though printing does not");
+    ended.expect("the query finishes while the writer is running");
 }
 
 #[tokio::test]
@@ -395,12 +395,12 @@ async fn filters_by_level_text_and_trace() {
     let errors = [lines[4].1, lines[5].1, lines[6].1];
     assert_eq!(read(level(LogLevel::Error), None).await, errors);
     assert_eq!(read(level(LogLevel::Warn), None).await[..2], ["late", lines[4].1]);
-    // The last ones that are wanted, and not those among the last ones.
+    // The filter applies before the tail.
     assert_eq!(read(level(LogLevel::Warn), Some(4)).await[0], "late");
     let by_trace = LogFilter { trace: Some(trace.into()), ..LogFilter::default() };
     assert_eq!(read(by_trace.clone(), None).await, ["late", lines[2].1, "asked"]);
     assert_eq!(read(LogFilter { text: Some("LATE".into()), ..by_trace }, None).await, ["late"]);
-    // A field counts, too.
+    // The text filter also searches JSON fields.
     let text = LogFilter { text: Some("\"n\":1".into()), ..LogFilter::default() };
     assert_eq!(read(text, None).await, ["paid"]);
 }

@@ -1,10 +1,10 @@
-//! Appending to a slot's segments, in the shim.
+//! Appends an instance's output to its slot's segments. Runs in the shim.
 //!
-//! Whatever the disk does, the instance goes on: a record that can't be written is counted and
-//! dropped, and once there is room again a record says how many there were.
+//! A disk error never stops the instance. Records that cannot be written are counted and dropped,
+//! and the next successful write includes a notice with the count.
 //!
-//! While one instance replaces another, both write to the same slot. So each goes on in the newest
-//! segment, whoever began it.
+//! Two instances write to the same slot while one replaces the other. So each writer always appends
+//! to the newest segment, even if the other created it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use crate::record::{LINE_BYTES_MAX, LogStream, PIECE_BYTES_MIN, SegmentRecord, utf8_prefix_len};
 use crate::segment::{SegmentLimits, segment_path, segments};
 
-/// A line that is not ended for so long is written as far as it is there.
+/// The delay after which an unterminated line is written as a partial record.
 const PARTIAL_FLUSH_DELAY: Duration = Duration::from_secs(1);
 
 /// The log of one instance, written to its slot's segments.
@@ -27,18 +27,18 @@ pub struct LogWriter {
     segment: Option<ActiveSegment>,
     stdout: PartialLine,
     stderr: PartialLine,
-    /// Lines dropped since the last one that was written, and why.
+    /// The number of lines dropped since the last successful write, and the error.
     missing: Option<(u64, String)>,
     dropped: u64,
 }
 
-/// What a stream has printed of a line that is not ended, and was not written.
+/// The unwritten part of a stream's unterminated line.
 #[derive(Debug, Default)]
 struct PartialLine {
     text: Vec<u8>,
-    /// When to write it all the same.
+    /// The time to write the text even without a line break.
     due: Option<Instant>,
-    /// Whether the line's beginning was written, and its end has to follow.
+    /// Whether part of the line has been written, so that a final record must follow.
     is_started: bool,
 }
 
@@ -50,8 +50,8 @@ struct ActiveSegment {
 }
 
 impl LogWriter {
-    /// Writes to the newest segment in `directory`, or the first. The directory is made at the
-    /// first line.
+    /// Creates a writer that appends to the newest segment in `directory`. The directory is created
+    /// on the first write.
     pub fn new(directory: PathBuf, limits: SegmentLimits, instance: String) -> Self {
         Self {
             directory,
@@ -65,17 +65,17 @@ impl LogWriter {
         }
     }
 
-    /// How many lines were dropped so far for want of room.
+    /// Returns the total number of lines dropped because of write errors.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// Why the last lines could not be written; `None` while all is well.
+    /// Returns the error of the last write, if it failed.
     pub fn last_error(&self) -> Option<&str> {
         self.missing.as_ref().map(|(_, reason)| reason.as_str())
     }
 
-    /// Takes what the instance printed, and writes the lines that it completes.
+    /// Buffers output and writes the lines that it completes.
     pub fn print(&mut self, at_us: u64, stream: LogStream, bytes: &[u8]) {
         let PartialLine { mut text, mut due, mut is_started } =
             std::mem::take(self.partial(stream));
@@ -96,13 +96,12 @@ impl LogWriter {
         self.write(at_us, batch);
     }
 
-    /// When [`LogWriter::flush_partial`] has something to do.
+    /// Returns the time at which [`LogWriter::flush_partial`] is next due.
     pub fn next_flush(&self) -> Option<Instant> {
         [self.stdout.due, self.stderr.due].into_iter().flatten().min()
     }
 
-    /// Writes the beginnings of lines whose end does not come, so that a question or a step that takes
-    /// long is seen.
+    /// Writes overdue unterminated lines, so that prompts and progress output are visible.
     pub fn flush_partial(&mut self, at_us: u64, now: Instant) {
         let mut batch = RecordBatch::default();
         for stream in [LogStream::Stdout, LogStream::Stderr] {
@@ -113,7 +112,7 @@ impl LogWriter {
             (partial.due, partial.is_started) = (None, true);
             let rest = partial.text.split_off(flushable_len(&partial.text));
             let mut text = std::mem::replace(&mut partial.text, rest);
-            // The last record must not seem to be cut for its length.
+            // Keep the last record short, so that readers do not think it was split for length.
             if text.len() >= PIECE_BYTES_MIN {
                 let rest = text.split_off(utf8_prefix_len(&text, PIECE_BYTES_MIN / 2));
                 batch.push(at_us, stream, true, &self.instance, &text);
@@ -126,15 +125,15 @@ impl LogWriter {
         }
     }
 
-    /// Says something about the instance, between its own lines.
+    /// Writes a notice from Synod into the instance's log.
     pub fn notice(&mut self, at_us: u64, text: &str) {
         let mut batch = RecordBatch::default();
         batch.push(at_us, LogStream::Synod, false, &self.instance, text.as_bytes());
         self.write(at_us, batch);
     }
 
-    /// Writes what was printed without a line break at the end. A line that was begun is ended, or readers
-    /// would wait for its end and give it behind all that the next instance prints.
+    /// Terminates and writes any unterminated lines. Otherwise readers would wait for their end,
+    /// and return them after the next instance's output.
     pub fn finish(&mut self, at_us: u64) {
         for stream in [LogStream::Stdout, LogStream::Stderr] {
             let partial = self.partial(stream);
@@ -158,14 +157,14 @@ impl LogWriter {
         while !rest.is_empty() {
             match self.append(rest) {
                 Ok(written) => {
-                    // With the first piece the notice is written, too.
+                    // The notice is the first record, so it has been written.
                     self.missing = None;
                     rest = &rest[written..];
                 }
                 Err(error) => {
                     let lines = rest.iter().filter(|&&byte| byte == b'\n').count() as u64;
                     let (before, lines) = match &self.missing {
-                        // The notice that could not be written is not a line of the instance.
+                        // Do not count the notice itself as a dropped line.
                         Some((before, _)) => (*before, lines - 1),
                         None => (0, lines),
                     };
@@ -177,7 +176,7 @@ impl LogWriter {
         }
     }
 
-    /// Puts what is missing before this batch in front of it.
+    /// Prepends a notice about dropped lines, if there are any.
     fn with_notice(&self, at_us: u64, batch: RecordBatch) -> RecordBatch {
         let Some((lines, reason)) = &self.missing else { return batch };
         let text = format!("{lines} lines are missing here: {reason}");
@@ -187,7 +186,8 @@ impl LogWriter {
         with_notice
     }
 
-    /// Writes as many whole records as the segment takes, at least one, and returns their length.
+    /// Writes whole records, at least one, until the segment is full. Returns the number of bytes
+    /// written.
     fn append(&mut self, records: &[u8]) -> io::Result<usize> {
         let limit = self.limits.segment_bytes;
         let segment = self.open()?;
@@ -201,21 +201,21 @@ impl LogWriter {
                 Ok(piece.len())
             }
             Err(error) => {
-                // Part of a record may be there; a cut needs no room, so it works on a full disk.
+                // Remove any partly written record. Truncating works even on a full disk.
                 let _ = segment.file.set_len(segment.bytes);
                 Err(error)
             }
         }
     }
 
-    /// The segment to write to now.
+    /// Returns the segment to write to, rotating if needed.
     fn open(&mut self) -> io::Result<&mut ActiveSegment> {
         let is_current = match &mut self.segment {
             Some(segment) => segment.is_current(&self.directory, self.limits)?,
             None => false,
         };
         if !is_current {
-            // Closed first, so that a failure leaves nothing half open.
+            // Close the old segment first, so that a failure leaves none open.
             let after = self.segment.take().map(|segment| segment.sequence + 1);
             let segment = self.next_segment(after)?;
             self.segment = Some(segment);
@@ -245,8 +245,8 @@ impl LogWriter {
         options.read(true).append(true).create(true).mode(0o600);
         let mut file = options.open(path)?;
         let mut bytes = file.metadata()?.len();
-        // A shim that was killed may have left part of a record. Ending it makes it a bad record of
-        // its own instead of the beginning of ours.
+        // A killed shim may have left a torn record. Terminate it, so that it does not corrupt our
+        // first one.
         let mut last = [b'\n'];
         if bytes > 0 {
             file.read_exact_at(&mut last, bytes - 1)?;
@@ -260,8 +260,8 @@ impl LogWriter {
 }
 
 impl ActiveSegment {
-    /// Whether it has room and is the newest. Another instance of the slot may fill it as well, begin the
-    /// next one, and remove this one.
+    /// Returns whether this is the newest segment and is not full. Another writer of the slot may
+    /// have filled, rotated or deleted it.
     fn is_current(&mut self, directory: &Path, limits: SegmentLimits) -> io::Result<bool> {
         let metadata = self.file.metadata()?;
         self.bytes = metadata.len();
@@ -283,7 +283,7 @@ impl RecordBatch {
         self.push(at_us, stream, false, instance, rest);
     }
 
-    /// Takes records off the beginning of a line until the rest fits in one.
+    /// Splits records off the start of `line` until the rest fits in one, and returns the rest.
     fn push_pieces<'a>(
         &mut self,
         at_us: u64,
@@ -312,8 +312,8 @@ impl RecordBatch {
     }
 }
 
-/// How much of an unfinished line can be shown: its last character may be there in part, and a carriage
-/// return may belong to its end.
+/// Returns the length of the part of an unterminated line that can be written. Excludes an
+/// incomplete last character, and a carriage return that may start a CRLF.
 fn flushable_len(text: &[u8]) -> usize {
     let whole = &text[..utf8_prefix_len(text, text.len())];
     whole.strip_suffix(b"\r").unwrap_or(whole).len()
