@@ -1,8 +1,8 @@
-//! What one HTTP/1.1 request costs the proxy, in CPU time.
+//! Measures the proxy's CPU time per HTTP/1.1 request.
 //!
-//! Endpoint, proxy and load run as processes of their own, so that the proxy's CPU time is its
-//! own; requests per second depend on what else the machine does, the cost does less. The same load
-//! through a relay that only copies bytes tells what the system calls alone cost on this machine.
+//! The endpoint, proxy and load generator run as separate processes, to isolate the proxy's CPU
+//! time. That is less sensitive to other load than throughput is. A plain TCP relay under the same
+//! load gives the baseline cost of the system calls.
 //!
 //! ```text
 //! cargo bench -p synod-proxy --bench request_cost               our proxy
@@ -10,8 +10,8 @@
 //! request_cost load 127.0.0.1:8080 REQUESTS PID [PID..]         another proxy in front of it
 //! ```
 //!
-//! `cargo xtask bench-gateway` puts other proxies beside ours in this way. The load tells what it
-//! measured in one line of JSON.
+//! `cargo xtask bench-gateway` compares other proxies in this way. The load generator prints its
+//! results as one line of JSON.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader};
@@ -29,9 +29,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 const CONNECTIONS: usize = 32;
-/// How many requests a comparison sends to each role.
+/// The number of requests sent to each role in a comparison.
 const REQUESTS: usize = 100_000;
-/// What a load may take before it is given up.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 const REQUEST: &[u8] = b"GET /orders/7?full=1 HTTP/1.1\r\nHost: shop.localhost:8080\r\n\
     User-Agent: request_cost\r\nAccept: application/json\r\nAccept-Encoding: gzip\r\n\
@@ -51,7 +50,7 @@ fn main() {
             let pids: Vec<u32> = pids.iter().map(|pid| pid.parse().unwrap()).collect();
             let load = load(target.parse().unwrap(), requests.parse().unwrap(), &pids);
             let load = async { tokio::time::timeout(LOAD_TIMEOUT, load).await };
-            runtime.block_on(load).expect("the load ends in time");
+            runtime.block_on(load).expect("the load generator timed out");
         }
         _ => panic!(
             "usage: request_cost [upstream | relay ADDRESS | proxy ADDRESS | \
@@ -173,7 +172,7 @@ async fn load(target: SocketAddr, requests: usize, pids: &[u32]) {
     let quantile_ms =
         |quantile: f64| latencies[((count - 1.0) * quantile) as usize].as_secs_f64() * 1e3;
     let rss: u64 = pids.iter().map(|pid| rss_kib(*pid)).sum();
-    // In fixed places rather than in full: the figures are not that exact.
+    // Round the figures, since more digits would be noise.
     println!(
         "{{\"requests\": {count}, \"requests_per_s\": {:.0}, \"cpu_us\": {:.2}, \
          \"user_us\": {:.2}, \"p50_ms\": {:.3}, \"p99_ms\": {:.3}, \"rss_mib\": {:.1}}}",
@@ -186,7 +185,7 @@ async fn load(target: SocketAddr, requests: usize, pids: &[u32]) {
     );
 }
 
-/// Sends `each` requests on every connection, and returns how long each of them took.
+/// Sends `per_connection` requests on every connection, and returns their latencies.
 async fn send_on_all(
     sockets: Vec<TcpStream>,
     per_connection: usize,
@@ -202,7 +201,7 @@ async fn send_on_all(
     (sockets, latencies)
 }
 
-/// Sends one request after the other.
+/// Sends requests sequentially, and returns their latencies.
 async fn client(mut socket: TcpStream, requests: usize) -> (TcpStream, Vec<Duration>) {
     let mut latencies = Vec::with_capacity(requests);
     let mut buffer = vec![0; 4096];
@@ -221,7 +220,8 @@ async fn client(mut socket: TcpStream, requests: usize) -> (TcpStream, Vec<Durat
     (socket, latencies)
 }
 
-/// The CPU time of a process: the first number of each thread's `schedstat`, in nanoseconds.
+/// Returns a process's CPU time. The first field of each thread's `schedstat` is its time in
+/// nanoseconds.
 fn cpu_time(pid: u32) -> Duration {
     let thread_nanos = |thread: io::Result<std::fs::DirEntry>| {
         let stat = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
@@ -231,7 +231,7 @@ fn cpu_time(pid: u32) -> Duration {
     Duration::from_nanos(threads.filter_map(thread_nanos).sum())
 }
 
-/// The time a process spent outside the kernel, by the clock's ticks of 10 ms.
+/// Returns a process's user-mode CPU time, at a resolution of 10 ms.
 fn user_seconds(pid: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     // The name in parentheses may hold spaces; user time is the 12th field after it.

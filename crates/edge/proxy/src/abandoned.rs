@@ -1,4 +1,4 @@
-//! A request whose client left before the answer began.
+//! Classifies requests whose client disconnected before the response started.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,25 +9,26 @@ use crate::NO_RESPONSE;
 use crate::request_state::RequestState;
 use crate::spans::SLOW_THRESHOLD;
 
-/// What nginx logs for a client that has left.
+/// The status that nginx logs when the client disconnects.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
-/// What is known of such a request when it is given up.
+/// A request whose client disconnected before the response started.
 pub(crate) struct AbandonedRequest<'a> {
     pub(crate) state: &'a RequestState,
     pub(crate) service: &'a str,
-    /// The instance that was asked last.
+    /// The last instance tried.
     pub(crate) instance: Option<&'a str>,
     pub(crate) started_at: Instant,
-    /// Earlier than now by HTTP/1.1, where a client that has left looks like one that only listens.
+    /// May be well in the past for HTTP/1.1, where a disconnect looks like a half-close.
     pub(crate) disconnected_at: Instant,
 }
 
 impl AbandonedRequest<'_> {
-    /// The word for programs.
+    /// The error code in the request's span.
     pub(crate) const CODE: &'static str = "client_left";
 
-    /// It counts against the service only if that has had the whole request for long, and owed an answer.
+    /// Returns the status to record. It counts as a service failure only if a response was due and
+    /// the request made no progress for [`SLOW_THRESHOLD`].
     pub(crate) fn status(&self) -> u16 {
         let RequestState { progress, hold_cause, may_idle, .. } = self.state;
         let idle_time = progress.last_sent_at().unwrap_or(self.started_at).elapsed();
@@ -46,11 +47,11 @@ impl AbandonedRequest<'_> {
 
 impl fmt::Display for AbandonedRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the client left after {:.1} s", self.wait_time().as_secs_f64())?;
+        write!(f, "the client disconnected after {:.1} s", self.wait_time().as_secs_f64())?;
         match (&self.state.hold_cause, self.instance) {
             (Some(cause), _) => write!(f, " while its request was held: {cause}"),
             (None, Some(instance)) => {
-                write!(f, ", and {instance} of {} had not answered", self.service)
+                write!(f, ", and {instance} of {} had not responded", self.service)
             }
             (None, None) => Ok(()),
         }

@@ -1,7 +1,7 @@
-//! Sends small messages with one plain write.
+//! Coalesces small messages into a single write.
 //!
-//! Head and body of a message are separate buffers, for which there is the vectored write. It
-//! costs more than copying a small body behind its head.
+//! A message's head and body are separate buffers. For a small body, copying it after the head is
+//! cheaper than a vectored write.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,10 +10,10 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The most bytes that are copied together.
+/// Maximum total size of the buffers to coalesce, in bytes.
 const COALESCE_MAX: usize = 1024;
 
-/// Writes `bufs`, joined where they are small.
+/// Writes `bufs`, first copying them into one buffer if they are small.
 pub(crate) fn poll_write_coalesced(
     socket: &mut TcpStream,
     cx: &mut Context<'_>,
@@ -36,14 +36,13 @@ pub(crate) fn poll_write_coalesced(
     socket.poll_write(cx, &joined[..end])
 }
 
-/// A connection to an endpoint, written in this way.
+/// An upstream connection that coalesces writes and ignores write errors.
 ///
-/// A service may answer before it has read the whole request, and close: "too large" is often said
-/// so. What is still written then fails, though the answer lies ready to be read. So what cannot be
-/// written is dropped instead, and reading decides how the request ended.
+/// A service may respond and close before reading the whole request, often with "too large".
+/// Further writes then fail although the response is ready to read. This stream discards them, so
+/// that the read side decides the outcome.
 pub(crate) struct UpstreamSocket {
     socket: TcpStream,
-    /// A write failed.
     write_failed: bool,
 }
 
@@ -76,8 +75,8 @@ impl AsyncRead for UpstreamSocket {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
         if self.write_failed && buf.filled().len() == before {
-            // The system has told the reset to the writer. An answer that ends with the connection
-            // must not look complete.
+            // The failed write consumed the reset error. Report it here, so that a close-delimited
+            // response does not look complete.
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         Poll::Ready(Ok(()))

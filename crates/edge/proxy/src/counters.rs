@@ -1,12 +1,12 @@
-//! What a listener has served, as plain counters.
+//! Per-listener request and connection counters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a listener has served so far. Counters only grow; gauges are counts of now.
+/// A listener's live counters and gauges.
 #[derive(Debug, Default)]
 pub struct ListenerCounters {
-    /// Answers by the first digit of their status: 1xx at index 0 to 5xx at index 4.
+    /// Responses by status class, from 1xx at index 0 to 5xx at index 4.
     responses: [AtomicU64; 5],
     requests_in_flight: AtomicU64,
     connections_open: AtomicU64,
@@ -14,11 +14,12 @@ pub struct ListenerCounters {
     retries: AtomicU64,
 }
 
+/// A snapshot of [`ListenerCounters`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListenerStats {
-    /// Answers by the first digit of their status: 1xx at index 0 to 5xx at index 4.
+    /// Responses by status class, from 1xx at index 0 to 5xx at index 4.
     pub responses: [u64; 5],
-    /// Requests whose answer is not complete yet.
+    /// Requests whose response is not complete yet.
     pub requests_in_flight: u64,
     pub connections_open: u64,
     /// Connections accepted.
@@ -59,7 +60,7 @@ impl ListenerCounters {
     }
 }
 
-/// Counts as one in a gauge until it is dropped.
+/// Increments a gauge, and decrements it on drop.
 pub(crate) struct GaugeGuard {
     counters: Arc<ListenerCounters>,
     gauge: fn(&ListenerCounters) -> &AtomicU64,

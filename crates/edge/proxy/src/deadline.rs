@@ -1,4 +1,4 @@
-//! When a request is given up, by its route's [`RouteTimeout`].
+//! Enforces a route's [`RouteTimeout`] on one request.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,11 +9,11 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::request_body::UploadProgress;
 
-/// The deadline of one request and its answer.
+/// The deadline of one request and its response.
 ///
-/// Silence counts while the answer is waited for, and not while the client takes its time to read. The timer
-/// is made when there is something to wait for, which for most answers there never is, and is set anew
-/// only when it rings.
+/// Idle time counts while the proxy waits for the endpoint, not while the client reads slowly. The
+/// timer is created on the first wait, which most responses never need, and is reset only when it
+/// fires.
 pub(crate) struct RequestDeadline {
     timeout: RouteTimeout,
     started_at: Instant,
@@ -23,7 +23,7 @@ pub(crate) struct RequestDeadline {
 }
 
 impl RequestDeadline {
-    /// `None` when the timeout cannot apply to this request.
+    /// Returns `None` if the timeout does not apply to this request.
     pub(crate) fn new(
         timeout: RouteTimeout,
         started_at: Instant,
@@ -39,22 +39,22 @@ impl RequestDeadline {
         self.timeout
     }
 
-    /// When the head of the answer is too late, unless more of the request moves before.
+    /// Returns the deadline for the response head. Upload progress may extend it.
     pub(crate) fn for_head(&self) -> Instant {
         self.expires_at(self.started_at)
     }
 
-    /// Whether the answer is too late even if it moves.
+    /// Returns whether a total timeout has expired, which no progress can extend.
     pub(crate) fn is_total_expired(&self) -> bool {
         matches!(self.timeout, RouteTimeout::Total(max) if self.started_at.elapsed() >= max)
     }
 
-    /// Something of the answer has come.
+    /// Records that part of the response has arrived.
     pub(crate) fn record_progress(&mut self) {
         self.idle_since = None;
     }
 
-    /// Nothing of the answer is there: whether it has been so for too long.
+    /// Polls for the deadline. Call this while the response body is pending.
     pub(crate) fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let since = *self.idle_since.get_or_insert_with(Instant::now);
         let deadline = self.expires_at(since);
@@ -68,11 +68,12 @@ impl RequestDeadline {
         Poll::Pending
     }
 
-    /// The deadline when nothing of the answer has come `since`.
+    /// Returns the deadline for a response that has been idle from `since`.
     fn expires_at(&self, since: Instant) -> Instant {
         match self.timeout {
             RouteTimeout::Total(max) => self.started_at + max,
-            // It recedes at each look.
+            // The upload is complete, so this deadline moves forward with each call and never
+            // expires.
             RouteTimeout::Upload(max) if self.upload.is_complete() => Instant::now() + max,
             RouteTimeout::Idle(max) | RouteTimeout::Upload(max) => {
                 self.upload.last_sent_at().map_or(since, |last_sent| last_sent.max(since)) + max

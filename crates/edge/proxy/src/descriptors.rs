@@ -1,8 +1,8 @@
-//! Keeps descriptors for the gateway's own work, however many clients there are: without one it could not
-//! hear the next daemon.
+//! Reserves file descriptors for the gateway itself, so that clients cannot keep it from accepting
+//! the next daemon's connection.
 //!
-//! The system gives out the lowest number that is free. So nobody has to count: clients have the low numbers, and
-//! the highest are kept.
+//! The kernel always allocates the lowest free descriptor, so no counting is needed: clients may
+//! use the low numbers, and the highest are reserved.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, RawFd};
@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-/// The part of all descriptors that is kept, and as many more for connections to endpoints: clients that are
-/// let in want an answer.
+/// One in this many descriptors is reserved for the gateway. The same number again is reserved for
+/// upstream connections, so that accepted clients can be served.
 const RESERVE_DIVISOR: u64 = 8;
 const RESERVED_MAX: u64 = 256;
-/// How often to look for room while there is none.
+/// The interval between checks for a free descriptor.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// From these numbers on descriptors are not for these.
+/// Exclusive upper bounds on the descriptor numbers of client and endpoint connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct DescriptorLimits {
     clients: u64,
@@ -32,18 +32,19 @@ impl DescriptorLimits {
         Self { clients: open_files_max - 2 * reserved, endpoints: open_files_max - reserved }
     }
 
-    /// Those of this process, whose limit is raised before it serves.
+    /// Returns this process's limits. Caching is safe, because the rlimit is raised before serving
+    /// starts.
     fn current() -> Self {
         static LIMITS: OnceLock<DescriptorLimits> = OnceLock::new();
         *LIMITS.get_or_init(|| Self::new(synod_sys::limit::open_files()))
     }
 }
 
-/// Gives a client that came in one of the numbers that clients may have, as soon as one is free, or lets it be
-/// when `leave` completes. Costs nothing while there are few.
+/// Waits until an accepted client can be moved to a descriptor in the client range. Returns it
+/// unchanged if it is already in range, or when `cancelled` completes.
 ///
 /// # Errors
-/// When the client can't be served.
+/// Fails if the new descriptor cannot be registered with the runtime.
 pub(crate) async fn admit_client(
     client: TcpStream,
     cancelled: impl Future<Output = ()>,
@@ -53,11 +54,10 @@ pub(crate) async fn admit_client(
     if is_low(client.as_raw_fd()) {
         return Ok(client);
     }
-    WARN_ONCE
-        .call_once(|| tracing::warn!("clients have all open files that they may; others wait"));
+    WARN_ONCE.call_once(|| tracing::warn!("file descriptor limit reached; new connections wait"));
     let mut cancelled = pin!(cancelled);
     loop {
-        // It gets the lowest number that is free.
+        // The duplicate gets the lowest free number.
         if let Ok(copy) = client.as_fd().try_clone_to_owned()
             && is_low(copy.as_raw_fd())
         {
@@ -72,7 +72,7 @@ pub(crate) async fn admit_client(
     }
 }
 
-/// Refuses a connection to an endpoint that has one of those that are kept.
+/// Fails if an upstream connection uses a reserved descriptor.
 pub(crate) fn check_unreserved(endpoint: &impl AsRawFd) -> io::Result<()> {
     if number(endpoint.as_raw_fd()) < DescriptorLimits::current().endpoints {
         return Ok(());
@@ -81,7 +81,7 @@ pub(crate) fn check_unreserved(endpoint: &impl AsRawFd) -> io::Result<()> {
 }
 
 fn number(descriptor: RawFd) -> u64 {
-    u64::try_from(descriptor).expect("an open descriptor has a number")
+    u64::try_from(descriptor).expect("an open descriptor is not negative")
 }
 
 #[cfg(test)]

@@ -12,36 +12,37 @@ use crate::link::ReaderLink;
 use crate::reusable_timer::ReusableTimer;
 use crate::shared::ProxyState;
 
-/// The name of the listener for people.
+/// The name of the public listener.
 pub(crate) const GATEWAY: &str = "gateway";
 
-/// What the requests of a connection have in common.
+/// State shared by the requests of one client connection.
 pub(crate) struct Downstream {
     pub(crate) shared: Arc<ProxyState>,
     pub(crate) listener: Arc<str>,
     pub(crate) counters: Arc<ListenerCounters>,
     pub(crate) peer: IpAddr,
-    /// The client's address, as `X-Forwarded-For` tells it.
+    /// The client's address, formatted for `X-Forwarded-For`.
     pub(crate) peer_name: HeaderValue,
-    /// Whether it is a proxy whose word about its client counts.
+    /// Whether the peer is a trusted proxy.
     pub(crate) is_trusted: bool,
-    /// For the deadlines of its requests.
+    /// Enforces request deadlines.
     pub(crate) timer: ReusableTimer,
-    /// The reader's side, for HTTP/1.1.
+    /// State shared with the connection's reader. `None` for HTTP/2.
     pub(crate) link: Option<Arc<ReaderLink>>,
-    /// Where joined connections run.
+    /// The task group for upgraded connections.
     pub(crate) tunnels: Tasks,
 }
 
-/// Where a connection came in.
+/// The state that a listener passes to each accepted connection.
 #[derive(Clone)]
 pub(crate) struct ListenerContext {
     pub(crate) shared: Arc<ProxyState>,
     pub(crate) listener: Arc<str>,
     pub(crate) counters: Arc<ListenerCounters>,
-    /// Ends the connections.
+    /// Cancelled to close the connections.
     pub(crate) tasks: Tasks,
-    /// Ends accepting. Connections get one more answer and go on, if they have no end of their own.
+    /// Cancelled to stop accepting. HTTP connections then close after their next response, while
+    /// tunnels and streams continue.
     pub(crate) accept_tasks: Tasks,
 }
 

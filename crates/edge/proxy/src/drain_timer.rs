@@ -1,7 +1,7 @@
-//! When an answer ends that would keep its endpoint from ending.
+//! Closes streaming responses when their endpoint drains, so that the instance can exit.
 //!
-//! Many servers, told to end, wait for their connections, and an event stream has no end. Its client comes
-//! back by itself, and finds the next instance.
+//! Many servers wait for open connections at shutdown, and an event stream never ends. Its client
+//! reconnects automatically and reaches the next instance.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,15 +12,15 @@ use tokio::time::sleep;
 
 use crate::ProxyOptions;
 
-/// Completes when an endpoint was told to end and has had time to end its streams itself.
+/// Expires once a draining endpoint has had time to close its streams itself.
 pub(crate) struct DrainTimer(Pin<Box<dyn Future<Output = ()> + Send>>);
 
 impl DrainTimer {
-    /// `leaving` turns true when the endpoint is about to be told.
+    /// Creates a timer that starts when `draining` becomes true.
     pub(crate) fn new(mut draining: watch::Receiver<bool>, options: &ProxyOptions) -> Self {
         let delay = options.drain_timeout + options.stream_grace_period;
         Self(Box::pin(async move {
-            // The sender lives as long as the answer's connection.
+            // The sender lives as long as the response's connection.
             let _ = draining.wait_for(|is_draining| *is_draining).await;
             sleep(delay).await;
         }))

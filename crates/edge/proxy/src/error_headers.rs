@@ -9,9 +9,10 @@ pub(crate) const X_SYNOD_CAUSE: HeaderName = HeaderName::from_static(CAUSE_HEADE
 pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 pub(crate) const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// The end of an answer by gRPC that was cut off. Callers try again on this status, and drop half a message.
+/// Returns the trailers that end a truncated gRPC response. On status 14 (`UNAVAILABLE`), clients
+/// discard the partial message and retry.
 pub(crate) fn grpc_truncation_trailers() -> HeaderMap {
-    let message = "the connection to the instance ended before its answer";
+    let message = "the connection to the instance closed before the response was complete";
     HeaderMap::from_iter([
         (GRPC_STATUS, HeaderValue::from_static("14")),
         (GRPC_MESSAGE, HeaderValue::from_static(message)),

@@ -1,4 +1,4 @@
-//! Answers of the proxy's own: RFC 9457 problem details that name the cause, or a status of gRPC.
+//! Builds the proxy's own error responses, as RFC 9457 problem details or a gRPC status.
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
@@ -9,10 +9,10 @@ use synod_routing::{ErrorCause, grpc_message, grpc_status};
 use crate::error_headers::{GRPC_MESSAGE, GRPC_STATUS, X_SYNOD_CAUSE};
 use crate::response_body::ResponseContent;
 
-/// What strangers read in place of the reason.
-const REDACTED_DETAIL: &str = "whoever runs the service sees the reason with `synod ps`";
+/// Replaces the error details for clients that are not local.
+const REDACTED_DETAIL: &str = "the service's operator can see the reason with `synod ps`";
 
-/// RFC 9457, with the cause as a word for programs.
+/// An RFC 9457 body, extended with a machine-readable `cause`.
 #[derive(Serialize)]
 struct GatewayProblem<'a> {
     r#type: &'static str,
@@ -26,24 +26,21 @@ struct GatewayProblem<'a> {
     instances: &'a [String],
 }
 
-/// How an answer is given.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ErrorResponseOptions {
-    /// The `Content-Type` of a call by gRPC.
+    /// Set if the request is a gRPC call.
     pub(crate) grpc_content_type: Option<HeaderValue>,
-    /// Whether the caller may read what happened to instances. Others only learn what became of their
-    /// request.
+    /// Whether the client may see details about instances.
     pub(crate) show_details: bool,
-    /// Whether this is the last answer on an HTTP/1 connection.
+    /// Whether to close the HTTP/1 connection after this response.
     pub(crate) close_connection: bool,
 }
 
-/// The answer that tells `cause`.
 pub(crate) fn error_response(
     cause: &ErrorCause,
     options: ErrorResponseOptions,
 ) -> Response<ResponseContent> {
-    // What is about the request itself the caller knows already.
+    // Details about the request itself reveal nothing new to the client.
     let show_details = options.show_details
         || matches!(cause, ErrorCause::NoRoute { .. } | ErrorCause::BadRequest(_));
     let mut response = match options.grpc_content_type {
@@ -58,7 +55,7 @@ pub(crate) fn error_response(
     response
 }
 
-/// An answer by gRPC without a message: what stands in the trailers as a rule, stands in the head.
+/// Builds a gRPC Trailers-Only response, which carries the status in its headers.
 fn grpc_response(
     cause: &ErrorCause,
     media_type: HeaderValue,
@@ -70,7 +67,7 @@ fn grpc_response(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, media_type);
     headers.insert(GRPC_STATUS, HeaderValue::from(u16::from(grpc_status(cause))));
-    let message = HeaderValue::try_from(message).expect("it is printable ASCII");
+    let message = HeaderValue::try_from(message).expect("the message is printable ASCII");
     headers.insert(GRPC_MESSAGE, message);
     response
 }
@@ -95,7 +92,7 @@ fn problem_response(cause: &ErrorCause, show_details: bool) -> Response<Response
         service: service.filter(|_| show_details),
         instances: if show_details { instances } else { &[] },
     };
-    let mut body = serde_json::to_vec(&problem).expect("text and numbers have a JSON form");
+    let mut body = serde_json::to_vec(&problem).expect("strings and numbers serialize to JSON");
     body.push(b'\n');
     let mut response = Response::new(ResponseContent::Local(Some(Bytes::from(body))));
     *response.status_mut() = StatusCode::from_u16(cause.status()).expect("causes have valid codes");

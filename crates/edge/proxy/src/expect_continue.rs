@@ -1,8 +1,8 @@
-//! What a service says before its final answer.
+//! Handles `Expect: 100-continue` and other interim responses from a service.
 //!
-//! A client may send a body only when the service asks for it (RFC 9110 §10.1.1). The library asks the client
-//! as soon as the body is read. So nobody reads it until the service has asked. Other interim answers go to
-//! the client's [`InterimQueue`](crate::interim::InterimQueue).
+//! A client may withhold its body until it receives `100 Continue` (RFC 9110 §10.1.1). hyper sends
+//! that as soon as the body is polled, so the proxy delays polling until the service has sent its
+//! own. Other interim responses go to the client's [`InterimQueue`](crate::interim::InterimQueue).
 
 use std::future::pending;
 use std::time::Duration;
@@ -14,11 +14,12 @@ use tokio::time::timeout;
 use crate::request_body::RequestBody;
 use crate::request_state::RequestState;
 
-/// How long a service may take to ask. Some never do, and wait for the body. Clients wait about as long.
-/// The library hides the word of an HTTP/2 service, which therefore has this time to refuse.
+/// Maximum wait for the service's `100 Continue`, which some services never send. Clients wait
+/// about as long. hyper does not expose it for HTTP/2, so such a service always has this long to
+/// reject the request.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Passes the interim answers to `request` on to its client.
+/// Forwards the interim responses to `request` to its client.
 pub(crate) fn forward_interim_responses(request: &mut Request<RequestBody>, state: &RequestState) {
     let continue_tx = state.expects_continue.then(|| delay_until_continue(request.body_mut()));
     let (client, number) = (state.http11.clone(), state.number);
@@ -34,12 +35,13 @@ pub(crate) fn forward_interim_responses(request: &mut Request<RequestBody>, stat
     });
 }
 
-/// Keeps the body from being read until the returned sender says that the service asks for it.
+/// Delays reading `body` until `true` is sent on the returned channel, or [`CONTINUE_TIMEOUT`]
+/// expires.
 fn delay_until_continue(body: &mut RequestBody) -> watch::Sender<bool> {
     let (continue_tx, mut continue_rx) = watch::channel(false);
     let received = async move {
         if continue_rx.wait_for(|is_received| *is_received).await.is_err() {
-            // It has answered without the body, or cannot be heard.
+            // The service responded without the body, or its interim responses are not exposed.
             pending::<()>().await;
         }
     };

@@ -1,4 +1,4 @@
-//! Tells whoever probes instances of those that take no connections.
+//! Reports failing instances to the health checker.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -8,26 +8,25 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long an instance that goes on failing is not told of again.
+/// Minimum interval between reports about the same instance.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An instance that refused a connection, closed one before it responded, or returned a 5xx status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailedConnection<'a> {
-    /// How people know its service: `<app>/<service>`.
+    /// `<app>/<service>`.
     pub service: &'a str,
-    /// Its id.
+    /// The instance ID.
     pub instance: &'a str,
-    /// Where it should listen.
     pub address: SocketAddr,
 }
 
-/// What is done at a [`FailedConnection`]. An instance that fails many requests is told of once a second.
+/// A callback for each [`FailedConnection`], called at most once per second and instance.
 #[derive(Clone)]
 pub struct OnFailedConnection(Arc<dyn Fn(FailedConnection<'_>) + Send + Sync>);
 
 impl OnFailedConnection {
-    /// Calls `told`, while a request waits: it must not block.
+    /// Wraps `callback`, which runs on the request path and must not block.
     pub fn new(callback: impl Fn(FailedConnection<'_>) + Send + Sync + 'static) -> Self {
         Self(Arc::new(callback))
     }
@@ -43,12 +42,12 @@ impl fmt::Debug for OnFailedConnection {
     }
 }
 
-/// When an instance was last told of.
+/// Rate-limits the reports about one instance. Holds the time of the last report.
 #[derive(Default)]
 pub(crate) struct ReportThrottle(Mutex<Option<Instant>>);
 
 impl ReportThrottle {
-    /// Whether it is time to tell of it; then it counts as done.
+    /// Returns whether a report is allowed now, and if so records it.
     pub(crate) fn try_acquire(&self) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);

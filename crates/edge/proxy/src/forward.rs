@@ -1,4 +1,4 @@
-//! One request's way: sanitize → route → pick → send → answer.
+//! Forwards one request: sanitize → route → pick → send → respond.
 
 use std::fmt::Display;
 use std::pin::pin;
@@ -39,7 +39,7 @@ use crate::traffic::RouteCounters;
 use crate::truncation::TruncationReporter;
 use crate::tunnel;
 
-/// How many endpoints are tried before a request is given up, while none has seen any of it.
+/// Maximum number of endpoints to try for a request that none has received.
 const ENDPOINTS_MAX: usize = 3;
 
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -78,7 +78,7 @@ pub(crate) async fn forward(
             (error_response(&cause, options), cause.status())
         }
     };
-    // After an accepted upgrade this changes nothing.
+    // This is a no-op after an accepted upgrade.
     if let Some(link) = &downstream.link {
         link.resolve_upgrade(number, UpgradeStatus::Declined);
         link.interim.finish(number).await;
@@ -97,14 +97,15 @@ pub(crate) async fn forward(
     response.map(|content| ProxyResponseBody::new(content, reporter, in_flight))
 }
 
-/// Notes what its span will say of a request.
+/// Captures the request details for its span.
 fn request_info(downstream: &Downstream, parts: &Parts) -> Begun {
     let (started_at, shared) = (Instant::now(), &downstream.shared);
     let trace = shared.spans.trace(&parts.headers, started_at, || shared.random());
     Begun { started_at, method: parts.method.clone(), uri: parts.uri.clone(), trace }
 }
 
-/// A request that is not counted yet. The library drops it when its client leaves, and it is counted then.
+/// Records a request exactly once. If the client disconnects, hyper drops the request's future, and
+/// the guard records it as abandoned.
 struct RecordingGuard<'a> {
     downstream: &'a Downstream,
     info: &'a Begun,
@@ -113,7 +114,7 @@ struct RecordingGuard<'a> {
 }
 
 impl RecordingGuard<'_> {
-    /// Its answer begins; whether it has a span.
+    /// Records the start of the response and disarms the guard. Returns whether a span was created.
     fn finish(self, result: &Result<Response<ResponseContent>, ErrorCause>) -> bool {
         let has_span = match result {
             Ok(response) => self.record(response.status().as_u16(), None),
@@ -123,7 +124,7 @@ impl RecordingGuard<'_> {
         has_span
     }
 
-    /// Counts it, and makes its span if it is to have one.
+    /// Counts the request and creates its span if sampled. Returns whether a span was created.
     fn record(&self, status: u16, cause: Option<(&'static str, &dyn Display)>) -> bool {
         let shared = &self.downstream.shared;
         let elapsed = self.info.started_at.elapsed();
@@ -161,7 +162,8 @@ impl Drop for RecordingGuard<'_> {
     }
 }
 
-/// Has the request answered. `found` is the way that it went last.
+/// Routes and sends the request, and returns the response. Leaves the most recent route match in
+/// `last_route`.
 async fn handle(
     downstream: &Downstream,
     mut parts: Parts,
@@ -213,7 +215,8 @@ async fn handle(
         }
     };
     let result = result.unwrap_or_else(|after| {
-        // Who was held all the time was never at an endpoint that could be late.
+        // A request that timed out while held reports the cause of the hold, since no endpoint was
+        // slow.
         let Some(hold_cause) = outbound.state.hold_cause.take() else {
             return Err(ErrorCause::Timeout { service: route.service().to_owned(), after });
         };
@@ -222,7 +225,7 @@ async fn handle(
     });
     let (response, lease) = result.map_err(|cause| {
         let cause = reported_cause(cause, outbound.interrupted.take());
-        // The endpoint's failure may only be the echo of the client's.
+        // An invalid request body may be the real cause of the upstream failure.
         let rejection = downstream.link.as_ref().and_then(|link| link.body_error(number));
         rejection.map_or(cause, ErrorCause::BadRequest)
     })?;
@@ -233,7 +236,7 @@ async fn handle(
     parts.version = Version::HTTP_11;
     strip_response(&mut parts).map_err(|error| route.invalid_response(error.to_string()))?;
     if state.must_close() {
-        // An early answer: what is left of the request may or may not be read.
+        // The response came early, so the rest of the request body may never be read.
         parts.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     let deadline = deadline.filter(|_| !has_stream_type(&parts.headers, &header::CONTENT_TYPE));
@@ -265,7 +268,7 @@ fn is_unsized(body: &impl Body) -> bool {
     !body.is_end_stream() && body.size_hint().exact().is_none()
 }
 
-/// Whether the answer may have nothing to say for long. Many servers send not even its head before the
+/// Returns whether the response may stay idle for a long time. Many servers send no head before the
 /// first event.
 fn is_stream_request(headers: &HeaderMap) -> bool {
     has_stream_type(headers, &header::ACCEPT) || has_stream_type(headers, &header::CONTENT_TYPE)
@@ -275,12 +278,11 @@ fn has_stream_type(headers: &HeaderMap, name: &HeaderName) -> bool {
     headers.get(name).is_some_and(|value| is_stream(value.as_bytes()))
 }
 
-/// Where a request goes, by the configuration that was the newest when it was asked.
+/// The result of routing a request with the configuration that was current at the time.
 struct RouteMatch {
     snapshot: Arc<ConfigSnapshot>,
     cluster: ClusterIndex,
     timeout: Option<RouteTimeout>,
-    /// Where it is counted.
     counters: Arc<RouteCounters>,
 }
 
@@ -307,7 +309,7 @@ impl RouteMatch {
         Ok(Self { snapshot, cluster, timeout, counters })
     }
 
-    /// The endpoint whose turn it is.
+    /// Picks the next endpoint, round-robin.
     fn pick(&self) -> Result<PickedEndpoint<'_>, AttemptError> {
         self.snapshot.pick(self.cluster)
     }
@@ -316,24 +318,24 @@ impl RouteMatch {
         &self.snapshot.config.cluster(self.cluster).service
     }
 
-    /// The endpoint at a place of the cluster.
+    /// Returns the instance ID of the cluster's endpoint at `index`.
     fn instance(&self, index: usize) -> &str {
         &self.snapshot.config.cluster(self.cluster).endpoints[index].instance
     }
 
-    /// Whoever answered did it in a way that can't be passed on.
+    /// Returns the error for an upstream response that cannot be forwarded.
     fn invalid_response(&self, reason: String) -> ErrorCause {
         let service = self.service().to_owned();
         ErrorCause::UpstreamFailed { service, instance: "the instance".into(), reason }
     }
 
-    /// How many endpoints may be tried.
+    /// Returns the number of endpoints that may be tried.
     fn endpoints_max(&self) -> usize {
         self.snapshot.config.cluster(self.cluster).endpoints.len().min(ENDPOINTS_MAX)
     }
 }
 
-/// A request on its way out, kept so that it can be sent again while that is safe.
+/// An upstream request, retained so that it can be retried when that is safe.
 struct OutboundRequest<'a> {
     method: Method,
     uri: Uri,
@@ -341,9 +343,9 @@ struct OutboundRequest<'a> {
     host: HeaderValue,
     state: &'a mut RequestState,
     is_upgrade: bool,
-    /// Whether it may be sent although an endpoint may have seen it.
+    /// Whether a retry is safe even if an endpoint has received the request.
     is_retryable: bool,
-    /// What went out of the body, for an endpoint that may say that it did nothing with it.
+    /// The body sent so far, in case the endpoint reports the request as unprocessed.
     replay: Option<BodyReplay>,
     reuse: ReusePolicy,
     /// The failure of an attempt that was retried although an instance may have received it.
@@ -359,14 +361,15 @@ impl<'a> OutboundRequest<'a> {
         is_upgrade: bool,
     ) -> Self {
         let mut headers = parts.headers;
-        // What is there comes from a trusted proxy. Beside its `Forwarded` ours would be another story.
+        // Any remaining forwarding headers come from a trusted proxy. Added `X-Forwarded-*` headers
+        // would contradict its `Forwarded`.
         if !headers.contains_key(header::FORWARDED) {
             headers.entry(X_FORWARDED_FOR).or_insert_with(|| downstream.peer_name.clone());
             let http = HeaderValue::from_static("http");
             headers.entry(X_FORWARDED_PROTO).or_insert(http);
             headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
         }
-        // Only what changes nothing (RFC 9110 §9.2.1): a DELETE that is done twice answers 404.
+        // Retry only safe methods (RFC 9110 §9.2.1): a repeated DELETE would return 404.
         let is_retryable = state.progress.is_empty() && !is_upgrade && parts.method.is_safe();
         let reuse = if is_retryable { ReusePolicy::Any } else { ReusePolicy::Probed };
         let Parts { method, uri, .. } = parts;
@@ -384,10 +387,10 @@ impl<'a> OutboundRequest<'a> {
         }
     }
 
-    /// Sends the request to an endpoint of the cluster and waits for the head of its answer.
+    /// Sends the request to an endpoint of the cluster and waits for the response head.
     ///
-    /// While no endpoint has seen any of it, and another may soon be there, it is held and its way is
-    /// found anew.
+    /// If no endpoint has received the request and one may soon be available, holds the request and
+    /// routes it again.
     async fn exchange(
         &mut self,
         route: &mut RouteMatch,
@@ -405,7 +408,7 @@ impl<'a> OutboundRequest<'a> {
                 };
             self.state.hold_cause = Some(cause.clone());
             let since = Instant::now();
-            // Apart, since hardly any request needs the room for it.
+            // Boxed to keep this future small, since few requests are held.
             let should_retry =
                 Box::pin(waiter.wait_for_retry(route.snapshot.generation, retry)).await;
             self.state.hold_cause = None;
@@ -418,9 +421,10 @@ impl<'a> OutboundRequest<'a> {
         }
     }
 
-    /// Tries one endpoint after the other. One that takes no connection is passed over. A request that
-    /// went out on a used connection and met its end is sent once more on a new one, to the next
-    /// endpoint, if none saw it or it is repeatable.
+    /// Tries endpoints in turn, skipping those that fail to connect.
+    ///
+    /// If a reused connection closes, a request that is unprocessed or retryable is sent once more,
+    /// on a new connection to the next endpoint.
     async fn try_endpoints(
         &mut self,
         route: &RouteMatch,
@@ -442,7 +446,8 @@ impl<'a> OutboundRequest<'a> {
                         Err(failed) => {
                             downstream.counters.record_retry();
                             self.state.attempts.retries += 1;
-                            // If the endpoint is dying, a new connection would end like this one.
+                            // Move on to the next endpoint: if this one is exiting, a new
+                            // connection would fail too.
                             self.reuse = ReusePolicy::New;
                             if may_retry {
                                 continue;
@@ -454,7 +459,7 @@ impl<'a> OutboundRequest<'a> {
                 Err(CheckoutError::Overloaded) => endpoint.overloaded(),
                 Err(unavailable) => endpoint.connect_failed(unavailable.to_string()),
             };
-            tracing::debug!(cause = %failed.cause, "endpoint passed over");
+            tracing::debug!(cause = %failed.cause, "skipping endpoint");
             endpoints_left = endpoints_left.saturating_sub(1);
             if endpoints_left == 0 || endpoint.pool.in_flight().is_closed() {
                 return Err(failed);
@@ -462,8 +467,8 @@ impl<'a> OutboundRequest<'a> {
         }
     }
 
-    /// Sends the request on this connection. There is no hope left when the endpoint may have got it,
-    /// unless it can be repeated.
+    /// Sends the request on the leased connection. A failure is final if the endpoint may have
+    /// received a request that is not retryable.
     async fn send(
         &mut self,
         endpoint: &PickedEndpoint<'_>,
@@ -476,7 +481,7 @@ impl<'a> OutboundRequest<'a> {
         let mut error = match lease.send(request).await {
             Ok(response) => {
                 if response.status().is_server_error() {
-                    // Triggers its health checks, which run only rarely while they pass.
+                    // Triggers the instance's health checks, which run only rarely while they pass.
                     endpoint.report_failure();
                 }
                 return Ok(response);
@@ -485,7 +490,7 @@ impl<'a> OutboundRequest<'a> {
         };
         let cause = upstream_failure(endpoint, error.error());
         match error.take_message() {
-            // None of it was sent.
+            // No part of the request was sent.
             Some(request) => self.restore(request),
             None if is_unprocessed(error.error()) && self.rewind() => {}
             None if is_retryable && is_connection_closed(error.error()) => {
@@ -505,7 +510,7 @@ impl<'a> OutboundRequest<'a> {
         Err(AttemptError { cause, retry: endpoint.pool.retry_window() })
     }
 
-    /// The request as the endpoint is to get it. It is given away unless `keep`.
+    /// Builds the upstream request. With `keep_copy`, retains the headers and body for a retry.
     fn build_request(
         &mut self,
         endpoint: &PickedEndpoint<'_>,
@@ -539,7 +544,7 @@ impl<'a> OutboundRequest<'a> {
         }
         if is_chunked {
             headers.remove(header::CONTENT_LENGTH);
-            // Without it the library drops the body of a GET.
+            // Without this header, hyper drops the body of a GET.
             headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         if headers.contains_key(header::TE) {
@@ -552,7 +557,7 @@ impl<'a> OutboundRequest<'a> {
         Ok(request)
     }
 
-    /// The request was not sent at all.
+    /// Restores the headers and body from a request that was never sent.
     fn restore(&mut self, request: Request<RequestBody>) {
         let (parts, mut body) = request.into_parts();
         body.set_trailer_slot(None);
@@ -560,7 +565,7 @@ impl<'a> OutboundRequest<'a> {
         self.state.body = Some(body);
     }
 
-    /// Makes the request whole again after it was sent. False when too much of its body is gone.
+    /// Rewinds the body of a sent request. Returns `false` if the body was too large to buffer.
     fn rewind(&mut self) -> bool {
         if let Some(replay) = &self.replay {
             self.state.body = replay.restart();
@@ -586,8 +591,8 @@ fn upstream_failure(endpoint: &PickedEndpoint<'_>, error: &hyper::Error) -> Erro
     ErrorCause::UpstreamFailed { service, instance, reason }
 }
 
-/// Whether the endpoint says that it did nothing with the request, which may then be sent again whatever
-/// it is for (RFC 9113 §8.7): by a GOAWAY that leaves it out, or by refusing its stream.
+/// Returns whether the endpoint reported the request as unprocessed, by GOAWAY or `REFUSED_STREAM`.
+/// Any such request is safe to retry (RFC 9113 §8.7).
 fn is_unprocessed(error: &hyper::Error) -> bool {
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
     source.is_some_and(|error: &h2::Error| {
@@ -596,14 +601,15 @@ fn is_unprocessed(error: &hyper::Error) -> bool {
     })
 }
 
-/// Whether the connection ended rather than the answer being unreadable.
+/// Returns whether the connection closed, as opposed to the response being malformed.
 fn is_connection_closed(error: &hyper::Error) -> bool {
     let source = std::error::Error::source(error);
     let is_io = source.is_some_and(<dyn std::error::Error>::is::<std::io::Error>);
     error.is_canceled() || error.is_closed() || error.is_incomplete_message() || is_io
 }
 
-/// Answers a granted upgrade and joins the two connections.
+/// Builds the 101 response for an accepted upgrade, and starts a tunnel between the two
+/// connections.
 fn switch_protocols(
     downstream: &Downstream,
     number: u64,
@@ -612,7 +618,9 @@ fn switch_protocols(
     upgrade: Option<OnUpgrade>,
 ) -> Result<Response<ResponseContent>, ErrorCause> {
     let (Some(client), Some(link)) = (upgrade, &downstream.link) else {
-        return Err(route.invalid_response("it switched protocols unasked".into()));
+        return Err(
+            route.invalid_response("it switched protocols without an upgrade request".into())
+        );
     };
     let endpoint = hyper::upgrade::on(&mut response);
     tunnel::spawn(&downstream.tunnels, client, endpoint, downstream.counters.track_request());

@@ -1,13 +1,11 @@
-//! Keeps a proxy in step with the store.
+//! Keeps a proxy in sync with the store.
 //!
-//! One loop owns everything: it reads the objects, compiles them to one configuration, swaps it
-//! in, binds and closes the stable listeners, records their addresses, and then publishes the
-//! revision it has applied, as soon as the endpoints that it withdrew have answered what they had.
-//! It is level-triggered: after compaction or an error it reads the state anew, and nothing depends
-//! on having seen each change.
+//! A single loop reads the store's objects, compiles them into a configuration, swaps it in, binds
+//! and closes the stable listeners, and records their addresses. It publishes the revision as
+//! applied once the withdrawn endpoints have finished their requests. The loop is level-triggered:
+//! after compaction or an error it rereads the state, and never depends on seeing every change.
 //!
-//! An object that is not usable is left out, with a line in [`Gateway::status`], and the rest
-//! applies.
+//! An invalid object is skipped and listed in [`Gateway::status`]. The other objects still apply.
 
 mod address_book;
 mod compile;
@@ -41,45 +39,41 @@ use crate::{ListenerStats, Proxy, ProxyBindError, ProxyOptions, RequestSpan, Rou
 
 const FOLLOW: TaskKind = TaskKind::long_running("gateway");
 
-/// Listeners by their names.
+/// Listening sockets taken over from a previous gateway, by name.
 pub type InheritedListeners = BTreeMap<String, TcpListener>;
 
-/// How a gateway is set up.
 #[derive(Clone, Debug)]
 pub struct GatewayOptions {
-    /// The node it is on: no other gateway of the store has this name.
+    /// The node's name, which must be unique among the store's gateways.
     pub node: String,
-    /// Where people reach apps. Port 0 takes a free one.
+    /// The address of the public listener. Port 0 picks a free port.
     pub address: SocketAddr,
-    /// The proxy's limits and deadlines.
     pub proxy: ProxyOptions,
 }
 
 impl GatewayOptions {
-    /// A gateway of `node` at `address`, with the usual limits.
+    /// Creates options with the default proxy limits.
     pub fn new(node: impl Into<String>, address: SocketAddr) -> Self {
         Self { node: node.into(), address, proxy: ProxyOptions::default() }
     }
 }
 
-/// Why a gateway did not start.
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
 pub enum GatewayStartError {
-    /// Its own listener cannot be bound.
+    /// Binding the public listener failed.
     #[error(transparent)]
     Bind(#[from] ProxyBindError),
-    /// The state cannot be read.
     #[error("the gateway cannot read the store")]
     Store(#[from] StoreError),
 }
 
-/// An object that is not applied, and why.
+/// An object that the gateway could not apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejectedObject {
     /// The object: its key in the store, or the route or address within an app.
     pub object: String,
-    /// What is wrong with it, and what to do.
+    /// The problem and its fix.
     pub reason: String,
 }
 
@@ -88,23 +82,23 @@ pub struct Gateway {
     proxy: Arc<Proxy>,
     address: SocketAddr,
     routed: Arc<watch::Sender<Revision>>,
-    /// Held until the end: while requests are still answered, nobody is to take our silence for
-    /// consent.
+    /// Kept alive until the gateway is dropped. Otherwise receivers could mistake the closed
+    /// channel for a completed drain while requests are in flight.
     applied: Arc<watch::Sender<Revision>>,
     rejected: Arc<watch::Sender<Vec<RejectedObject>>>,
     listeners: Arc<watch::Sender<BTreeMap<String, SocketAddr>>>,
-    /// Whether another gateway has the listeners.
+    /// Whether another gateway has taken over the listeners.
     is_retired: Arc<AtomicBool>,
-    /// Beside the proxy's tasks, so that it can end before them.
+    /// Separate from the proxy's tasks, so that the sync loop can stop first.
     sync_tasks: Tasks,
 }
 
 impl Gateway {
-    /// Binds the gateway's listener and applies the state of the store; then follows it, below
+    /// Binds the public listener, applies the store's state, and spawns the sync loop under
     /// `tasks`.
     ///
     /// # Errors
-    /// When the listener cannot be bound or the store cannot be read.
+    /// Fails if the listener cannot be bound or the store cannot be read.
     pub async fn start(
         store: Arc<dyn Store>,
         options: GatewayOptions,
@@ -113,17 +107,17 @@ impl Gateway {
         Self::start_with_listeners(store, options, InheritedListeners::new(), tasks).await
     }
 
-    /// The same in the place of another gateway, with the listeners that are left of it.
+    /// Like [`start`](Self::start), but takes over the listeners of a previous gateway.
     ///
     /// # Errors
-    /// As for [`start`](Self::start).
+    /// See [`start`](Self::start).
     pub async fn start_with_listeners(
         store: Arc<dyn Store>,
         options: GatewayOptions,
         mut inherited: InheritedListeners,
         tasks: Tasks,
     ) -> Result<Self, GatewayStartError> {
-        // From its first request on it knows the routes, and denies none that is there.
+        // Load the routes before accepting, so that early requests do not get a spurious 404.
         let mut follow = RangeWatcher::new(store.clone(), SYNOD, [KeyRange::all()]);
         let mut mirror = StoreMirror::new(&store, &options.node);
         mirror.apply(&follow.try_next().await?);
@@ -152,7 +146,7 @@ impl Gateway {
             is_retired: Arc::clone(&is_retired),
         };
         sync.apply().await?;
-        // Nobody wants what is left.
+        // Close the inherited listeners that are no longer needed.
         sync.inherited.clear();
         let sync_tasks = tasks.child();
         sync_tasks.spawn(FOLLOW, sync.run(follow));
@@ -164,85 +158,85 @@ impl Gateway {
         self.address.port()
     }
 
-    /// The revision of the store by which requests are routed. Whoever waits for a revision is reached
-    /// through the gateway if that revision says so.
+    /// Subscribes to the store revision that routes requests. An instance that is ready at that
+    /// revision is reachable through the gateway.
     #[must_use]
     pub fn routed(&self) -> watch::Receiver<Revision> {
         self.routed.subscribe()
     }
 
-    /// The revision of the store that is applied: requests are routed by every change up to it, and
-    /// the endpoints that those changes withdrew have answered what they had, or have used up
-    /// [`ProxyOptions::drain_timeout`]. Whoever waits for a revision may end what it withdrew.
+    /// Subscribes to the fully applied revision. Requests are routed by every change up to it, and
+    /// the endpoints that those changes withdrew have finished their requests or exceeded
+    /// [`ProxyOptions::drain_timeout`]. Their instances are then safe to stop.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<Revision> {
         self.applied.subscribe()
     }
 
-    /// The objects that are not applied.
+    /// Returns the objects that could not be applied.
     #[must_use]
     pub fn status(&self) -> Vec<RejectedObject> {
         self.rejected.borrow().clone()
     }
 
-    /// The same, and when it changes.
+    /// Subscribes to the objects that could not be applied.
     #[must_use]
     pub fn rejected(&self) -> watch::Receiver<Vec<RejectedObject>> {
         self.rejected.subscribe()
     }
 
-    /// The names of the listeners and where they are, and when that changes.
+    /// Subscribes to the listeners' addresses, by name.
     #[must_use]
     pub fn listeners(&self) -> watch::Receiver<BTreeMap<String, SocketAddr>> {
         self.listeners.subscribe()
     }
 
-    /// Whether HTTP is spoken at a listener.
     #[must_use]
     pub fn is_http(&self, listener: &str) -> bool {
         self.proxy.is_http(listener)
     }
 
-    /// The socket of a listener, for another process.
+    /// Duplicates a listener's socket, for passing to another process.
     ///
     /// # Errors
-    /// When there are no descriptors left.
+    /// Fails if no file descriptor is available.
     pub fn socket(&self, listener: &str) -> io::Result<Option<OwnedFd>> {
         self.proxy.socket(listener)
     }
 
-    /// What each listener has served, by its name: `gateway`, or the address it stands for.
+    /// Returns each listener's statistics, by name: `gateway`, or the key of a stable address.
     #[must_use]
     pub fn listener_stats(&self) -> BTreeMap<String, ListenerStats> {
         self.proxy.listener_stats()
     }
 
-    /// What each service was asked since this was last called, and the spans of requests.
+    /// Returns and resets the request statistics and spans.
     #[must_use]
     pub fn take_traffic(&self) -> (Vec<RouteStats>, Vec<RequestSpan>) {
         (self.proxy.take_route_stats(), self.proxy.take_spans())
     }
 
-    /// Stops accepting, and completes when the last connection has ended by itself. Requests of those that
-    /// are left are routed by what the store says until then.
+    /// Stops accepting, and waits until all connections have closed by themselves. Their requests
+    /// are still routed by the store's current state.
     pub async fn retire(&self) {
         self.is_retired.store(true, Ordering::Relaxed);
         self.proxy.retire().await;
     }
 
-    /// Stops following the store and accepting, and lets requests be answered until `deadline` is
-    /// over. The recorded addresses stay, so that a restart takes them again.
+    /// Stops syncing and accepting, and gives in-flight requests `deadline` to finish. The recorded
+    /// addresses remain, so that a restart reuses them.
     pub async fn shutdown(&self, deadline: Duration) {
-        // The tree logs who was cut off.
+        // `Tasks` logs the tasks that it aborts.
         let _ = self.sync_tasks.shutdown(deadline).await;
         self.proxy.shutdown(deadline).await;
     }
 }
 
+/// The loop that applies the store's changes to the proxy.
 struct GatewaySync {
     proxy: Arc<Proxy>,
     mirror: StoreMirror,
-    /// Listeners of the gateway before this one, until they are asked for.
+    /// The previous gateway's listeners that are not in use yet.
     inherited: InheritedListeners,
     bound: BTreeMap<AddressKey, SocketAddr>,
     revisions: RevisionPublisher,
@@ -252,7 +246,6 @@ struct GatewaySync {
 }
 
 impl GatewaySync {
-    /// Follows for ever.
     async fn run(mut self, mut follow: RangeWatcher) {
         loop {
             let update = tokio::select! {
@@ -268,14 +261,13 @@ impl GatewaySync {
         }
     }
 
-    /// Makes the proxy do what the mirror says, then sees to it that the mirror's revision is
-    /// published.
+    /// Applies the mirror's state to the proxy, and queues its revision for publication.
     async fn apply(&mut self) -> Result<(), StoreError> {
         let compiled = compile(&self.mirror);
         let mut rejected = compiled.rejected;
         self.revisions.add_withdrawal(self.proxy.apply(compiled.config));
         if self.is_retired.load(Ordering::Relaxed) {
-            // The addresses are another's.
+            // The successor manages the addresses now.
             self.revisions.set_routed(self.mirror.revision());
             return Ok(());
         }
@@ -309,8 +301,8 @@ impl GatewaySync {
         self.mirror.prune_addresses(desired).await
     }
 
-    /// Binds the listener for `key` unless it is bound, and records where. The inner error says
-    /// why it cannot be bound.
+    /// Binds the listener for `key` if necessary, and records its address. The inner error is a
+    /// bind failure.
     async fn ensure_bound(&mut self, key: &AddressKey) -> Result<Result<(), String>, StoreError> {
         let bound = match self.bound.get(key) {
             Some(bound) => *bound,
@@ -339,7 +331,7 @@ impl GatewaySync {
         self.rejected.send_if_modified(|current| {
             let added = rejected.iter().filter(|object| !current.contains(object));
             for RejectedObject { object, reason } in added {
-                tracing::warn!(object, reason, "not applied");
+                tracing::warn!(object, reason, "failed to apply object to the gateway");
             }
             let is_changed = *current != rejected;
             *current = rejected;

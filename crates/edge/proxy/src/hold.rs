@@ -1,13 +1,13 @@
-//! Requests and connections that wait for an endpoint instead of failing.
+//! Holds requests and connections until an endpoint is available, instead of failing them.
 //!
-//! While the only instance of a service is replaced, nobody serves it for a moment. Whoever asks then
-//! is held until there is a configuration with the next instance. A program may also be called ready
-//! before it listens, or end before the configuration says so: it refuses connections, and asking
-//! again soon helps, too. Nothing of what is held was sent to anybody.
+//! While a service's only instance is replaced, requests wait for a configuration with the next
+//! instance. Retrying also helps when an instance refuses connections because it is marked ready
+//! before it listens, or exits before the configuration changes. No part of a held request has been
+//! sent upstream.
 //!
-//! The wait is bounded by time, which whoever knows the endpoints tells as a [`RetryWindow`], and by number. When it
-//! is over they go one after the other. Many servers let a few connections wait and no more; the system then
-//! takes further ones all the same, and what is sent on them is lost for many seconds.
+//! A [`RetryWindow`] limits the wait, and the number of waiters is limited too. Waiters are
+//! released at a fixed pace. Many servers have a small listen backlog, beyond which connections
+//! appear to succeed but stall for many seconds.
 
 use std::time::Duration;
 
@@ -21,31 +21,32 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::ProxyOptions;
 
-/// How long to wait before an endpoint is asked again that refused: at first, and at most.
+/// The delay before retrying an endpoint that refused a connection.
 const BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
-/// From one to the next of those that have waited. All of them take two seconds.
+/// The interval between releasing waiters. A full queue takes two seconds.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// By this header a client shortens the wait of its request. It ends here.
+/// The header with which a client lowers its request's hold timeout. It is not forwarded.
 const HOLD_MS: HeaderName = HeaderName::from_static("synod-hold-ms");
 
-/// Takes from a request how long it may be held, if it says so.
+/// Removes the `synod-hold-ms` header and returns its value.
 pub(crate) fn take_hold_timeout(headers: &mut HeaderMap) -> Option<Duration> {
     let millis = headers.remove(HOLD_MS)?.to_str().ok()?.parse().ok()?;
     Some(Duration::from_millis(millis))
 }
 
-/// What all that wait have in common.
+/// State shared by all held requests and connections.
 pub(crate) struct HoldQueue {
-    /// The number of the newest configuration.
+    /// The generation of the newest configuration.
     generation: watch::Sender<u64>,
     permits: Semaphore,
-    /// When the next one may go.
+    /// The earliest time to release the next waiter.
     next_release: Mutex<Instant>,
     timeout: Duration,
 }
 
+/// A failed attempt to reach an endpoint.
 #[derive(Debug)]
 pub(crate) struct AttemptError {
     pub(crate) cause: ErrorCause,
@@ -53,19 +54,19 @@ pub(crate) struct AttemptError {
 }
 
 impl From<ErrorCause> for AttemptError {
-    /// For good.
+    /// Creates an error that must not be retried.
     fn from(cause: ErrorCause) -> Self {
         Self { cause, retry: RetryWindow::None }
     }
 }
 
-/// Whether and how long another try may do better.
+/// The period in which a retry may succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetryWindow {
-    /// There must be none: an endpoint may have got the request, or it does not depend on endpoints.
+    /// Do not retry: an endpoint may have received the request, or another endpoint would not help.
     None,
     Until(Instant),
-    /// From the first try that failed.
+    /// Measured from the first failed attempt.
     Within(Duration),
 }
 
@@ -79,12 +80,12 @@ impl HoldQueue {
         }
     }
 
-    /// There is a configuration of this number.
+    /// Wakes the waiters after a configuration change.
     pub(crate) fn notify_config_change(&self, generation: u64) {
         self.generation.send_replace(generation);
     }
 
-    /// A request or connection that may have to wait, unless `tasks` are cancelled.
+    /// Creates the waiter for one request or connection. Cancelling `tasks` ends its wait.
     pub(crate) fn waiter<'a>(&'a self, tasks: &'a Tasks) -> HoldWaiter<'a> {
         HoldWaiter {
             queue: self,
@@ -97,7 +98,7 @@ impl HoldQueue {
     }
 }
 
-/// The wait of one request or connection, over as many tries as it takes.
+/// The hold state of one request or connection, across all attempts.
 pub(crate) struct HoldWaiter<'a> {
     queue: &'a HoldQueue,
     tasks: &'a Tasks,
@@ -108,12 +109,12 @@ pub(crate) struct HoldWaiter<'a> {
 }
 
 impl HoldWaiter<'_> {
-    /// Waits no longer than that.
+    /// Lowers the hold timeout to at most `max`.
     pub(crate) fn limit_timeout(&mut self, max: Duration) {
         self.timeout = self.timeout.min(max);
     }
 
-    /// Lets those go first that have waited longer. There is an endpoint to try.
+    /// Waits for this waiter's turn to try an endpoint. Returns immediately if it was never held.
     pub(crate) async fn wait_for_turn(&self) {
         if self.permit.is_none() {
             return;
@@ -127,13 +128,14 @@ impl HoldWaiter<'_> {
         sleep_until(release_at).await;
     }
 
-    /// An endpoint has it now, however long that takes to answer: others may wait in its place.
+    /// Frees the queue slot once the request has a connection, since the response may take long.
     pub(crate) fn release_permit(&mut self) {
         self.permit = None;
     }
 
-    /// Waits for a configuration newer than number `tried`, or for a moment; then another try is due.
-    /// False when there is none: hope is over, too many wait already, or the listener closes.
+    /// Waits for a configuration newer than `tried_generation`, or for the backoff delay. Returns
+    /// `false` if the caller must give up: the retry window has passed, the queue is full, or the
+    /// listener is closing.
     pub(crate) async fn wait_for_retry(
         &mut self,
         tried_generation: u64,

@@ -1,14 +1,14 @@
-//! Who is at an endpoint, and whether others may still come.
+//! Counts an endpoint's in-flight requests.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-/// Counts requests, and can be closed to more. One number holds both, so that no request slips in
-/// beside the closing.
+/// A request counter that can be closed to new requests. One atomic holds both count and flag, so
+/// that no request can race with closing.
 #[derive(Default)]
 pub(crate) struct InFlightCounter {
-    /// Twice the requests, and one once closed.
+    /// Twice the request count, plus one if closed.
     state: AtomicUsize,
     finished: Notify,
 }
@@ -17,7 +17,8 @@ const CLOSED: usize = 1;
 const ONE_REQUEST: usize = 2;
 
 impl InFlightCounter {
-    /// Counts one more request unless closed. [`InFlightCounter::leave`] must follow when this is true.
+    /// Counts a request, or returns `false` if closed. On success, the caller must later call
+    /// [`InFlightCounter::leave`].
     #[must_use]
     pub(crate) fn try_enter(&self) -> bool {
         let is_open = self.state.fetch_add(ONE_REQUEST, Ordering::AcqRel) & CLOSED == 0;
@@ -45,10 +46,11 @@ impl InFlightCounter {
         self.state.load(Ordering::Acquire) < ONE_REQUEST
     }
 
-    /// Completes once there is no request. Only after [`InFlightCounter::close`], or it may miss the moment.
+    /// Waits until no request is in flight. Call [`InFlightCounter::close`] first, or the wakeup
+    /// may be missed.
     pub(crate) async fn wait_until_empty(&self) {
         loop {
-            // Made before the look, so that it hears of whoever leaves after.
+            // Register before checking, so that no wakeup is lost.
             let notified = self.finished.notified();
             if self.is_empty() {
                 return;

@@ -1,6 +1,6 @@
-//! The page at the gateway's own address: the apps and their links, for a browser on this machine.
+//! The gateway's index page, which lists apps and their links for a local browser.
 //!
-//! It does not link to the console, whose name no other program is to learn.
+//! It does not link to the console, whose host name must stay secret from other programs.
 
 use std::collections::BTreeMap;
 
@@ -22,15 +22,16 @@ struct IndexPage<'a> {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct IndexLink<'a> {
-    /// Routes come first.
+    /// The first field, so that routes sort before services.
     is_service: bool,
     name: &'a str,
     address: String,
-    /// A pattern of hosts leads nowhere.
+    /// False for a wildcard host, which cannot be linked.
     is_exact: bool,
 }
 
-/// The page, where a browser has asked for it and no route answers; else the cause.
+/// Returns the index page if a local browser requested `/` and no route matched. Otherwise returns
+/// `cause` as the error.
 #[cold]
 pub(crate) fn serve_as_fallback(
     cause: ErrorCause,

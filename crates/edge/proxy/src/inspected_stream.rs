@@ -1,12 +1,13 @@
-//! A client's connection, whose bytes reach the HTTP library only when they are sound.
+//! A client socket that passes only validated bytes to hyper.
 //!
-//! The [`Http1Inspector`] decides; this wrapper holds what it does not release. A refused head is
-//! replaced by a stand-in request, so that its answer takes its turn after the answers before it
-//! and the library writes it; the handler knows the stand-in by its number. A refused body is cut
-//! off by an error. Usually a read brings one whole request, which is looked at where it lies and
-//! not copied.
+//! The wrapper buffers the bytes that the [`Http1Inspector`] has not released. It replaces an
+//! invalid head with a placeholder request, so that hyper writes the error response in pipeline
+//! order. The handler recognizes the placeholder by its sequence number. An invalid body ends in a
+//! read error. Usually one read holds one whole request, which is inspected in place without
+//! copying.
 //!
-//! The wrapper also writes [interim answers](crate::interim), and runs the [`WindowCheck`] of HTTP/2.
+//! The wrapper also writes [interim responses](crate::interim), and runs the [`WindowCheck`] for
+//! HTTP/2.
 
 use std::future::Future;
 use std::io;
@@ -26,17 +27,17 @@ use crate::coalesce::poll_write_coalesced;
 use crate::link::{ReaderLink, UpgradeStatus};
 use crate::trailer_writer::poll_drain;
 
-/// What the library gets to see in place of a refused head.
+/// The request that hyper reads in place of an invalid head.
 const PLACEHOLDER_REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: refused\r\n\r\n";
-/// The most bytes held back while an upgrade is pending.
+/// Maximum number of bytes buffered while an upgrade is pending.
 const UPGRADE_BUFFER_MAX: usize = 64 * 1024;
-/// How long what a client still sends is read after the last answer, so that the close does not
-/// overtake the answer (RFC 9112 §9.6).
+/// Maximum time to discard input after the last response, so that a TCP reset does not destroy the
+/// response (RFC 9112 §9.6).
 const LINGER_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct InspectedStream {
     socket: TcpStream,
-    /// Received and not handed on; the first `released` bytes may be.
+    /// Bytes received but not yet passed to hyper. The first `released` of them are validated.
     pending: BytesMut,
     released: usize,
     stage: ReadStage,
@@ -45,14 +46,14 @@ pub(crate) struct InspectedStream {
     head_timeout: Duration,
     head_deadline: Option<Pin<Box<Sleep>>>,
     idle: IdleTimer,
-    /// The client sends no more. It may still read, so the library is not told before all requests
-    /// are answered.
+    /// The client has closed its write side. It may still read, so hyper sees EOF only after all
+    /// responses are sent.
     is_half_closed: bool,
     half_close_timeout: Duration,
-    /// Whether the system has taken everything that was to be written.
+    /// Whether the kernel accepted all bytes of the last write.
     is_flushed: bool,
     linger: Option<Pin<Box<Sleep>>>,
-    /// Interim answers that are not written yet. They go before anything else.
+    /// Unwritten interim responses, which precede any other output.
     interim: Vec<u8>,
     /// For HTTP/2.
     window_check: Option<WindowCheck>,
@@ -60,20 +61,19 @@ pub(crate) struct InspectedStream {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReadStage {
-    /// By the inspector's word.
+    /// The inspector decides which bytes pass.
     Inspect,
-    /// Held until an upgrade is answered.
+    /// Input is buffered until an upgrade request has its response.
     AwaitingUpgrade,
-    /// The body was refused: an error.
+    /// Reads fail with this error.
     InvalidBody(BadRequestError),
-    /// A head or a window was refused: nothing comes after its stand-in.
+    /// A head or a window size was rejected. No input follows the substituted bytes.
     Ended,
-    /// Everything passes.
     Passthrough,
 }
 
-/// Notices silence without a clock reading per request: closes at the second tick in a row
-/// without traffic.
+/// Detects idle connections without reading the clock per request. It expires after a whole
+/// interval without traffic.
 struct IdleTimer {
     tick: Pin<Box<Sleep>>,
     interval: Duration,
@@ -81,7 +81,7 @@ struct IdleTimer {
 }
 
 impl InspectedStream {
-    /// A connection that speaks HTTP/1.1, of which `first` was already read.
+    /// Wraps an HTTP/1.1 connection from which `initial_bytes` were already read.
     pub(crate) fn http1(
         socket: TcpStream,
         initial_bytes: BytesMut,
@@ -93,7 +93,7 @@ impl InspectedStream {
         this
     }
 
-    /// A connection that speaks HTTP/2, of which `first` was already read.
+    /// Wraps an HTTP/2 connection from which `initial_bytes` were already read.
     pub(crate) fn http2(
         socket: TcpStream,
         mut initial_bytes: BytesMut,
@@ -160,12 +160,12 @@ impl InspectedStream {
         }
     }
 
-    /// The number of the request whose head was released last.
+    /// Returns the sequence number of the last released head.
     fn last_request_number(&self) -> u64 {
         self.inspector.head_count().saturating_sub(1)
     }
 
-    /// Puts the stand-in behind what is released already.
+    /// Appends the placeholder request to the bytes already released.
     fn reject_head(&mut self, error: BadRequestError) {
         self.link.reject_head(self.inspector.head_count(), error);
         self.pending.truncate(self.released);
@@ -174,7 +174,7 @@ impl InspectedStream {
         self.stage = ReadStage::Ended;
     }
 
-    /// Makes the library end the connection with `FLOW_CONTROL_ERROR`.
+    /// Makes hyper close the connection with `FLOW_CONTROL_ERROR`.
     fn reject_window(&mut self) {
         self.pending.extend_from_slice(WindowCheck::OVERFLOW.as_flattened());
         self.released = self.pending.len();
@@ -188,7 +188,7 @@ impl InspectedStream {
         self.released -= count;
     }
 
-    /// Takes what was read into `buf` from `start` on, and leaves there what may be handed on.
+    /// Inspects the bytes in `buf` from `start` on, and leaves only the released ones there.
     fn inspect_read(&mut self, buf: &mut ReadBuf<'_>, start: usize) {
         if self.stage == ReadStage::Passthrough && self.pending.is_empty() {
             if let Some(check) = &mut self.window_check
@@ -214,7 +214,8 @@ impl InspectedStream {
         }
     }
 
-    /// Whether a client that sends no more has sent whole requests, and may wait for their answers.
+    /// Returns whether the client has sent only complete requests, and so may still expect
+    /// responses after EOF.
     fn may_expect_responses(&self) -> bool {
         match self.stage {
             ReadStage::Inspect => self.inspector.is_between_requests(),
@@ -223,7 +224,7 @@ impl InspectedStream {
         }
     }
 
-    /// Waits for the two deadlines of a reader that has nothing to read.
+    /// Polls the head and idle timeouts while no input is available.
     fn poll_deadlines(&mut self, cx: &mut Context<'_>) -> Poll<ReadTimeout> {
         if self.stage == ReadStage::Inspect && !self.pending.is_empty() {
             let timeout = self.head_timeout;
@@ -232,8 +233,8 @@ impl InspectedStream {
             return Poll::Ready(ReadTimeout::Head);
         }
         self.head_deadline = None;
-        // The tick is watched also while a request is under way: the library does not read again
-        // just because an answer is complete.
+        // Poll the tick even during a request, because finishing a response does not make hyper
+        // read again.
         while self.idle.tick.as_mut().poll(cx).is_ready() {
             let is_waiting = self.stage == ReadStage::Inspect
                 && self.inspector.is_between_requests()
@@ -247,8 +248,8 @@ impl InspectedStream {
         Poll::Pending
     }
 
-    /// Waits until every request is answered, or until nothing was sent for so long that the client
-    /// has probably left: a client that closed its connection looks like one that only listens.
+    /// Waits until all responses are sent, or until nothing has been written for so long that the
+    /// client is probably gone. A full close looks the same as a half-close.
     fn poll_responses_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let is_finished =
             self.link.register_and_check_idle(self.inspector.head_count(), cx.waker());
@@ -269,13 +270,13 @@ impl InspectedStream {
         poll_drain(&mut self.socket, cx, &mut self.interim)
     }
 
-    /// Notes how much of `wanted` bytes the system took.
+    /// Records the result of writing `len` bytes.
     fn record_write(&mut self, cx: &Context<'_>, len: usize, result: &Poll<io::Result<usize>>) {
         self.idle.is_active = true;
         let was_flushed = self.is_flushed;
         self.is_flushed = matches!(result, Poll::Ready(Ok(count)) if *count >= len);
         if self.is_half_closed && self.is_flushed && !was_flushed {
-            // The reader waits for this, and the library does not look again by itself.
+            // The reader waits for the flush, and hyper would not poll it again by itself.
             cx.waker().wake_by_ref();
         }
     }
@@ -381,7 +382,8 @@ impl AsyncWrite for InspectedStream {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_interim(cx))?;
         if self.stage != ReadStage::Passthrough {
-            // The library flushes only when its own buffer is empty, so earlier answers are written.
+            // hyper flushes only when its own buffer is empty, so all earlier responses are
+            // written.
             self.interim = self.link.interim.take(cx.waker());
             ready!(self.poll_interim(cx))?;
         }

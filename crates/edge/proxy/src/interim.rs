@@ -1,7 +1,8 @@
-//! Interim answers, such as 103 Early Hints, on their way to an HTTP/1.1 client (RFC 9110 §15.2).
+//! Queues interim responses, such as 103 Early Hints, for an HTTP/1.1 client (RFC 9110 §15.2).
 //!
-//! The HTTP library sends none but its own 100. So they wait here, and the client's connection writes them
-//! when the library has nothing left to write. The handler keeps the final answer back until then.
+//! hyper sends no interim response except its own 100. The client's connection therefore writes the
+//! queued ones when hyper has nothing left to write. The handler delays the final response until
+//! then.
 
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
@@ -12,24 +13,24 @@ use parking_lot::Mutex;
 use crate::sanitize::strip_hop_by_hop;
 use crate::trailer_writer::write_fields;
 
-/// The most bytes that wait for a client. Further interim answers are dropped.
+/// Maximum number of queued bytes per client. Further interim responses are dropped.
 const QUEUED_BYTES_MAX: usize = 64 * 1024;
 
-/// The interim answers of one connection.
+/// The unsent interim responses of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct InterimQueue(Mutex<InterimQueueState>);
 
 #[derive(Debug, Default)]
 struct InterimQueueState {
     queued: Vec<u8>,
-    /// How many requests have their final answer.
+    /// The number of requests that have their final response.
     finished: u64,
-    /// The connection's task, in which both its writer and its handler run.
+    /// Wakes the connection's task, which runs both the writer and the handler.
     waker: Option<Waker>,
 }
 
 impl InterimQueue {
-    /// Queues an interim answer to request `number`, unless that has its final answer.
+    /// Queues an interim response to request `number`, unless it already has its final response.
     pub(crate) fn push(&self, number: u64, status: StatusCode, headers: &HeaderMap) {
         let mut headers = headers.clone();
         strip_hop_by_hop(&mut headers);
@@ -44,18 +45,19 @@ impl InterimQueue {
         }
     }
 
-    /// The bytes to write before any others. `task` is woken when there are more.
+    /// Takes the queued bytes, which must be written before any others. Registers `waker` for new
+    /// ones.
     pub(crate) fn take(&self, waker: &Waker) -> Vec<u8> {
         let mut state = self.0.lock();
         state.register(waker);
         if !state.queued.is_empty() {
-            // The handler may wait for this.
+            // The handler may be waiting in `finish`.
             state.wake();
         }
         std::mem::take(&mut state.queued)
     }
 
-    /// Accepts no more for request `number`, and waits until the connection has taken the rest.
+    /// Stops queueing for request `number`, and waits until the connection has emptied the queue.
     pub(crate) async fn finish(&self, number: u64) {
         poll_fn(|cx| {
             let mut state = self.0.lock();

@@ -1,23 +1,22 @@
-//! The gateway and sidecar: moves bytes by the decisions of `core/routing`.
+//! The gateway and sidecar proxy: the I/O around the decisions of `core/routing`.
 //!
-//! `listener → inspect → sanitize → route → pick → pool → endpoint`, written as plain functions:
-//! a [`Proxy`] holds the listeners; a connection's bytes pass the inspector before the HTTP
-//! library sees them; a request is sanitized, routed by the configuration it began with, and sent
-//! on a pooled connection. Bodies are streamed both ways. Who cannot be served is told why, as
-//! `application/problem+json` with the cause in `x-synod-cause`.
+//! The pipeline is `listener → inspect → sanitize → route → pick → pool →
+//! endpoint`, written as plain functions. A [`Proxy`] owns the listeners. The inspector validates a
+//! connection's bytes before hyper sees them. Each request is sanitized, routed by the
+//! configuration that it started with, and sent on a pooled connection. Bodies are streamed both
+//! ways. Errors are returned as `application/problem+json`, with an error code in `x-synod-cause`.
 //!
-//! HTTP/1.1 and HTTP/2 without TLS are spoken to clients; to endpoints whichever their port
-//! speaks. TCP listeners copy bytes. [`Gateway`] keeps a proxy in step with the store.
+//! Clients use cleartext HTTP/1.1 or HTTP/2, and endpoints use their port's protocol. TCP listeners
+//! relay bytes. [`Gateway`] keeps a proxy in sync with the store.
 //!
-//! Where HTTP/2 differs from the strictness of HTTP/1.1: a fragment in `:path` is cut off by the
-//! library before we see it, instead of being refused; what the library finds malformed is
-//! answered by a stream reset rather than by 400; a header section over the size limit is refused
-//! by the library, and one over the count limit by us, both with 431. Extended CONNECT (WebSocket
-//! over HTTP/2, RFC 8441) is not served.
+//! HTTP/2 validation differs from HTTP/1.1. hyper strips a fragment from `:path` before the proxy
+//! could reject it, and resets a malformed stream instead of returning 400. hyper enforces the
+//! header size limit and the proxy the count limit, both with 431. Extended CONNECT (WebSocket over
+//! HTTP/2, RFC 8441) is not supported.
 //!
-//! Not here yet: TLS, a deadline for clients that do not read their
-//! answer, a lower bound on the rate of bodies, and ejection of endpoints that keep failing (one
-//! that takes no connection is passed over, for that request).
+//! Not implemented yet: TLS, a timeout for clients that do not read their response, a minimum body
+//! rate, and ejection of failing endpoints (one that refuses a connection is skipped for that
+//! request only).
 
 mod abandoned;
 mod coalesce;

@@ -1,9 +1,8 @@
-//! What a connection's reader and its request handler tell each other.
+//! State shared between an HTTP/1.1 connection's reader and its request handler.
 //!
-//! The reader sees the bytes before the HTTP library, the handler sees the requests after it.
-//! Requests of an HTTP/1.1 connection come one after the other, so a request is known on both
-//! sides by its number, counted from 0. The reader may be several requests ahead, so every note
-//! names the request that it is about.
+//! The reader sees bytes before hyper parses them, and the handler sees the parsed requests.
+//! Requests are sequential, so both sides identify one by its sequence number, starting at 0. The
+//! reader may be several requests ahead, so each signal carries its request's number.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
@@ -18,7 +17,7 @@ use crate::trailer_writer::TrailerSlot;
 /// The shared state of one HTTP/1.1 connection.
 #[derive(Debug, Default)]
 pub(crate) struct ReaderLink {
-    /// Whether `notes` is worth a look. Most connections never set it.
+    /// Whether `signals` was ever written. Lets most connections skip the lock.
     has_signals: AtomicBool,
     started: AtomicU64,
     finished: AtomicU64,
@@ -36,22 +35,21 @@ struct ReaderSignals {
     half_closed: Option<Instant>,
 }
 
-/// How an upgrade stands that was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UpgradeStatus {
     Accepted,
-    /// The bytes after it are held.
+    /// The reader buffers the bytes that follow the request.
     Pending,
     Declined,
 }
 
 impl ReaderLink {
-    /// The number of the request that the handler is given now.
+    /// Assigns the next sequence number to the request that the handler has just received.
     pub(crate) fn next_request(&self) -> u64 {
         self.started.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A request and its answer are over.
+    /// Records that a request and its response are complete.
     pub(crate) fn finish_request(&self) {
         self.finished.fetch_add(1, Ordering::SeqCst);
         if let Some(signals) = self.signals()
@@ -61,61 +59,61 @@ impl ReaderLink {
         }
     }
 
-    /// Whether every one of `heads` requests is over.
+    /// Returns whether all `head_count` requests are complete.
     pub(crate) fn is_idle(&self, head_count: u64) -> bool {
         self.finished.load(Ordering::SeqCst) >= head_count
     }
 
-    /// As [`ReaderLink::is_idle`]; `reader` is woken when another request is over.
+    /// Like [`ReaderLink::is_idle`], but also registers `reader` to be woken when a request
+    /// completes.
     pub(crate) fn register_and_check_idle(&self, head_count: u64, reader: &Waker) -> bool {
-        // Noted before the look, so that a request that ends meanwhile is either seen or wakes.
+        // Register before checking, so that no wakeup is lost.
         self.update_signals(|signals| signals.reader = Some(reader.clone()));
         self.is_idle(head_count)
     }
 
-    /// The client sends no more from now on.
+    /// Records that the client has closed its write side.
     pub(crate) fn half_close(&self, now: Instant) {
         self.update_signals(|signals| signals.half_closed = Some(now));
     }
 
-    /// Since when the client sends no more, if so.
+    /// Returns the time at which the client closed its write side, if it has.
     pub(crate) fn half_closed_at(&self) -> Option<Instant> {
         self.signals()?.lock().half_closed
     }
 
-    /// The reader gave the library a stand-in for request `number`, which is refused.
+    /// Records that the reader replaced the invalid request `number` with a placeholder.
     pub(crate) fn reject_head(&self, number: u64, error: BadRequestError) {
         self.update_signals(|signals| signals.head_error = Some((number, error)));
     }
 
-    /// The reader cut off the body of request `number`.
+    /// Records that the reader aborted the invalid body of request `number`.
     pub(crate) fn reject_body(&self, number: u64, error: BadRequestError) {
         self.update_signals(|signals| signals.body_error = Some((number, error)));
     }
 
-    /// Why request `number` is refused, if it is.
     pub(crate) fn head_error(&self, number: u64) -> Option<BadRequestError> {
         error_for_request(number, self.signals()?.lock().head_error)
     }
 
-    /// Why the body of request `number` was cut off, if it was.
     pub(crate) fn body_error(&self, number: u64) -> Option<BadRequestError> {
         error_for_request(number, self.signals()?.lock().body_error)
     }
 
-    /// The reader holds back what follows request `number`.
+    /// Records that request `number` is an upgrade request, and that the reader buffers the bytes
+    /// after it.
     pub(crate) fn request_upgrade(&self, number: u64) {
         self.update_signals(|signals| signals.upgrade = Some((number, UpgradeStatus::Pending)));
     }
 
-    /// Whether request `number` asks for an upgrade that may be granted.
+    /// Returns whether request `number` is a valid upgrade request that awaits its response.
     pub(crate) fn is_upgrade_pending(&self, number: u64) -> bool {
         let upgrade = self.signals().and_then(|signals| signals.lock().upgrade);
         upgrade == Some((number, UpgradeStatus::Pending))
     }
 
-    /// The handler knows the answer to the upgrade, if request `number` asked for one and is not
-    /// answered yet.
+    /// Sets the outcome of the upgrade and wakes the reader. Does nothing unless request `number`
+    /// has a pending upgrade.
     pub(crate) fn resolve_upgrade(&self, number: u64, status: UpgradeStatus) {
         let Some(signals) = self.signals() else { return };
         let mut signals = signals.lock();
@@ -127,7 +125,8 @@ impl ReaderLink {
         }
     }
 
-    /// The answer to the upgrade that was asked for; `reader` is woken when it comes.
+    /// Takes the outcome of the upgrade. While it is pending, registers `reader` and returns
+    /// `None`.
     pub(crate) fn poll_upgrade(&self, reader: &Waker) -> Option<UpgradeStatus> {
         let mut signals = self.signals.lock();
         match signals.upgrade {
@@ -152,7 +151,7 @@ impl ReaderLink {
     }
 }
 
-/// What is noted, if it is about this request.
+/// Returns the error in `signal` if it belongs to request `number`.
 fn error_for_request(
     number: u64,
     signal: Option<(u64, BadRequestError)>,

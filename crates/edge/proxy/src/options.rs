@@ -1,4 +1,4 @@
-//! The limits and deadlines of a proxy.
+//! Proxy settings.
 
 use std::time::Duration;
 
@@ -6,50 +6,49 @@ use synod_routing::{HeadLimits, TrustedProxies};
 
 use crate::OnFailedConnection;
 
-/// The limits and deadlines of a proxy.
+/// The limits and timeouts of a proxy.
 #[derive(Clone, Debug)]
 pub struct ProxyOptions {
-    /// How much a request head may hold.
     pub limits: HeadLimits,
-    /// From the first byte of a head to its last.
+    /// Maximum time from the first byte of a request head to its last.
     pub head_timeout: Duration,
-    /// How long a client's connection may be silent between requests; at most twice that.
+    /// A client connection is closed after being idle between requests for one to two times this
+    /// duration.
     pub idle_timeout: Duration,
-    /// How long nothing may be sent to a client that has closed its sending side, or the whole
-    /// connection, which looks the same, before its requests are given up.
+    /// Maximum time without output to a half-closed client before its requests are cancelled. A
+    /// fully closed connection looks the same.
     pub half_close_timeout: Duration,
-    /// How long a connection to an endpoint may take to open.
+    /// Timeout for connecting to an endpoint.
     pub connect_timeout: Duration,
-    /// How long an unused connection to an endpoint is kept. Below what common servers allow
-    /// (Node: 5 s), so that they rarely close one that is about to be used.
+    /// Maximum idle time of a pooled connection. It is below that of common servers (Node: 5 s), so
+    /// they rarely close a connection that is about to be reused.
     pub upstream_idle_timeout: Duration,
-    /// How old a connection to an endpoint may become.
+    /// Maximum age at which an upstream connection is still reused.
     pub upstream_age_max: Duration,
-    /// The most requests at once to one endpoint.
+    /// Maximum number of concurrent requests per endpoint.
     pub upstream_requests_max: usize,
-    /// The most unused connections kept per endpoint.
+    /// Maximum number of idle connections per endpoint.
     pub upstream_idle_max: usize,
-    /// How long requests to an endpoint that left the configuration are waited for before its
-    /// [`Withdrawal`](crate::Withdrawal) is over all the same: a stream may last for ever.
+    /// Maximum time that a [`Withdrawal`](crate::Withdrawal) waits for a removed endpoint's
+    /// requests, since a stream may never end.
     pub drain_timeout: Duration,
-    /// How much longer an event stream is left to its program, which has been told to end by then, before
-    /// it is ended here. Many servers wait for their connections before they end.
+    /// Extra time after `drain_timeout` for a stopping instance to end its event streams, before
+    /// the proxy closes them. Many servers do not exit while connections are open.
     pub stream_grace_period: Duration,
-    /// How long a service may be without an endpoint while its instance is replaced before
-    /// requests and new connections are refused rather than held.
-    pub hold_timeout: Duration,
-    /// The most requests and connections that are held at once. Each keeps its head in memory, up
-    /// to [`HeadLimits::head_size_max`], and nothing of its body.
-    pub held_max: usize,
-    /// How long a new endpoint may refuse connections, and requests wait for it: a program that has
-    /// no probe counts as ready before it listens.
-    pub listen_timeout: Duration,
-    /// Who may say on whose behalf a request is: proxies in front of this one. What others say of that is
+    /// Maximum time to hold requests and new connections while a service's only instance is
     /// replaced.
+    pub hold_timeout: Duration,
+    /// Maximum number of held requests and connections. Each keeps its head in memory, up to
+    /// [`HeadLimits::head_size_max`], and nothing of its body.
+    pub held_max: usize,
+    /// Maximum time that requests wait for a new endpoint to start listening. An instance without a
+    /// probe counts as ready before it listens.
+    pub listen_timeout: Duration,
+    /// Peers whose forwarding headers are kept. Those of other peers are replaced.
     pub trusted_proxies: TrustedProxies,
-    /// Who hears of instances that take no connections.
+    /// Called when a connection or request to an instance fails.
     pub on_failed_connection: Option<OnFailedConnection>,
-    /// Where the random numbers for weights begin; `None` for somewhere.
+    /// The RNG seed for weighted routing. `None` picks a random seed.
     pub seed: Option<u64>,
 }
 

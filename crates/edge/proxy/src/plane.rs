@@ -1,9 +1,9 @@
-//! The data plane: a gateway in a process of its own, which the daemon steers over a socket.
+//! The data plane: a gateway in its own process, which the daemon controls over a unix socket.
 //!
-//! It follows the store as a client and holds the listeners. A daemon that dies changes nothing for
-//! connections, and the next one finds what runs by the socket. The daemon keeps copies of the listeners:
-//! while the data plane is away, new connections wait in the system's queue, and its successor takes
-//! them from there.
+//! The data plane watches the store as a client and owns the listeners. Connections survive a
+//! daemon crash, and the next daemon finds the data plane through its socket. The daemon keeps
+//! copies of the listeners, so while the data plane is down, new connections wait in the listen
+//! backlog for its successor.
 
 mod channel;
 mod control;

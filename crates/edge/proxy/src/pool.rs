@@ -1,16 +1,16 @@
-//! Connections to endpoints, kept for the next request.
+//! Pools connections to endpoints.
 //!
-//! A pool is a map from endpoint and protocol to a [`EndpointPool`]; a configuration holds the buckets of
-//! its endpoints, so that a request does not look anything up. HTTP/1.1 connections serve one
-//! request at a time: the newest idle one is taken, so that the rest grows old and goes. HTTP/2
-//! connections are shared by up to [`STREAMS_MAX`] requests.
+//! Each endpoint and protocol has an [`EndpointPool`]. A configuration references its endpoints'
+//! pools directly, so requests need no lookup. HTTP/1.1 connections serve one request at a time and
+//! are reused newest first, so that surplus ones expire. HTTP/2 connections are shared by up to
+//! [`STREAMS_MAX`] requests.
 //!
-//! A server may close an idle connection just when it is taken. What is known to be closed is
-//! skipped; a request that may not be sent twice also asks the socket itself first.
+//! A server may close an idle connection just as it is reused. Connections known to be closed are
+//! skipped, and a request that cannot be retried also probes the socket first.
 //!
-//! When an endpoint leaves the configuration its bucket is withdrawn: from then on nobody gets a
-//! connection there, not even who still holds an older configuration, and it can be waited for that
-//! those who had one are done.
+//! When an endpoint leaves the configuration, its pool is withdrawn. It then leases no more
+//! connections, even to requests with an older configuration, and callers can wait for its
+//! in-flight requests to finish.
 
 use std::collections::HashMap;
 use std::net::{self, SocketAddr};
@@ -41,17 +41,17 @@ use crate::spawner::Http2Spawner;
 use crate::trailer_writer::{TrailerSlot, TrailerWriter};
 use crate::{OnFailedConnection, ProxyOptions};
 
-/// The most requests at once on one HTTP/2 connection. Servers commonly allow 100.
+/// Maximum concurrent requests per HTTP/2 connection. Servers commonly allow 100.
 const STREAMS_MAX: usize = 100;
-/// How long it takes at most until the configuration does without an endpoint that has ended.
+/// Maximum expected delay until an exited endpoint is removed from the configuration.
 const REMOVAL_DELAY_MAX: Duration = Duration::from_secs(1);
-/// Flow-control windows for HTTP/2: what one request and one connection may buffer.
+/// HTTP/2 flow-control windows, which bound the buffering per stream and per connection.
 pub(crate) const STREAM_WINDOW: u32 = 64 * 1024;
 pub(crate) const CONNECTION_WINDOW: u32 = 1024 * 1024;
 
 const CONNECTION_TASK: TaskKind = TaskKind::transient("proxy-upstream");
 
-/// All buckets, by endpoint and protocol.
+/// All endpoint pools, by address and protocol.
 pub(crate) struct UpstreamPool {
     endpoints: Mutex<HashMap<(SocketAddr, UpstreamProtocol), Weak<EndpointPool>>>,
     options: Arc<ProxyOptions>,
@@ -63,8 +63,8 @@ impl UpstreamPool {
         Self { endpoints: Mutex::default(), options, tasks }
     }
 
-    /// The bucket of an endpoint. It lives while a configuration or a request holds it. One that
-    /// was withdrawn stays so: an endpoint that comes back gets another.
+    /// Returns an endpoint's pool, which lives while a configuration or request holds it.
+    /// Withdrawal is permanent, so an endpoint that returns gets a new pool.
     pub(crate) fn endpoint(
         &self,
         address: SocketAddr,
@@ -93,7 +93,7 @@ impl UpstreamPool {
         pool
     }
 
-    /// The endpoint is about to be told to end.
+    /// Records that the endpoint's instance is about to be stopped.
     pub(crate) fn mark_draining(&self, address: SocketAddr, protocol: UpstreamProtocol) {
         let pool = self.endpoints.lock().get(&(address, protocol)).and_then(Weak::upgrade);
         if let Some(pool) = pool {
@@ -122,18 +122,17 @@ pub(crate) struct EndpointPool {
     idle: Mutex<Vec<IdleHttp1Connection>>,
     shared: tokio::sync::Mutex<Vec<Http2Connection>>,
     permits: Arc<Semaphore>,
-    /// From before a request waits for a slot to the last byte of its answer.
+    /// Counts each request from before it waits for a permit until the last byte of its response.
     in_flight: InFlightCounter,
-    /// Whether it is about to be told to end.
+    /// Whether the instance is about to be stopped.
     draining: watch::Sender<bool>,
-    /// When the endpoint entered the configuration.
+    /// The time at which the endpoint entered the configuration.
     created_at: Instant,
     failure_throttle: ReportThrottle,
     options: Arc<ProxyOptions>,
     tasks: Tasks,
 }
 
-/// An HTTP/1.1 connection without a request.
 struct IdleHttp1Connection {
     connection: Http1Connection,
     since: Instant,
@@ -141,13 +140,13 @@ struct IdleHttp1Connection {
 
 struct Http1Connection {
     sender: http1::SendRequest<RequestBody>,
-    /// The same socket, to look for a close that the connection's task has not seen yet.
+    /// A duplicate of the socket, used to detect a close that the connection's task has not seen
+    /// yet.
     probe: net::TcpStream,
     trailers: TrailerSlot,
     created_at: Instant,
 }
 
-/// An HTTP/2 connection.
 struct Http2Connection {
     sender: http2::SendRequest<RequestBody>,
     load: Arc<Http2Load>,
@@ -157,28 +156,28 @@ struct Http2Connection {
 #[derive(Default)]
 struct Http2Load {
     streams: AtomicUsize,
-    /// Its peer takes no more requests on it, though it may still answer those that it has.
+    /// The peer accepts no new streams, but may still finish the open ones.
     is_retired: AtomicBool,
 }
 
-/// Which connections will do for a request.
+/// Selects the connections that a request may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReusePolicy {
-    /// Any that is not known to be closed: the request can be sent again.
+    /// Any connection not known to be closed, for a request that can be retried.
     Any,
-    /// Only a new one.
+    /// Only a new connection.
     New,
-    /// One whose socket says that it is open: the request cannot be sent again.
+    /// A connection whose socket was just checked, for a request that cannot be retried.
     Probed,
 }
 
-/// Why no connection could be had.
+/// A failure to lease a connection.
 #[derive(Debug)]
 pub(crate) enum CheckoutError {
     Connect(io::Error),
     Handshake(hyper::Error),
     Overloaded,
-    /// A newer configuration does without the endpoint.
+    /// A newer configuration has removed the endpoint.
     Withdrawn,
 }
 
@@ -187,8 +186,8 @@ impl fmt::Display for CheckoutError {
         match self {
             Self::Connect(error) => error.fmt(f),
             Self::Handshake(error) => error.fmt(f),
-            Self::Overloaded => f.write_str("too many requests at once"),
-            Self::Withdrawn => f.write_str("it was withdrawn"),
+            Self::Overloaded => f.write_str("too many concurrent requests"),
+            Self::Withdrawn => f.write_str("the endpoint was removed"),
         }
     }
 }
@@ -202,8 +201,8 @@ impl EndpointPool {
         self.protocol
     }
 
-    /// Whether it may help to ask again after the endpoint took no connection. A new one may not
-    /// listen yet; one that ended is about to leave the configuration.
+    /// Returns the retry window after a failed connection. A new endpoint may not be listening yet,
+    /// and one that has exited is about to leave the configuration.
     pub(crate) fn retry_window(&self) -> RetryWindow {
         if self.created_at.elapsed() < self.options.listen_timeout {
             RetryWindow::Until((self.created_at + self.options.listen_timeout).into())
@@ -212,13 +211,13 @@ impl EndpointPool {
         }
     }
 
-    /// Whom to tell that the endpoint fails, if that is news.
+    /// Returns the failure callback, unless the endpoint is withdrawn or was reported recently.
     pub(crate) fn failure_callback(&self) -> Option<&OnFailedConnection> {
         let callback = self.options.on_failed_connection.as_ref()?;
         (!self.in_flight.is_closed() && self.failure_throttle.try_acquire()).then_some(callback)
     }
 
-    /// A connection for one request.
+    /// Leases a connection for one request.
     pub(crate) async fn lease(
         self: &Arc<Self>,
         reuse: ReusePolicy,
@@ -228,7 +227,8 @@ impl EndpointPool {
             Ok(permit) => permit,
             Err(_) => self.wait_for_permit().await?,
         };
-        // The handshakes are large futures, for which a request on an idle connection needs no room.
+        // The large handshake futures are boxed, so that requests on idle connections do not pay
+        // for them.
         let transport = match self.protocol {
             UpstreamProtocol::Http2 => Box::pin(self.reserve_http2_stream()).await?,
             UpstreamProtocol::Http1 | UpstreamProtocol::Tcp => match self.take_idle(reuse) {
@@ -243,15 +243,14 @@ impl EndpointPool {
         self.in_flight.try_enter().then(|| EndpointGuard(self.clone()))
     }
 
-    /// Lets no new request in, and turns those away that wait for a slot. Idle connections are
-    /// closed, so that an endpoint which waits for their end before its own does not wait for us.
+    /// Rejects new requests and those waiting for a permit. Closes idle connections, which could
+    /// keep the instance from exiting.
     pub(crate) fn withdraw(&self) {
         self.in_flight.close();
         self.permits.close();
         self.idle.lock().clear();
     }
 
-    /// The requests that are here.
     pub(crate) fn in_flight(&self) -> &InFlightCounter {
         &self.in_flight
     }
@@ -300,13 +299,13 @@ impl EndpointPool {
         let io = TrailerWriter::new(UpstreamSocket::new(socket), trailers.clone());
         let handshake = http1::Builder::new().handshake(TokioIo::new(io)).await;
         let (sender, connection) = handshake.map_err(CheckoutError::Handshake)?;
-        // Its errors reach whoever waits for an answer; an idle one has nobody to tell.
+        // Connection errors reach the pending request, and are irrelevant if there is none.
         self.tasks.spawn(CONNECTION_TASK, async { drop(connection.with_upgrades().await) });
         Ok(Http1Connection { sender, probe: probe.into(), trailers, created_at: Instant::now() })
     }
 
-    /// A place on a shared connection. The lock is held while one opens, so that a burst of first
-    /// requests does not open one each.
+    /// Reserves a stream on an HTTP/2 connection. Holds the lock while connecting, so that a burst
+    /// of first requests opens only one connection.
     async fn reserve_http2_stream(&self) -> Result<LeasedTransport, CheckoutError> {
         let mut connections = self.shared.lock().await;
         let now = Instant::now();
@@ -342,21 +341,21 @@ impl EndpointPool {
     }
 }
 
-/// Opens a connection that sends small writes at once.
+/// Opens a connection with `TCP_NODELAY`.
 pub(crate) async fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Before it waits, as many may do at once.
+    // Check before connecting, because many connects may be pending at once.
     descriptors::check_unreserved(&socket)?;
     let socket = tokio::time::timeout(timeout, socket.connect(address)).await;
     let socket = socket.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {timeout:?}"))
+        io::Error::new(io::ErrorKind::TimedOut, format!("connection timed out after {timeout:?}"))
     })??;
     socket.set_nodelay(true)?;
     Ok(socket)
 }
 
 impl Http1Connection {
-    /// Whether the socket has nothing to say: no end, no error, no unasked bytes.
+    /// Returns whether the socket has no pending EOF, error or unexpected data.
     fn is_reusable(&self) -> bool {
         let peeked = self.probe.peek(&mut [0]);
         matches!(peeked, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
@@ -388,8 +387,8 @@ impl Drop for EndpointGuard {
     }
 }
 
-/// A connection that is one request's until it is given back. Dropping it closes it, unless it is
-/// shared.
+/// A connection leased to one request. Dropping the lease without releasing it closes an HTTP/1.1
+/// connection.
 pub(crate) struct ConnectionLease {
     transport: LeasedTransport,
     guard: EndpointGuard,
@@ -403,7 +402,8 @@ enum LeasedTransport {
 }
 
 impl ConnectionLease {
-    /// Whether it carried a request before, so that its peer may have closed it meanwhile.
+    /// Returns whether the connection may have been used before, so that the peer may have closed
+    /// it since.
     pub(crate) fn is_reused(&self) -> bool {
         !matches!(self.transport, LeasedTransport::New(_))
     }
@@ -415,9 +415,9 @@ impl ConnectionLease {
     ) -> Result<Response<Incoming>, TrySendError<Request<RequestBody>>> {
         match &mut self.transport {
             LeasedTransport::New(connection) | LeasedTransport::Reused(connection) => {
-                // Its task may not have noticed yet that it is done with the request before.
+                // The connection's task may not have finished the previous request yet.
                 if !connection.sender.is_ready() {
-                    // An error shows again, with the request, when sending.
+                    // Any error recurs when sending, which also returns the request.
                     let _ = connection.sender.ready().await;
                 }
                 if request.headers().contains_key(header::TRANSFER_ENCODING) {
@@ -429,21 +429,21 @@ impl ConnectionLease {
         }
     }
 
-    /// When an answer without an end has to end, for the sake of its endpoint.
+    /// Returns the timer that closes an endless response when this endpoint drains.
     pub(crate) fn drain_timer(&self) -> DrainTimer {
         let pool = &self.guard.0;
         DrainTimer::new(pool.draining.subscribe(), &pool.options)
     }
 
-    /// Gives its connection to no further request. Others that share it go on.
+    /// Prevents new requests on this HTTP/2 connection. Open streams continue.
     pub(crate) fn retire(&self) {
         if let LeasedTransport::Stream(_, stream) = &self.transport {
             stream.0.is_retired.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Keeps the connection for another request. Only after the answer's last byte, and when all
-    /// of the request was sent.
+    /// Returns the connection to the pool. Call this only after both request and response are
+    /// complete.
     pub(crate) fn release(self) {
         let (LeasedTransport::New(connection) | LeasedTransport::Reused(connection)) =
             self.transport
@@ -456,7 +456,7 @@ impl ConnectionLease {
             return;
         }
         let mut idle = pool.idle.lock();
-        // Looked at under the lock, under which a withdrawal closes what is idle.
+        // Check under the lock, which `withdraw` also takes to close idle connections.
         if !pool.in_flight.is_closed() && idle.len() < pool.options.upstream_idle_max {
             idle.push(IdleHttp1Connection { connection, since: now });
         }

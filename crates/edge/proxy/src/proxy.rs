@@ -1,4 +1,4 @@
-//! The proxy itself: its listeners, its configuration, and its end.
+//! The proxy's listeners, configuration updates and shutdown.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,26 +29,26 @@ use crate::{ListenerCounters, ListenerStats, ProxyOptions, RequestSpan, RouteSta
 const ACCEPT: TaskKind = TaskKind::long_running("proxy-accept").graceful();
 const CONNECTION: TaskKind = TaskKind::transient("proxy-connection").graceful();
 const SWEEP: TaskKind = TaskKind::long_running("proxy-sweep");
-/// How long connections that nobody uses any more get to be closed.
+/// The time allowed for closing unused upstream connections at shutdown.
 const UPSTREAM_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often old connections to endpoints are looked for.
+/// The interval between sweeps for expired upstream connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
-/// How often a proxy without listeners looks whether its last connection has ended.
+/// The interval at which a retired proxy checks for remaining connections.
 const RETIRE_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a listener rests when no connection can be accepted, such as for want of descriptors.
+/// The delay after an accept error, such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Listeners, what is done with what arrives there, and the connections behind.
+/// An HTTP and TCP reverse proxy.
 ///
-/// A listener is bound by name; the configuration says by the same name what it does. What arrives
-/// at a listener that the configuration does not know is answered with 404.
+/// Listeners are bound by name, and the configuration refers to them by the same name. A listener
+/// that is missing from the configuration responds with 404.
 pub struct Proxy {
     shared: Arc<ProxyState>,
     listeners: Mutex<BTreeMap<String, BoundListener>>,
     apply_lock: Mutex<()>,
-    /// Above the listeners, which are above their connections.
+    /// The parent of each listener's connection tasks.
     tasks: Tasks,
-    /// Above what accepts, which may end before the connections do.
+    /// The parent of the accept loops, which may stop before the connections do.
     accept_tasks: Tasks,
     upstream_tasks: Tasks,
 }
@@ -61,7 +61,6 @@ struct BoundListener {
     accept_tasks: Tasks,
 }
 
-/// Why a listener could not be bound.
 #[derive(Debug, ThisError)]
 #[error("listener `{name}` cannot be bound to {address}; free the port or choose another")]
 pub struct ProxyBindError {
@@ -72,13 +71,13 @@ pub struct ProxyBindError {
 }
 
 impl Proxy {
-    /// A proxy with these listeners, at work when this returns. Its tasks run below `tasks`.
+    /// Binds `listeners` and starts serving. Tasks are spawned under `tasks`.
     ///
     /// # Errors
-    /// When a listener cannot be bound. None is, then.
+    /// Fails if any listener cannot be bound, and then closes the others.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn start<'a>(
         listeners: impl IntoIterator<Item = (&'a str, SocketAddr)>,
         config: RoutingConfig,
@@ -112,18 +111,18 @@ impl Proxy {
         Ok(this)
     }
 
-    /// Swaps in another configuration, and withdraws the endpoints that it does without. Requests
-    /// that have begun keep the configuration they have, unless they still need an endpoint and
-    /// meet a withdrawn one.
+    /// Swaps in `config` and withdraws the endpoints that it lacks. In-flight requests keep their
+    /// configuration, unless they go on to pick a withdrawn endpoint.
     pub fn apply(&self, config: RoutingConfig) -> Withdrawal {
-        // One after the other: each withdraws what the one before it used.
+        // Serialize updates, because each withdraws endpoints of the previous one.
         let _guard = self.apply_lock.lock();
         let initial_cursor = usize::try_from(self.shared.random() >> 33).unwrap_or_default();
         let previous = self.shared.snapshot.load_full();
         let ProxyState { pool, traffic, .. } = &*self.shared;
         let snapshot = ConfigSnapshot::new(config, Some(&previous), pool, traffic, initial_cursor);
         let snapshot = Arc::new(snapshot);
-        // First swapped, then withdrawn: who is turned away finds a configuration without it.
+        // Swap before withdrawing, so that a rejected request finds the new configuration when it
+        // retries.
         self.shared.snapshot.store(snapshot.clone());
         self.shared.hold.notify_config_change(snapshot.generation);
         for cluster in snapshot.config.clusters() {
@@ -134,20 +133,19 @@ impl Proxy {
         Withdrawal::new(previous.removed_in(&snapshot), self.shared.options.drain_timeout)
     }
 
-    /// The revision of the state that the configuration in use was made from.
+    /// Returns the store revision of the current configuration.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.shared.snapshot.load().config.revision()
     }
 
-    /// Binds a listener and returns its address, in which a port 0 is replaced by the real one. A
-    /// listener of the same name is closed first.
+    /// Binds a listener and returns its actual address. First closes any listener of the same name.
     ///
     /// # Errors
-    /// When the address cannot be bound.
+    /// Fails if the address cannot be bound.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn listen(&self, name: &str, address: SocketAddr) -> Result<SocketAddr, ProxyBindError> {
         self.close_listener(name);
         let bound = std::net::TcpListener::bind(address);
@@ -158,13 +156,13 @@ impl Proxy {
         })
     }
 
-    /// The same with a socket that listens already. Other processes may have it, too.
+    /// Like [`listen`](Self::listen), but with a listening socket, which other processes may share.
     ///
     /// # Errors
-    /// When it can't be used.
+    /// Fails if the socket cannot be registered with the runtime.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn accept_on(&self, name: &str, socket: std::net::TcpListener) -> io::Result<SocketAddr> {
         self.close_listener(name);
         socket.set_nonblocking(true)?;
@@ -185,7 +183,7 @@ impl Proxy {
         Ok(address)
     }
 
-    /// Closes a listener. Its connections end when their requests are answered.
+    /// Closes a listener. Its connections close once their in-flight requests finish.
     pub fn close_listener(&self, name: &str) {
         if let Some(bound) = self.listeners.lock().remove(name) {
             bound.accept_tasks.cancel();
@@ -193,8 +191,8 @@ impl Proxy {
         }
     }
 
-    /// Closes all listeners, has clients go elsewhere with their next request, and completes when the last
-    /// connection has ended, however long that takes.
+    /// Closes all listeners, makes clients reconnect after their next response, and waits without a
+    /// timeout for the last connection to close.
     pub async fn retire(&self) {
         self.listeners.lock().clear();
         self.accept_tasks.cancel();
@@ -203,16 +201,16 @@ impl Proxy {
         }
     }
 
-    /// Whether the configuration in use has HTTP spoken at a listener.
+    /// Returns whether the listener is currently configured for HTTP.
     #[must_use]
     pub fn is_http(&self, name: &str) -> bool {
         matches!(self.shared.snapshot.load().config.listener(name), Some(ListenerConfig::Http(_)))
     }
 
-    /// The socket of a listener, for another process.
+    /// Duplicates a listener's socket, for passing to another process.
     ///
     /// # Errors
-    /// When there are no descriptors left.
+    /// Fails if no file descriptor is available.
     pub fn socket(&self, name: &str) -> io::Result<Option<OwnedFd>> {
         let listeners = self.listeners.lock();
         listeners.get(name).map(|bound| bound.socket.as_fd().try_clone_to_owned()).transpose()
@@ -223,38 +221,38 @@ impl Proxy {
         self.listeners.lock().get(name).map(|bound| bound.address)
     }
 
-    /// The listeners and where they are bound.
+    /// Returns each listener's address, by name.
     #[must_use]
     pub fn addresses(&self) -> BTreeMap<String, SocketAddr> {
         let listeners = self.listeners.lock();
         listeners.iter().map(|(name, bound)| (name.clone(), bound.address)).collect()
     }
 
-    /// What each listener has served.
+    /// Returns each listener's statistics, by name.
     #[must_use]
     pub fn listener_stats(&self) -> BTreeMap<String, ListenerStats> {
         let listeners = self.listeners.lock();
         listeners.iter().map(|(name, bound)| (name.clone(), bound.counters.stats())).collect()
     }
 
-    /// What each service was asked since this was last called.
+    /// Returns and resets the request statistics of each service and route.
     #[must_use]
     pub fn take_route_stats(&self) -> Vec<RouteStats> {
         self.shared.traffic.take()
     }
 
-    /// The spans of requests since this was last called; of many, the newest.
+    /// Takes the buffered request spans. A full buffer keeps only the newest.
     #[must_use]
     pub fn take_spans(&self) -> Vec<RequestSpan> {
         self.shared.spans.take()
     }
 
-    /// Stops accepting, lets requests be answered until `deadline` is over, then closes what is
-    /// left.
+    /// Stops accepting, gives in-flight requests `deadline` to finish, and closes the remaining
+    /// connections.
     pub async fn shutdown(&self, deadline: Duration) {
         self.listeners.lock().clear();
         self.accept_tasks.cancel();
-        // The tree logs who was cut off.
+        // `Tasks` logs the tasks that it aborts.
         let _ = self.tasks.shutdown(deadline).await;
         let _ = self.upstream_tasks.shutdown(UPSTREAM_SHUTDOWN_TIMEOUT).await;
     }
@@ -275,7 +273,7 @@ impl Drop for Proxy {
     }
 }
 
-/// A number that differs from process to process, from the keys that hash maps are seeded with.
+/// Returns a seed derived from the standard library's random hash keys.
 fn random_seed() -> u64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(0)
@@ -307,7 +305,7 @@ async fn accept(socket: Arc<TcpListener>, context: ListenerContext) {
                 context.tasks.spawn(CONNECTION, serve(context.clone(), client));
             }
             Err(error) => {
-                tracing::warn!(listener = &*context.listener, %error, "cannot accept");
+                tracing::warn!(listener = &*context.listener, %error, "failed to accept a connection");
                 tokio::select! {
                     biased;
                     () = context.accept_tasks.cancelled() => return,

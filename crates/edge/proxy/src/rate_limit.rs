@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Lets only so many pass in each second.
+/// Allows a limited number of events per second.
 #[derive(Debug, Default)]
 pub(crate) struct PerSecondLimit {
-    /// The second, and how many have passed in it.
+    /// The current second in the high 32 bits, and its event count in the low 32 bits.
     state: AtomicU64,
 }
 

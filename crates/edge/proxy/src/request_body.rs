@@ -18,13 +18,13 @@ use crate::trailer_writer::{TrailerSlot, filter_frame};
 /// Completes when a body may be read.
 pub(crate) type ReadGate = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A request's body on its way to an endpoint.
+/// A request body that tracks its upload progress.
 pub(crate) struct RequestBody {
     inner: Option<BodySource>,
     state: Arc<Mutex<UploadState>>,
-    /// What to wait for before it is read.
+    /// Awaited before the first read.
     gate: Option<ReadGate>,
-    /// Where its trailers go, if it is sent in chunks.
+    /// Receives the trailers if the body is sent chunked.
     trailers: Option<TrailerSlot>,
 }
 
@@ -33,24 +33,23 @@ enum BodySource {
     Replayable(RewindReader),
 }
 
-/// How far a request's body was sent.
+/// A handle for observing a body's upload. Holds `None` if the request has no body.
 #[derive(Clone)]
 pub(crate) struct UploadProgress(Option<Arc<Mutex<UploadState>>>);
 
 #[derive(Default)]
 struct UploadState {
     is_complete: bool,
-    /// When the last of it was handed over.
+    /// The time at which the latest frame was forwarded.
     last_sent_at: Option<Instant>,
 }
 
-/// How much of a body that nobody wants is read, and for how long, so that the next request on its
-/// connection is found.
+/// Size and time limits for draining an unused body to keep its connection reusable.
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl RequestBody {
-    /// The body, and how to see how far it was sent.
+    /// Wraps `incoming`, and also returns a handle to its progress.
     pub(crate) fn new(incoming: Incoming) -> (Self, UploadProgress) {
         if incoming.is_end_stream() {
             return (Self::empty(), UploadProgress(None));
@@ -63,7 +62,7 @@ impl RequestBody {
         )
     }
 
-    /// Lets nothing be read of it before `word`.
+    /// Delays reading until `gate` completes.
     pub(crate) fn delay_until(&mut self, gate: ReadGate) {
         self.gate = Some(gate);
     }
@@ -72,7 +71,8 @@ impl RequestBody {
         self.trailers = trailers;
     }
 
-    /// Keeps what is sent of it from now on, if it has never been sent before.
+    /// Starts buffering the body for replay. Returns `None` if it is empty or already being
+    /// buffered.
     pub(crate) fn enable_replay(&mut self) -> Option<BodyReplay> {
         let Some(BodySource::Direct(incoming)) = self.inner.take_if(|inner| !inner.is_replayable())
         else {
@@ -83,7 +83,8 @@ impl RequestBody {
         Some(BodyReplay { rewind, state: Arc::clone(&self.state) })
     }
 
-    /// Reads and drops what is left, if it is little and comes soon; whether that was all.
+    /// Reads and discards the rest of the body, within the drain limits. Returns whether it reached
+    /// the end.
     pub(crate) async fn drain(mut self) -> bool {
         let reading = async {
             let mut budget = DRAIN_BYTES_MAX;
@@ -94,7 +95,7 @@ impl RequestBody {
                 budget = rest;
             }
         };
-        // Looked at below, whatever ended it.
+        // The upload state below gives the result, with or without a timeout.
         let _ = timeout(DRAIN_TIMEOUT, reading).await;
         self.state.lock().is_complete
     }
@@ -104,14 +105,15 @@ impl RequestBody {
     }
 }
 
-/// The beginning of a request's body, for as long as it may have to be sent again.
+/// Keeps the start of a request body for as long as a retry is possible.
 pub(crate) struct BodyReplay {
     rewind: RewindHandle,
     state: Arc<Mutex<UploadState>>,
 }
 
 impl BodyReplay {
-    /// The whole body once more, unless it is too large. The one before has ended.
+    /// Returns the body from its start and invalidates the previous one. Returns `None` if it was
+    /// too large to buffer.
     pub(crate) fn restart(&self) -> Option<RequestBody> {
         let inner = Some(BodySource::Replayable(self.rewind.restart()?));
         Some(RequestBody { inner, state: Arc::clone(&self.state), gate: None, trailers: None })
@@ -125,22 +127,23 @@ impl BodySource {
 }
 
 thread_local! {
-    /// Nobody looks at the progress of what is empty, so all share one.
+    /// Empty bodies share one state, since their progress is never observed.
     static EMPTY: Arc<Mutex<UploadState>> = Arc::new(Mutex::new(UploadState { is_complete: true, last_sent_at: None }));
 }
 
 impl UploadProgress {
-    /// Whether there is no body at all.
+    /// Returns whether the request has no body.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Whether all of it was handed over. Only then can its connection serve another request.
+    /// Returns whether the whole body was forwarded. Only then can the connection serve another
+    /// request.
     pub(crate) fn is_complete(&self) -> bool {
         self.0.as_ref().is_none_or(|state| state.lock().is_complete)
     }
 
-    /// When the last of it was handed over.
+    /// Returns the time at which the latest frame was forwarded.
     pub(crate) fn last_sent_at(&self) -> Option<Instant> {
         self.0.as_ref().and_then(|state| state.lock().last_sent_at)
     }
@@ -164,7 +167,7 @@ impl Body for RequestBody {
             BodySource::Direct(body) => Pin::new(body).poll_frame(cx),
             BodySource::Replayable(body) => Pin::new(body).poll_frame(cx),
         });
-        // The library reads no further after trailers, or after the length that was announced.
+        // hyper stops polling after trailers, or after the declared length.
         let is_last = |frame: &Frame<Bytes>| {
             let has_length = this.trailers.is_none() && this.size_hint().exact() == Some(0);
             frame.is_trailers() || this.is_end_stream() || has_length

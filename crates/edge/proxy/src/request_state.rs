@@ -1,4 +1,4 @@
-//! What a request leaves behind for its answer, whatever became of it.
+//! Per-request state that is needed to build the response, on success or failure.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,28 +15,29 @@ use crate::link::ReaderLink;
 use crate::request_body::{RequestBody, UploadProgress};
 use crate::spans::AttemptSummary;
 
-/// A request as its answer needs it.
 pub(crate) struct RequestState {
-    /// By the count of its connection.
+    /// The request's sequence number on its HTTP/1 connection.
     pub(crate) number: u64,
-    /// What of its body was not given to an endpoint.
+    /// The body, unless it has been handed to an endpoint.
     pub(crate) body: Option<RequestBody>,
     pub(crate) progress: UploadProgress,
     pub(crate) attempts: AttemptSummary,
-    /// Why it is held, while it is.
+    /// The failure for which the request is currently held, if any.
     pub(crate) hold_cause: Option<ErrorCause>,
-    /// Whether it asks for a stream without a deadline, whose head may come only with its first message.
+    /// Whether the request is for a stream without a deadline, whose response head may arrive only
+    /// with the first message.
     pub(crate) may_idle: bool,
-    /// The `Content-Type` of a call by gRPC.
+    /// Set if the request is a gRPC call.
     grpc_content_type: Option<HeaderValue>,
-    /// Whether the next request on the connection begins behind the body.
+    /// With HTTP/1, the next request on the connection starts only after this body.
     pub(crate) is_http1: bool,
-    /// The client's connection, if it speaks HTTP/1.1. HTTP/1.0 has neither interim answers nor chunks.
+    /// The client's connection, if it uses HTTP/1.1. HTTP/1.0 has neither interim responses nor
+    /// chunks.
     pub(crate) http11: Option<Arc<ReaderLink>>,
-    /// Whether the client waits for a word before it sends the body, which may then never come.
+    /// Whether the client waits for `100 Continue`, and so may never send the body.
     pub(crate) expects_continue: bool,
-    /// The host that was asked, and whether a proxy did it for somebody. Unknown until the request is
-    /// found to be sound.
+    /// The requested host, and whether the request has forwarding headers. `None` until the request
+    /// is validated.
     target: Option<(HeaderValue, bool)>,
 }
 
@@ -61,18 +62,19 @@ impl RequestState {
         }
     }
 
-    /// The request is sound and asks `host`, perhaps on somebody's behalf.
+    /// Records the host of the validated request.
     pub(crate) fn set_target(&mut self, host: &HeaderValue, is_forwarded: bool) {
         self.target = Some((host.clone(), is_forwarded));
     }
 
-    /// Whether the connection must end with the answer: the body was not read to its end, behind which
-    /// the next request would begin.
+    /// Returns whether the connection must close after the response, because an unread body
+    /// precedes the next request.
     pub(crate) fn must_close(&self) -> bool {
         self.is_http1 && !self.progress.is_complete()
     }
 
-    /// How to tell `cause` to `peer`. Reads what little is left of the body before.
+    /// Returns the options for reporting `cause` to `peer`. First drains a small remaining body, to
+    /// keep the connection usable.
     pub(crate) async fn prepare_error_response(
         mut self,
         cause: &ErrorCause,

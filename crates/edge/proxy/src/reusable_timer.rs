@@ -1,8 +1,8 @@
-//! Deadlines of requests that come one after the other, by one timer.
+//! Reuses one timer for the deadlines of sequential requests.
 //!
-//! A timer of its own costs each request an entry into the runtime's queue of timers and its
-//! removal, though hardly any ever rings. This one stays in the queue between requests, at the
-//! deadline of an earlier one: that rings too early, if at all, and is then set to the right time.
+//! A timer per request would cost an insertion into and a removal from the runtime's timer queue,
+//! although it rarely fires. This timer stays queued between requests with an earlier request's
+//! deadline. If it fires early, it is reset to the current deadline.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -11,15 +11,15 @@ use std::task::Poll;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// A timer that one request after the other uses. Requests at the same time get their own.
+/// A timer shared by sequential requests. Concurrent requests each get their own.
 #[derive(Default)]
 pub(crate) struct ReusableTimer {
     cached: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
 impl ReusableTimer {
-    /// What `future` gives, or `None` when it is not there before `deadline`, which may be put off
-    /// meanwhile.
+    /// Awaits `future`, or returns `None` at the deadline. `deadline` is called on each poll, so it
+    /// can be extended.
     pub(crate) async fn timeout_at<F: Future + ?Sized>(
         &self,
         deadline: impl Fn() -> Instant,
@@ -70,7 +70,7 @@ mod tests {
         let start = Instant::now();
         let after = |millis| move || start + Duration::from_millis(millis);
         assert_eq!(timer.timeout_at(after(0), pin!(ready(1))).await, Some(1));
-        // The timer set for 500 ms is kept, and is right for none of those that follow.
+        // The timer stays set to 500 ms, which is wrong for each later request.
         let output = timer.timeout_at(after(500), pin!(sleep(Duration::from_millis(10)))).await;
         assert_eq!(output, Some(()));
         assert_eq!(timer.timeout_at(after(200), pin!(pending::<()>())).await, None);

@@ -1,4 +1,4 @@
-//! A request's body that can be sent again from its beginning, while little of it was read.
+//! Buffers the start of a request body, so that a small body can be sent again.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,30 +9,30 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 
-/// How much of a body is kept. Calls are small as a rule, and an upload that is larger has an endpoint that
-/// reads it.
+/// Maximum buffer size. Most RPCs are small, and an endpoint that has read more is already
+/// processing the request.
 const BUFFER_MAX: usize = 64 * 1024;
-/// What a piece counts for beside its bytes: it holds on to the buffer in which it came.
+/// The extra cost of each chunk, which keeps its original read buffer alive.
 const CHUNK_OVERHEAD: usize = 64;
 
-/// Hands a body to one [`RewindReader`] after the other. When it is dropped, nothing is kept any more.
+/// Creates successive [`RewindReader`]s for one body. Dropping it stops the buffering.
 pub(crate) struct RewindHandle<B = Incoming>(Arc<Mutex<RewindState<B>>>);
 
-/// Reads the body from its beginning, until there is another reader.
+/// Reads the body from its start, until a newer reader replaces it.
 pub(crate) struct RewindReader<B = Incoming> {
     source: Arc<Mutex<RewindState<B>>>,
     generation: usize,
 }
 
 struct RewindState<B> {
-    /// What was not read yet. `None` after its end.
+    /// The unread part of the body, or `None` after its end.
     rest: Option<B>,
-    /// What was read of it, or nothing when that was too much.
+    /// The chunks read so far, or `None` once buffering has stopped.
     buffer: Option<Vec<Bytes>>,
     cost: usize,
-    /// How many pieces the present reader had of what is kept.
+    /// The current reader's index in `buffer`.
     position: usize,
-    /// The number of the present reader.
+    /// The generation of the current reader.
     generation: usize,
 }
 
@@ -49,7 +49,8 @@ impl<B> RewindHandle<B> {
         (Self(Arc::clone(&source)), RewindReader { source, generation: 0 })
     }
 
-    /// A reader in place of the one before. `None` when too much was read to be kept.
+    /// Returns a reader that replaces the current one, or `None` if the body was not fully
+    /// buffered.
     pub(crate) fn restart(&self) -> Option<RewindReader<B>> {
         let mut source = self.0.lock();
         source.buffer.as_ref()?;
@@ -73,7 +74,7 @@ impl<B> RewindState<B> {
                 buffer.push(data.clone());
                 self.position = buffer.len();
             }
-            // Too much, an error, or trailers, which hardly any request has.
+            // Stop buffering on overflow, an error or trailers, which are rare in requests.
             _ => self.buffer = None,
         }
     }
@@ -90,7 +91,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for RewindReader<B> {
         let is_last_reader = Arc::strong_count(&self.source) == 1;
         let mut source = self.source.lock();
         if source.generation != self.generation {
-            // Whoever polls is about to hear that its stream is closed.
+            // No wakeup is needed: the stream that polls this stale reader is about to be closed.
             return Poll::Pending;
         }
         if let Some(chunk) = source.unread_chunks().first().cloned() {

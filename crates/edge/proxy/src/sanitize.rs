@@ -1,7 +1,7 @@
-//! Gives a parsed request one reading, for routing and for forwarding alike.
+//! Canonicalizes a parsed request, so that the router and the endpoint interpret it alike.
 //!
-//! HTTP/1.1 requests have passed the inspector, HTTP/2 requests the library's checks; what is left
-//! is common to both: path, host, and which headers go on. The decisions are `core/routing`'s.
+//! HTTP/1.1 requests have passed the inspector, and HTTP/2 requests hyper's checks. This module
+//! applies the rules of `core/routing` that are common to both: path, host and header filtering.
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -18,16 +18,16 @@ pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwar
 pub(crate) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// What a sound request is known by.
+/// Properties of a validated request.
 pub(crate) struct SanitizedRequest {
-    /// The host as it was given. The Host header is left as it is.
+    /// The host as the client sent it. The `Host` header is left unchanged.
     pub(crate) host: HeaderValue,
-    /// Whether a proxy, or somebody in its name, has said on whose behalf it is.
+    /// Whether the request had forwarding headers, trusted or not.
     pub(crate) is_forwarded: bool,
 }
 
-/// Checks the request's host and path, resolves the dot segments of its target, removes the headers that
-/// end here, and joins what should be one line. From a trusted proxy it keeps what that says of its client.
+/// Validates the host and path, resolves dot segments, removes hop-by-hop headers, and merges
+/// repeated cookie headers. Keeps forwarding headers only from a trusted proxy.
 pub(crate) fn sanitize(
     parts: &mut Parts,
     limits: HeadLimits,
@@ -48,8 +48,8 @@ pub(crate) fn sanitize(
     Ok(SanitizedRequest { host, is_forwarded })
 }
 
-/// HTTP/2 clients send each cookie in a line of its own, which programs for HTTP/1.1 read as one
-/// cookie or as the first (RFC 9113 §8.2.3). Its library lets a repeated length pass.
+/// Merges `Cookie` headers, which HTTP/2 clients split and HTTP/1.1 servers then misread (RFC 9113
+/// §8.2.3). Also rejects a repeated `Content-Length`, which h2 accepts.
 fn join_repeated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
     if headers.get_all(header::CONTENT_LENGTH).iter().nth(1).is_some() {
         return Err(BadRequestError::ContentLengthInvalid);
@@ -65,14 +65,14 @@ fn join_repeated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
     Ok(())
 }
 
-/// The one host of the request.
+/// Returns the request's host, which must be unambiguous.
 fn host(parts: &Parts) -> Result<HeaderValue, BadRequestError> {
     let mut values = parts.headers.get_all(header::HOST).iter();
     let host_header = values.next();
     if values.next().is_some() {
         return Err(BadRequestError::HostRepeated);
     }
-    // The inspector has compared an absolute target's with the header.
+    // For HTTP/1, the inspector has already compared an absolute target's host with the header.
     let authority = parts.uri.authority().filter(|_| parts.version == Version::HTTP_2);
     let Some(authority) = authority else {
         return host_header.cloned().ok_or(BadRequestError::HostMissing);
@@ -87,7 +87,7 @@ fn host(parts: &Parts) -> Result<HeaderValue, BadRequestError> {
     HeaderValue::from_str(authority.as_str()).map_err(|_| BadRequestError::HostInvalid)
 }
 
-/// Leaves an origin-form target whose path has no dot segments.
+/// Rewrites the target to origin form, without dot segments.
 fn rewrite_target(parts: &mut Parts) -> Result<(), BadRequestError> {
     let path = parts.uri.path();
     if path == "*" && parts.method == Method::OPTIONS {
@@ -106,7 +106,8 @@ fn rewrite_target(parts: &mut Parts) -> Result<(), BadRequestError> {
     Ok(())
 }
 
-/// True when there was a header that only a gateway may set.
+/// Removes the request headers that are not forwarded. Returns whether there was a forwarding
+/// header.
 fn strip_request(headers: &mut HeaderMap, is_trusted: bool) -> Result<bool, BadRequestError> {
     strip_nominated(headers)?;
     let keeps_trailers = accepts_trailers(headers);
@@ -125,11 +126,11 @@ fn strip_request(headers: &mut HeaderMap, is_trusted: bool) -> Result<bool, BadR
     Ok(is_forwarded)
 }
 
-/// Removes from an answer what ends here. A nomination that may not be is ignored: the answer's
-/// framing was already read.
+/// Removes the response headers that are not forwarded. A forbidden nomination is ignored, since
+/// the framing has already been parsed.
 ///
 /// # Errors
-/// When the client could not read the body.
+/// Fails if the client could not decode the body.
 pub(crate) fn strip_response(parts: &mut response::Parts) -> Result<(), ResponseFramingError> {
     let headers = &mut parts.headers;
     let codings = headers.get_all(header::TRANSFER_ENCODING);
@@ -148,8 +149,8 @@ pub(crate) fn strip_response(parts: &mut response::Parts) -> Result<(), Response
     Ok(())
 }
 
-/// Removes the headers of an answer that speak of the service's connection, and the cause of a gateway error
-/// that the service relays from a request of its own.
+/// Removes a response's hop-by-hop headers, and any `x-synod-cause` that the service relays from a
+/// request of its own.
 pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     while strip_nominated(headers).is_err() {
         headers.remove(header::CONNECTION);
@@ -160,7 +161,7 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     });
 }
 
-/// Removes what `Http1Connection` names.
+/// Removes the headers that `Connection` nominates.
 fn strip_nominated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
     if !headers.contains_key(header::CONNECTION) {
         return Ok(());
@@ -175,7 +176,7 @@ fn strip_nominated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
         }
     }
     for name in nominated {
-        // `TE` is nominated as a rule and judged by its own.
+        // `TE` is normally nominated, and has its own rule.
         if name != "te" {
             headers.remove(name.as_str());
         }

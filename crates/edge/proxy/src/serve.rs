@@ -1,4 +1,4 @@
-//! One client's connection: which protocol it speaks, and its requests until it ends.
+//! Detects the protocol of a client connection and serves its requests.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -23,19 +23,18 @@ use crate::spawner::Http2Spawner;
 use crate::trailer_writer::TrailerWriter;
 use crate::tunnel;
 
-/// How an HTTP/2 client begins (RFC 9113 §3.4).
+/// The HTTP/2 client connection preface (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// How many headers the library takes unasked. A limit of our own makes it allocate for each
-/// request.
+/// hyper's default header limit. Setting a custom limit makes it allocate for each request.
 const HEADERS_INLINE: usize = 100;
-/// The most requests at once on a client's HTTP/2 connection.
+/// Maximum concurrent requests on a client's HTTP/2 connection.
 const STREAMS_MAX: u32 = 200;
 
-/// Serves a connection until it ends, or until the listener is told to and its requests are
-/// answered.
+/// Serves a connection until it closes, or until the listener shuts down and in-flight requests
+/// finish.
 pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
     let _gauge = context.counters.track_connection();
-    // A socket that cannot be set is about to fail anyway.
+    // If this fails, the socket is about to fail anyway.
     let _ = socket.set_nodelay(true);
     if context.is_tcp() {
         tokio::select! {
@@ -69,7 +68,7 @@ pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
         tunnels: context.tasks.clone(),
     };
     match is_http2 {
-        // Boxed, so that connections of HTTP/1.1 have no room for it.
+        // Boxed to keep the future small for HTTP/1.1 connections.
         Ok(Some(true)) => {
             Box::pin(serve_http2(downstream, context.accept_tasks, socket, initial_bytes)).await
         }
@@ -78,12 +77,12 @@ pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
             serve_http1(downstream, context.tasks, context.accept_tasks, socket, initial_bytes)
                 .await;
         }
-        // The client left, or said nothing that could be answered.
+        // The client disconnected or timed out before its protocol was known.
         Ok(None) | Err(_) => {}
     }
 }
 
-/// Reads until it is clear whether the client speaks HTTP/2; `None` when it left before.
+/// Reads enough to return whether the client uses HTTP/2. Returns `None` if it disconnects first.
 async fn detect_http2(socket: &mut TcpStream, initial_bytes: &mut BytesMut) -> Option<bool> {
     loop {
         if socket.read_buf(initial_bytes).await.ok()? == 0 {
@@ -114,10 +113,11 @@ async fn serve_http1(
     let downstream = Arc::new(downstream);
     let service = service_fn(move |request| {
         let (downstream, accept_tasks) = (downstream.clone(), accept_tasks.clone());
-        // The library keeps the room for this future while the connection is idle.
+        // Boxed, because hyper keeps this future's memory while the connection is idle.
         Box::pin(async move {
             let mut response = forward(downstream, request).await;
-            // The client hears of it before it sends the next request, which could be lost otherwise.
+            // Announce the close, so that the client does not send another request that could be
+            // lost.
             if accept_tasks.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
@@ -125,7 +125,7 @@ async fn serve_http1(
         })
     });
     let mut builder = http1::Builder::new();
-    // The inspector keeps the limits and deadlines.
+    // `InspectedStream` enforces the limits and timeouts.
     builder.header_read_timeout(None);
     if options.limits.headers_max > HEADERS_INLINE {
         builder.max_headers(options.limits.headers_max);

@@ -12,7 +12,6 @@ use crate::snapshot::ConfigSnapshot;
 use crate::spans::SpanRecorder;
 use crate::traffic::TrafficCounters;
 
-/// What every request needs.
 pub(crate) struct ProxyState {
     pub(crate) snapshot: ArcSwap<ConfigSnapshot>,
     pub(crate) options: Arc<ProxyOptions>,
@@ -24,7 +23,7 @@ pub(crate) struct ProxyState {
 }
 
 impl ProxyState {
-    /// The next number of a sequence that looks random (SplitMix64).
+    /// Returns the next pseudorandom number (SplitMix64).
     pub(crate) fn random(&self) -> u64 {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut z = self.rng_state.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);

@@ -1,4 +1,4 @@
-//! A configuration made ready for requests: with its endpoints' connections and its turns.
+//! A routing configuration together with its connection pools and load balancers.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,36 +14,35 @@ use crate::hold::{AttemptError, RetryWindow};
 use crate::pool::{EndpointPool, UpstreamPool};
 use crate::traffic::{RouteCounters, TrafficCounters};
 
-/// A configuration made ready for requests.
 pub(crate) struct ConfigSnapshot {
     pub(crate) config: RoutingConfig,
-    /// Later ones have greater numbers.
+    /// Increases with each new configuration.
     pub(crate) generation: u64,
     balancers: Vec<ClusterBalancer>,
 }
 
-/// A cluster's connections and whose turn it is.
+/// A cluster's connection pools and round-robin state.
 struct ClusterBalancer {
     pools: Vec<Arc<EndpointPool>>,
     cursor: AtomicUsize,
-    /// What is counted of it, for each route that leads here.
+    /// One entry per route that targets this cluster.
     route_counters: Vec<Arc<RouteCounters>>,
-    /// Since when there has been no endpoint, after there was one.
+    /// The time at which the cluster lost its last endpoint.
     empty_since: Option<Instant>,
-    /// Whether another try may help when there is none.
+    /// The retry window while the cluster has no endpoint.
     retry: RetryWindow,
 }
 
 pub(crate) struct PickedEndpoint<'a> {
     pub(crate) cluster: &'a UpstreamCluster,
     pub(crate) instance: &'a str,
-    /// Its place in the cluster.
+    /// The index in the cluster's endpoints.
     pub(crate) index: usize,
     pub(crate) pool: &'a Arc<EndpointPool>,
 }
 
 impl PickedEndpoint<'_> {
-    /// It took no connection, for this reason.
+    /// Reports a failed connection and returns its error.
     pub(crate) fn connect_failed(&self, reason: String) -> AttemptError {
         self.report_failure();
         let (service, instance) = (self.cluster.service.clone(), self.instance.to_owned());
@@ -51,7 +50,7 @@ impl PickedEndpoint<'_> {
         AttemptError { cause, retry: self.pool.retry_window() }
     }
 
-    /// Tells whoever wants to know that it failed. One that was withdrawn is known to end.
+    /// Calls the failure callback, unless the endpoint is withdrawn and therefore expected to exit.
     pub(crate) fn report_failure(&self) {
         if let Some(callback) = self.pool.failure_callback() {
             let (service, instance) = (&*self.cluster.service, self.instance);
@@ -59,7 +58,7 @@ impl PickedEndpoint<'_> {
         }
     }
 
-    /// It serves as many requests as it may.
+    /// Returns the error for an endpoint at its concurrency limit.
     pub(crate) fn overloaded(&self) -> AttemptError {
         let (service, instance) = (self.cluster.service.clone(), self.instance.to_owned());
         ErrorCause::Overloaded { service, instance }.into()
@@ -67,8 +66,8 @@ impl PickedEndpoint<'_> {
 }
 
 impl ConfigSnapshot {
-    /// Makes `config` ready, which follows on `before`. Turns begin at `turn`, so that frequent
-    /// changes do not favour the first endpoints.
+    /// Builds the snapshot that succeeds `previous`. Round-robin starts at `initial_cursor`, so
+    /// that frequent updates do not favor the first endpoints.
     pub(crate) fn new(
         config: RoutingConfig,
         previous: Option<&Self>,
@@ -119,15 +118,15 @@ impl ConfigSnapshot {
         }
     }
 
-    /// Since when a service has had no endpoint, if that begins now or did before. `None` for one that
-    /// never had any.
+    /// Returns the time since which `service` has had no endpoint, given that the next snapshot has
+    /// none. Returns `None` if it never had one.
     fn empty_since(&self, service: &str) -> Option<Instant> {
         let index = self.config.clusters().iter().position(|cluster| cluster.service == service)?;
         let balancer = &self.balancers[index];
         if balancer.pools.is_empty() { balancer.empty_since } else { Some(Instant::now()) }
     }
 
-    /// The endpoints that `newer` does without.
+    /// Returns the pools of the endpoints that `newer` lacks.
     pub(crate) fn removed_in(&self, newer: &Self) -> Vec<Arc<EndpointPool>> {
         let retained: HashSet<_> = newer.pools().map(Arc::as_ptr).collect();
         let mut removed: Vec<_> = self.pools().collect();
@@ -139,7 +138,7 @@ impl ConfigSnapshot {
         self.balancers.iter().flat_map(|balancer| &balancer.pools)
     }
 
-    /// The endpoint whose turn it is.
+    /// Picks the cluster's next endpoint, round-robin.
     pub(crate) fn pick(&self, id: ClusterIndex) -> Result<PickedEndpoint<'_>, AttemptError> {
         let cluster = self.config.cluster(id);
         let balancer = &self.balancers[id.0];
@@ -149,11 +148,11 @@ impl ConfigSnapshot {
         Ok(PickedEndpoint { cluster, instance, index, pool: &balancer.pools[index] })
     }
 
-    /// What is counted of a cluster that was found by this route.
+    /// Returns the counters for requests that reach the cluster through `route`.
     pub(crate) fn counters(&self, id: ClusterIndex, route: &str) -> &Arc<RouteCounters> {
         let mut route_counters = self.balancers[id.0].route_counters.iter();
         route_counters
             .find(|counters| counters.route() == route)
-            .expect("each route has one for its targets")
+            .expect("each route has counters for its targets")
     }
 }

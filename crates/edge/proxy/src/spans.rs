@@ -1,10 +1,10 @@
-//! Requests as spans of their traces: those that failed, slow ones, and a sample of the rest.
+//! Records spans for failed requests, slow requests, and a sample of the rest.
 //!
-//! Each kind of span has a bound per second, and what nobody fetches is dropped, the oldest first. The bounds
-//! are on the gateway's own spans only. A request without a trace begins one here, and its `traceparent`
-//! always says "sampled": SDKs follow that flag, and would record nothing of a request that fails later. Of a
-//! request that comes with a trace, the gateway is a part when both sample it; otherwise the header goes on as
-//! it is.
+//! Each kind of span is rate-limited, and a full buffer drops its oldest spans. The limits apply
+//! only to the gateway's own spans. A request without a trace starts one here, and its
+//! `traceparent` is always marked as sampled. SDKs obey that flag, and would otherwise record
+//! nothing for a request that later fails. The gateway joins an existing trace only if both it and
+//! the client sample the request, and otherwise forwards the header unchanged.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -25,69 +25,69 @@ const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 const X_SYNOD_TRACE: HeaderName = HeaderName::from_static("x-synod-trace");
 
-/// The cause of an answer that began and did not end.
+/// The error code of a truncated response.
 pub(crate) const CUT_OFF: &str = "cut_off";
-/// From when on an answer is slow.
+/// The latency at which a response counts as slow.
 pub(crate) const SLOW_THRESHOLD: Duration = Duration::from_secs(1);
-/// How many spans of each kind are made in a second.
+/// The rate limit for each kind of span.
 const SPANS_PER_SECOND: u32 = 100;
-/// How many more each service and route has for failures and slow answers, which the others can't use up.
+/// Additional spans per service and route for failed and slow requests, so that other routes cannot
+/// starve it.
 const RESERVE_PER_SECOND: u32 = 5;
-/// How many wait to be fetched.
+/// Maximum number of buffered spans.
 const BUFFERED_MAX: usize = 1000;
-/// How much is told of a path, in bytes.
+/// Maximum length of a recorded path, in bytes.
 const PATH_MAX: usize = 1024;
 
-/// How it went with a request so far.
+/// A summary of a request's upstream attempts so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AttemptSummary {
-    /// The place of the endpoint that was asked last in its cluster.
+    /// The index, within its cluster, of the last endpoint tried.
     pub(crate) endpoint: Option<usize>,
     pub(crate) hold_time: Duration,
-    /// How often it was sent again.
     pub(crate) retries: u32,
 }
 
-/// A request that was served or refused.
+/// The span of a request that was served or rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestSpan {
     pub trace: [u8; 16],
     pub span: [u8; 8],
-    /// Who sent the request, if that is known.
+    /// The client's span ID, if known.
     pub parent: Option<[u8; 8]>,
-    /// `<app>/<service>`; empty for one that reached none.
+    /// `<app>/<service>`, or empty if the request was not routed.
     pub service: String,
-    /// The route; empty where the service was asked at its own address.
+    /// The route's name, or empty for a request to the service's own address.
     pub route: String,
-    /// The instance that was asked last.
+    /// The last instance tried.
     pub instance: Option<String>,
     pub method: String,
     /// The path, without a query.
     pub path: String,
-    /// The answer's status; [`NO_RESPONSE`](crate::NO_RESPONSE) or 499 where the client left before.
+    /// The response status, or [`NO_RESPONSE`](crate::NO_RESPONSE) or 499 if the client
+    /// disconnected first.
     pub status: u16,
-    /// When it came, in microseconds since the Unix epoch.
+    /// The arrival time, in microseconds since the Unix epoch.
     #[serde(rename = "begun_us")]
     pub started_us: u64,
-    /// How long it took until its answer began or it was given up, in microseconds.
+    /// The time until the response started or the request was abandoned, in microseconds.
     pub took_us: u64,
-    /// How much of that it waited for an instance, in microseconds.
+    /// The part of `took_us` spent waiting for an instance.
     pub held_us: u64,
-    /// How often it was sent again.
     pub retries: u32,
-    /// Why the gateway answered itself or nobody did, if so: a word for programs, and a line.
+    /// The error code and message, if the request got no complete response from the service.
     pub cause: Option<(String, String)>,
 }
 
 impl RequestSpan {
-    /// Whether it counts against the service.
+    /// Returns whether the request counts as a failure of the service.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         is_failure(self.status) || self.cause.as_ref().is_some_and(|(code, _)| code == CUT_OFF)
     }
 }
 
-/// Spans that are to be fetched.
+/// Samples request spans, and buffers them until they are collected.
 pub(crate) struct SpanRecorder {
     epoch: Instant,
     sampled: PerSecondLimit,
@@ -96,16 +96,16 @@ pub(crate) struct SpanRecorder {
     buffer: Mutex<VecDeque<RequestSpan>>,
 }
 
-/// A request's place in its trace.
+/// The tracing state of one request.
 pub(crate) struct RequestTrace {
-    /// With the gateway's own span.
+    /// The context with the gateway's own span ID.
     context: TraceContext,
     parent: Option<[u8; 8]>,
-    /// Whether the gateway's span is made however the request ends.
+    /// Whether the gateway's span is recorded regardless of the outcome.
     is_in_sample: bool,
 }
 
-/// What a span says of a request from its beginning on.
+/// The span data that is known when a request arrives.
 pub(crate) struct RequestInfo {
     pub(crate) started_at: Instant,
     pub(crate) method: Method,
@@ -113,14 +113,14 @@ pub(crate) struct RequestInfo {
     pub(crate) trace: RequestTrace,
 }
 
-/// What became of a request.
+/// The span data that is known when a request finishes.
 pub(crate) struct SpanOutcome<'a> {
     pub(crate) counters: &'a RouteCounters,
     pub(crate) instance: Option<&'a str>,
     pub(crate) status: u16,
     pub(crate) elapsed: Duration,
     pub(crate) attempts: AttemptSummary,
-    /// A word for programs, and a line.
+    /// The error code and message.
     pub(crate) cause: Option<(&'static str, &'a dyn Display)>,
 }
 
@@ -132,7 +132,7 @@ impl Default for SpanRecorder {
 }
 
 impl SpanRecorder {
-    /// Finds the trace that a request belongs to, or begins one.
+    /// Continues the trace in `headers`, or starts a new one.
     pub(crate) fn trace(
         &self,
         headers: &HeaderMap,
@@ -144,7 +144,7 @@ impl SpanRecorder {
         let trace = incoming.map_or_else(
             || {
                 let (high, low) = (random(), random());
-                // Never all zeros, whatever is drawn.
+                // Setting the low bit keeps the ID from being all zeros.
                 (u128::from(high) << 64 | u128::from(low | 1)).to_be_bytes()
             },
             |incoming| incoming.trace,
@@ -158,7 +158,8 @@ impl SpanRecorder {
         }
     }
 
-    /// Makes a span of a request that has its answer or gets none, if it is to have one; whether it is.
+    /// Records a span if the request is sampled, failed or slow, within the rate limits. Returns
+    /// whether it did.
     pub(crate) fn record(&self, request: &RequestInfo, outcome: &SpanOutcome<'_>) -> bool {
         let second = || self.second(request.started_at + outcome.elapsed);
         let has_failed = is_failure(outcome.status) || outcome.cause.is_some();
@@ -180,7 +181,7 @@ impl SpanRecorder {
         true
     }
 
-    /// The spans that were made since this was last called.
+    /// Takes the buffered spans.
     pub(crate) fn take(&self) -> Vec<RequestSpan> {
         std::mem::take(&mut *self.buffer.lock()).into()
     }
@@ -191,29 +192,29 @@ impl SpanRecorder {
 }
 
 impl RequestTrace {
-    /// Has whoever gets these headers go on with the trace.
+    /// Propagates the trace in the upstream request's headers.
     pub(crate) fn inject(&self, headers: &mut HeaderMap) {
-        // A span that may never be made would cut the trace in two.
+        // A parent span that may never be recorded would split the trace.
         if self.parent.is_some() && !self.is_in_sample {
             return;
         }
         if self.parent.is_none() {
-            // It belongs to a header that is missing or not sound.
+            // `tracestate` is meaningless without a valid `traceparent`.
             headers.remove(TRACESTATE);
         }
         let header = HeaderValue::from_bytes(&self.context.header());
-        headers.insert(TRACEPARENT, header.expect("hex digits may stand in a header"));
+        headers.insert(TRACEPARENT, header.expect("hex digits are a valid header value"));
     }
 
-    /// Names the trace in an answer, so that its client can ask what became of it.
+    /// Adds the trace ID to a response, so that the client can look up the request.
     pub(crate) fn add_response_header(&self, headers: &mut HeaderMap) {
         let id = format!("{:032x}", u128::from_be_bytes(self.context.trace));
-        let id = HeaderValue::try_from(id).expect("hex digits may stand in a header");
+        let id = HeaderValue::try_from(id).expect("hex digits are a valid header value");
         headers.insert(X_SYNOD_TRACE, id);
     }
 
-    /// Prepares for a later span, which the sample has no room for. With `random` it is a part of the one
-    /// that was made.
+    /// Prepares a later span for the same request, outside the sample. Given `random`, it becomes a
+    /// child of the span already recorded.
     pub(crate) fn prepare_follow_up(&mut self, random: Option<u64>) {
         self.is_in_sample = false;
         if let Some(random) = random {
@@ -250,7 +251,7 @@ impl RequestInfo {
     }
 }
 
-/// The trace that the headers name, if they name one.
+/// Returns the trace context if there is exactly one valid `traceparent` header.
 fn extract_context(headers: &HeaderMap) -> Option<TraceContext> {
     let mut incoming = headers.get_all(TRACEPARENT).iter();
     let (Some(incoming), None) = (incoming.next(), incoming.next()) else { return None };

@@ -1,4 +1,4 @@
-//! Lets the HTTP/2 library start its tasks in our task tree.
+//! A hyper executor that spawns HTTP/2 tasks in the task tree.
 
 use std::future::Future;
 
@@ -7,7 +7,6 @@ use synod_task::{TaskKind, TaskOutput, Tasks};
 
 const STREAM: TaskKind = TaskKind::transient("proxy-stream").graceful();
 
-/// Starts tasks below one node of the tree.
 #[derive(Clone)]
 pub(crate) struct Http2Spawner {
     tasks: Tasks,

@@ -1,8 +1,8 @@
-//! What services were asked, counted by service, route, status and latency.
+//! Counts requests by service, route, status and latency.
 //!
-//! A request adds to counters that hang at the configuration by which it was routed, without a lock or an
-//! allocation. The next configuration has the same counters. How many there are depends on the manifests
-//! alone, and not on what clients send.
+//! The counters are attached to the configuration that routed the request, so counting needs no
+//! lock or allocation. They carry over to the next configuration. Their number depends only on the
+//! manifests, never on client input.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,52 +14,54 @@ use serde::{Deserialize, Serialize};
 
 use crate::rate_limit::PerSecondLimit;
 
-/// In the place of a status: the service kept its client waiting until that left.
+/// The pseudo-status for a request whose client gave up waiting for the service.
 pub const NO_RESPONSE: u16 = 0;
 
-/// Whether a request with this status counts against its service.
+/// Returns whether `status` counts as a failure of the service.
 #[must_use]
 pub fn is_failure(status: u16) -> bool {
     status >= 500 || status == NO_RESPONSE
 }
 
-/// Up to which latencies, in microseconds, requests are counted together; longer ones are, too.
+/// Inclusive upper bounds of the latency histogram's buckets, in microseconds. A final bucket holds
+/// the rest.
 pub const LATENCY_BOUNDS_US: [u64; 14] = [
     500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
 ];
 
-/// How many statuses of each class are counted: those with a meaning, and in the last place all others.
+/// The number of counters per status class: one per common status, and a last one for all others.
 const SLOTS_PER_CLASS: [usize; 5] = [5, 10, 10, 33, 13];
-/// All of those, and [`NO_RESPONSE`] behind them.
+/// The sum of [`SLOTS_PER_CLASS`], plus a final slot for [`NO_RESPONSE`].
 const STATUS_SLOTS: usize = 72;
 
-/// What a service was asked by one route, from some moment on.
+/// Request statistics for one service and route over some period.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStats {
-    /// `<app>/<service>`; empty for requests that reached none.
+    /// `<app>/<service>`, or empty for requests that were not routed.
     pub service: String,
-    /// The route; empty where the service was asked at its own address.
+    /// The route's name, or empty for requests to the service's own address.
     pub route: String,
-    /// How many answers had each status. 199, 299 and so on stand for all others of their class, and
-    /// 499 also for clients that left early. Those that waited in vain are at [`NO_RESPONSE`].
+    /// Response counts by status. 199, 299 and so on cover the uncommon statuses of their class,
+    /// and 499 also covers early disconnects. Clients that gave up after a long wait count under
+    /// [`NO_RESPONSE`].
     #[serde(rename = "answers")]
     pub responses: BTreeMap<u16, u64>,
-    /// How many answers began within each of [`LATENCY_BOUNDS_US`] and not within the one before; the last
-    /// number is that of later ones.
+    /// A non-cumulative histogram of the time to the response head, by [`LATENCY_BOUNDS_US`] plus
+    /// an overflow bucket.
     pub latencies: Vec<u64>,
-    /// How long all of them took to begin, in microseconds.
+    /// The sum of all latencies, in microseconds.
     pub sum_us: u64,
 }
 
 impl RouteStats {
-    /// All requests.
+    /// Returns the total number of requests.
     #[must_use]
     pub fn requests(&self) -> u64 {
         self.responses.values().sum()
     }
 
-    /// Those that count against the service.
+    /// Returns the number of requests that count as failures of the service.
     #[must_use]
     pub fn failures(&self) -> u64 {
         self.responses
@@ -69,7 +71,7 @@ impl RouteStats {
             .sum()
     }
 
-    /// Adds what was counted later.
+    /// Adds the counts of `other`.
     pub fn add(&mut self, other: &Self) {
         for (status, count) in &other.responses {
             *self.responses.entry(*status).or_default() += count;
@@ -82,12 +84,12 @@ impl RouteStats {
     }
 }
 
-/// What all services were asked from some moment on.
+/// Cumulative request statistics for all services.
 #[derive(Clone, Debug)]
 pub struct TrafficTotals {
     /// By service and route.
     pub services: Vec<RouteStats>,
-    /// Up to when that is known. Later it is told again as soon as there is more, within a second or so.
+    /// The time of the last update. New requests appear within about a second.
     pub updated_at: SystemTime,
 }
 
@@ -99,7 +101,7 @@ pub(crate) struct RouteCounters {
     responses: [AtomicU64; STATUS_SLOTS],
     latencies: [AtomicU64; LATENCY_BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
-    /// For its spans when others have used up the common bounds.
+    /// This route's own span budget, used once the shared limits are exhausted.
     pub(crate) span_reserve: PerSecondLimit,
 }
 
@@ -115,17 +117,17 @@ impl RouteCounters {
         }
     }
 
-    /// `<app>/<service>`.
+    /// Returns `<app>/<service>`.
     pub(crate) fn service(&self) -> &str {
         &self.service
     }
 
-    /// The route; empty where there is none.
+    /// Returns the route's name, which may be empty.
     pub(crate) fn route(&self) -> &str {
         &self.route
     }
 
-    /// Counts an answer that began after `took`.
+    /// Counts a response that started after `elapsed`.
     pub(crate) fn record(&self, status: u16, elapsed: Duration) {
         let elapsed = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
         let bucket = LATENCY_BOUNDS_US.partition_point(|bound| *bound < elapsed);
@@ -134,7 +136,7 @@ impl RouteCounters {
         self.sum_us.fetch_add(elapsed, Ordering::Relaxed);
     }
 
-    /// What was counted since this was last called, if there is anything.
+    /// Returns and resets the counts, or returns `None` if there are none.
     fn take(&self) -> Option<RouteStats> {
         let take = |counter: &AtomicU64| match counter.load(Ordering::Relaxed) {
             0 => 0,
@@ -157,14 +159,14 @@ impl RouteCounters {
             latencies: self.latencies.iter().map(take).collect(),
             sum_us: take(&self.sum_us),
         };
-        // A request may be counted in part; the rest is told next time.
+        // A concurrent request may be only partly counted. The next call returns the rest.
         let has_counts =
             !stats.responses.is_empty() || stats.latencies.iter().any(|count| *count > 0);
         has_counts.then_some(stats)
     }
 }
 
-/// Where a status is counted.
+/// Returns the index of the counter for `status`.
 fn status_slot(status: u16) -> usize {
     if status == NO_RESPONSE {
         return STATUS_SLOTS - 1;
@@ -178,7 +180,7 @@ fn status_slot(status: u16) -> usize {
 pub(crate) struct TrafficCounters {
     /// By service and route.
     by_route: Mutex<BTreeMap<(String, String), Arc<RouteCounters>>>,
-    /// Of requests that no route answers to, or that are not sound.
+    /// Counts requests that are invalid or match no route.
     pub(crate) unrouted: RouteCounters,
 }
 
@@ -189,19 +191,19 @@ impl Default for TrafficCounters {
 }
 
 impl TrafficCounters {
-    /// The counters of a service and route, which may be there already.
+    /// Returns the counters for a service and route, creating them if necessary.
     pub(crate) fn counters(&self, service: &str, route: &str) -> Arc<RouteCounters> {
         let mut by_route = self.by_route.lock();
         let key = (service.to_owned(), route.to_owned());
         by_route.entry(key).or_insert_with(|| Arc::new(RouteCounters::new(service, route))).clone()
     }
 
-    /// What was counted since this was last called.
+    /// Returns and resets all counts, and removes unused counters.
     pub(crate) fn take(&self) -> Vec<RouteStats> {
         let mut by_route = self.by_route.lock();
         let mut stats = Vec::new();
         by_route.retain(|_, counters| {
-            // Looked at first: who has it may count until then.
+            // Check before taking the counts, because another holder may still add to them.
             let is_in_use = Arc::strong_count(counters) > 1;
             stats.extend(counters.take());
             is_in_use

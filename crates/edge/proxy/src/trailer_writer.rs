@@ -1,8 +1,9 @@
 //! Writes the trailers of a chunked HTTP/1.1 body.
 //!
-//! The HTTP library drops every trailer that the head did not declare, and HTTP/2 peers rarely declare any.
-//! So a body leaves its trailers in [`TrailerSlot`] and ends without them. The library then writes the rest of
-//! the body and flushes. [`TrailerWriter`] collects that rest and puts the trailers before its final empty line.
+//! hyper drops every trailer that the head did not declare, and HTTP/2 peers rarely declare any. A
+//! body therefore stores its trailers in a [`TrailerSlot`] and ends without them. hyper then writes
+//! the rest of the body and flushes. [`TrailerWriter`] buffers that output and inserts the trailers
+//! before the final empty line.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -21,7 +22,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub(crate) struct TrailerSlot(Arc<Mutex<Option<Vec<u8>>>>);
 
 impl TrailerSlot {
-    /// The caller is a chunked body, and must tell the library in the same poll that it has ended.
+    /// Stores the trailers. The calling body must be chunked, and must report its end to hyper in
+    /// the same poll.
     pub(crate) fn set(&self, trailers: &HeaderMap) {
         let mut section = Vec::new();
         write_fields(trailers, &mut section);
@@ -53,11 +55,11 @@ pub(crate) fn poll_drain(
     Poll::Ready(Ok(()))
 }
 
-/// A connection that writes the trailers that its bodies leave.
+/// A connection wrapper that writes the trailers from its [`TrailerSlot`].
 pub(crate) struct TrailerWriter<T> {
     io: T,
     trailers: TrailerSlot,
-    /// The end of a body that has left trailers. It is no larger than the library's buffer.
+    /// The buffered end of a body with trailers. It is no larger than hyper's write buffer.
     tail: Vec<u8>,
 }
 
@@ -129,7 +131,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for TrailerWriter<T> {
     }
 }
 
-/// The frame for the library. `None` ends a chunked body, whose trailers its connection writes.
+/// Removes forbidden trailers from `frame`. Given a `slot`, stores the other trailers there and
+/// returns `None` to end the body.
 pub(crate) fn filter_frame(
     frame: Frame<Bytes>,
     slot: Option<&TrailerSlot>,

@@ -1,4 +1,4 @@
-//! What is told of a request after its answer has begun.
+//! Records responses that fail after their head was sent.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use crate::downstream::Downstream;
 use crate::spans::{AttemptSummary, RequestInfo, SpanOutcome};
 use crate::traffic::RouteCounters;
 
-/// Goes with an answer's body. It is made of what the request had, so it costs no allocation.
+/// Accompanies a response body to report its truncation. It reuses the request's data and does not
+/// allocate.
 pub(crate) struct TruncationReporter {
     pub(crate) downstream: Arc<Downstream>,
     pub(crate) request: RequestInfo,
@@ -18,12 +19,14 @@ pub(crate) struct TruncationReporter {
 }
 
 impl TruncationReporter {
-    /// The endpoint does not send the rest. The request stays counted by the status that its client was told.
+    /// Records a span for the truncated response. The request stays counted under the status that
+    /// the client received.
     #[cold]
     pub(crate) fn report(mut self, reason: &dyn Display) {
         let shared = &self.downstream.shared;
         self.request.trace.prepare_follow_up(self.has_span.then(|| shared.random()));
-        let message = format!("the answer of {} was cut off: {reason}", self.counters.service());
+        let message =
+            format!("the response from {} was cut off: {reason}", self.counters.service());
         let outcome = SpanOutcome {
             counters: &self.counters,
             instance: None,

@@ -1,4 +1,4 @@
-//! Bytes from one connection to another, unread: upgraded connections and TCP listeners.
+//! Relays raw bytes for upgraded connections and TCP listeners.
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -16,20 +16,21 @@ use crate::snapshot::ConfigSnapshot;
 
 const TUNNEL: TaskKind = TaskKind::transient("proxy-tunnel");
 
-/// Joins two connections once both have switched protocols.
+/// Spawns a task that relays between two connections once both have switched protocols.
 pub(crate) fn spawn(tasks: &Tasks, client: OnUpgrade, endpoint: OnUpgrade, gauge: GaugeGuard) {
     tasks.spawn(TUNNEL, async move {
         let _gauge = gauge;
         // Either side may vanish before the switch is complete; the other is then closed.
         let (Ok(client), Ok(endpoint)) = tokio::join!(client, endpoint) else { return };
         let (mut client, mut endpoint) = (TokioIo::new(client), TokioIo::new(endpoint));
-        // How a tunnel ends is between its ends.
+        // Tunnel errors concern only the two peers.
         let _ = copy_bidirectional(&mut client, &mut endpoint).await;
     });
 }
 
-/// Copies a TCP client's bytes to an endpoint and back. Without one the client is closed, which is
-/// all that bytes can say; while the only one is replaced the client waits.
+/// Relays between a TCP client and an endpoint. The client waits while the only instance is
+/// replaced. If no endpoint is available, the connection is closed, since TCP has no error
+/// response.
 pub(crate) async fn relay(context: &ListenerContext, mut client: TcpStream) {
     let Some(mut endpoint) = connect_any(context, &client).await else { return };
     let _ = copy_bidirectional(&mut client, &mut endpoint).await;
@@ -59,8 +60,8 @@ async fn connect_any(context: &ListenerContext, client: &TcpStream) -> Option<Tc
     }
 }
 
-/// Whether a client that waits has closed its side. Those that lose patience come again and again, and all
-/// that had left would stand before the next instance, too.
+/// Returns whether a held client has closed its side. Clients that time out keep reconnecting, and
+/// their dead connections would otherwise pile up at the next instance.
 async fn has_disconnected(client: &TcpStream) -> bool {
     tokio::select! {
         biased;
@@ -69,7 +70,7 @@ async fn has_disconnected(client: &TcpStream) -> bool {
     }
 }
 
-/// A connection to the first endpoint that takes one.
+/// Returns a connection to the first endpoint that accepts one.
 async fn try_endpoints(
     snapshot: &ConfigSnapshot,
     cluster: ClusterIndex,
@@ -84,7 +85,7 @@ async fn try_endpoints(
             Ok(endpoint) => return Ok(endpoint),
             Err(error) => error,
         };
-        tracing::debug!(instance = picked.instance, %error, "endpoint passed over");
+        tracing::debug!(instance = picked.instance, %error, "skipping endpoint");
         remaining = remaining.saturating_sub(1);
         if remaining == 0 {
             return Err(picked.connect_failed(error.to_string()));

@@ -1,4 +1,4 @@
-//! Endpoints that left the configuration, until they are done.
+//! Drains the endpoints that were removed from the configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +7,11 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::pool::EndpointPool;
 
-/// Endpoints that a new configuration does without. They get no request any more; this tells when
-/// they have answered those they had.
+/// Tracks removed endpoints, which get no new requests, until their in-flight requests finish.
 ///
-/// Requests count from before their connection is opened to the last byte of their answer. Upgraded
-/// connections and those of TCP listeners do not: no end of them can be foreseen, and their peers
-/// see the endpoint go.
+/// A request counts from before its connection is opened until the last byte of its response.
+/// Upgraded and TCP connections do not count: they may never end, and their clients notice when the
+/// endpoint exits.
 pub struct Withdrawal {
     endpoints: Vec<Arc<EndpointPool>>,
     deadline: Instant,
@@ -24,14 +23,14 @@ impl Withdrawal {
         Self { endpoints, deadline: Instant::now() + timeout }
     }
 
-    /// Whether there is nothing to wait for.
+    /// Returns whether all requests have finished.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.endpoints.iter().all(|endpoint| endpoint.in_flight().is_empty())
     }
 
-    /// Completes when the last request is answered, or when
-    /// [`withdrawal_max`](crate::ProxyOptions::drain_timeout) has passed since the configuration
+    /// Waits until all requests have finished, or until
+    /// [`drain_timeout`](crate::ProxyOptions::drain_timeout) has passed since the configuration
     /// changed.
     ///
     /// Cancel safety: may be dropped and called again.
@@ -42,7 +41,7 @@ impl Withdrawal {
             }
         };
         if timeout_at(self.deadline, all_finished).await.is_err() {
-            tracing::info!("a withdrawn endpoint still has requests; they are not waited for");
+            tracing::info!("timed out draining an endpoint that still has requests in flight");
         }
     }
 }

@@ -1,10 +1,12 @@
-//! Where this gateway answers for services and routes, as the store has it.
+//! The stored addresses at which this gateway listens for services and routes.
 //!
-//! Each node's gateway keeps records of its own and never writes another's, so that several can share
-//! a store. Only when an app is gone does it delete theirs: a node that is away can't, and may never return.
-//! The record that all gateways of the first release share is still looked at: it says which
-//! ports an app was told before the upgrade. For the sake of a node that still runs that release, or
-//! returns to it, it is written when there is none, and when it says what this node has given up.
+//! Each node's gateway writes only its own records, so that several can share a store. It deletes
+//! other nodes' records only when their app is gone, because an offline node cannot do so and may
+//! never return.
+//!
+//! In the first release, all gateways shared one record per address. That record is still read,
+//! since it holds the port that an app was given before the upgrade. For nodes that run or roll
+//! back to that release, it is written if it is missing or holds this node's previous address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,17 +23,18 @@ pub(super) struct GatewayAddressBook {
     store: Arc<dyn Store>,
     own: AddressRecords,
     shared: AddressRecords,
-    /// Of other nodes, by key of the store. Some may be on this machine, and down for a moment.
+    /// Other nodes' records, by store key. Those nodes may be on this machine and temporarily down.
     others: BTreeMap<String, StableAddress>,
 }
 
+/// One set of address records, with a cached copy.
 struct AddressRecords {
     store: AddressStore,
     cached: BTreeMap<AddressKey, StableAddress>,
 }
 
 impl GatewayAddressBook {
-    /// Nothing known yet, for the gateway of a node.
+    /// Creates an empty address book for `node`.
     pub(super) fn new(store: &Arc<dyn Store>, node: &str) -> Self {
         let records = |store| AddressRecords { store, cached: BTreeMap::new() };
         Self {
@@ -42,15 +45,15 @@ impl GatewayAddressBook {
         }
     }
 
-    /// Forgets all of them, to be told anew.
+    /// Clears the cache before a full reload.
     pub(super) fn clear(&mut self) {
         self.own.cached.clear();
         self.shared.cached.clear();
         self.others.clear();
     }
 
-    /// Takes in a version of a key, without a value when it was deleted: whether something is to be
-    /// done about it. `None` when the key is no address.
+    /// Applies a change to a key, where no `value` means deletion. Returns whether the gateway must
+    /// react, or `None` if the key is not an address.
     pub(super) fn apply(
         &mut self,
         store_key: &str,
@@ -60,7 +63,7 @@ impl GatewayAddressBook {
         let decoded = value.map(|value| StableAddress::decode(&key, value)).transpose();
         let address = *decoded.as_ref().unwrap_or(&None);
         let is_changed = if self.own.store.parse_key(store_key).is_some() {
-            // Else it is only the echo of our own write.
+            // An unchanged value is the watch event for this gateway's own write.
             self.own.set(key, address) != address
         } else if self.shared.store.parse_key(store_key).is_some() {
             self.shared.set(key, address).is_some() && address.is_none()
@@ -74,17 +77,17 @@ impl GatewayAddressBook {
         Some(decoded.map(|_| is_changed))
     }
 
-    /// Where this gateway answered, if it did.
+    /// Returns this gateway's recorded address for `key`.
     pub(super) fn own(&self, key: &AddressKey) -> Option<StableAddress> {
         self.own.cached.get(key).copied()
     }
 
-    /// Where a gateway of the first release answered, if one did.
+    /// Returns the address in the first release's shared record.
     pub(super) fn shared(&self, key: &AddressKey) -> Option<StableAddress> {
         self.shared.cached.get(key).copied()
     }
 
-    /// The ports of a service that this gateway has answered for, and where.
+    /// Returns this gateway's recorded port names and addresses for a service.
     pub(super) fn service_ports<'a>(
         &'a self,
         app: &'a str,
@@ -98,18 +101,18 @@ impl GatewayAddressBook {
         })
     }
 
-    /// The ports that are promised to somebody.
+    /// Returns the port numbers that any node has recorded.
     pub(super) fn reserved_ports(&self) -> BTreeSet<u16> {
         let addresses = self.own.cached.values().chain(self.shared.cached.values());
         addresses.chain(self.others.values()).map(|address| address.port).collect()
     }
 
-    /// What there are records for that this gateway may delete.
+    /// Returns the keys of the records that this gateway may delete.
     pub(super) fn keys(&self) -> BTreeSet<AddressKey> {
         self.own.cached.keys().chain(self.shared.cached.keys()).cloned().collect()
     }
 
-    /// Records where this gateway answers.
+    /// Stores the address at which this gateway listens for `key`.
     pub(super) async fn record(
         &mut self,
         key: &AddressKey,
@@ -125,13 +128,13 @@ impl GatewayAddressBook {
         Ok(())
     }
 
-    /// Forgets what nobody wants any more.
+    /// Deletes this gateway's record and the shared record for `key`.
     pub(super) async fn remove(&mut self, key: &AddressKey) -> Result<(), StoreError> {
         self.shared.remove(key).await?;
         self.own.remove(key).await
     }
 
-    /// Deletes what other nodes have recorded for apps that are gone.
+    /// Deletes other nodes' records of removed apps.
     pub(super) async fn prune_other_nodes(
         &mut self,
         is_gone: impl Fn(&str) -> bool,
@@ -144,7 +147,7 @@ impl GatewayAddressBook {
             .filter_map(|store_key| Some((store_key.clone(), app_of(store_key)?)));
         let gone: Vec<_> = gone.filter(|(_, app)| is_gone(app)).collect();
         for (store_key, app) in gone {
-            // It may have been started again, and the node may have recorded a new address.
+            // The app may have been started again, and the node may have recorded a new address.
             let app = KeyRange::key(keys::app(&app));
             let is_gone = Compare { keyspace: SYNOD, range: app, check: KeyCheck::Absent };
             let delete = Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(&*store_key)));
@@ -178,7 +181,7 @@ impl AddressRecords {
     }
 }
 
-/// Whether the shared record is ours to write: nobody has, or it says where we were `before`.
+/// Returns whether the shared record is missing, or holds this node's outdated `previous` address.
 fn should_write_shared(
     shared: Option<StableAddress>,
     previous: Option<StableAddress>,
@@ -187,13 +190,14 @@ fn should_write_shared(
     shared.is_none() || shared == previous && shared != Some(current)
 }
 
-/// Only the store may stop the loop; names come from keys that were read, so they are good.
+/// Propagates store errors, which alone may interrupt the sync loop, and logs the others. Those are
+/// not expected, since names come from existing keys.
 fn check_write<T>(result: Result<T, synod_registry::Error>) -> Result<(), StoreError> {
     match result {
         Ok(_) => Ok(()),
         Err(synod_registry::Error::Store(error)) => Err(error),
         Err(error) => {
-            tracing::warn!(%error, "an address could not be recorded");
+            tracing::warn!(%error, "failed to record an address");
             Ok(())
         }
     }

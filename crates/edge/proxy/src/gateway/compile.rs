@@ -1,4 +1,4 @@
-//! From the store's objects to one configuration.
+//! Compiles the store's objects into a routing configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,15 +16,15 @@ use super::RejectedObject;
 use super::mirror::StoreMirror;
 use crate::downstream::GATEWAY;
 
-/// What the proxy should do, and what of the objects it cannot.
+/// A routing configuration, and the objects that were left out of it.
 pub(super) struct CompiledConfig {
     pub(super) config: RoutingConfig,
-    /// What should have a stable listener, named by its text.
+    /// The keys that need a stable listener. Each listener is named after its key.
     pub(super) addresses: BTreeSet<AddressKey>,
     pub(super) rejected: Vec<RejectedObject>,
 }
 
-/// Compiles the objects. What is not usable is left out and told.
+/// Compiles the mirrored objects. Invalid objects are skipped and listed in the result.
 pub(super) fn compile(mirror: &StoreMirror) -> CompiledConfig {
     let mut compiler = ConfigCompiler::new(mirror);
     for record in mirror.apps().values() {
@@ -42,7 +42,7 @@ struct ConfigCompiler<'a> {
     listeners: BTreeMap<String, ListenerConfig>,
     addresses: BTreeSet<AddressKey>,
     public_routes: Vec<HttpRoute>,
-    /// Who answers to a host and path already.
+    /// The object that has claimed each host and path.
     owners: BTreeMap<(String, String), String>,
     rejected: Vec<RejectedObject>,
 }
@@ -84,8 +84,9 @@ impl<'a> ConfigCompiler<'a> {
         }
     }
 
-    /// Who was told the address of a port that is gone, as `<NAME>_URL`, reaches what that means now. Of any other port
-    /// nobody knows which of several has taken its place.
+    /// Points the address of a removed port at the service's first port, for clients that received
+    /// it as `<NAME>_URL`. For any other removed port, the replacement is known only if a single
+    /// port remains.
     fn alias_removed_ports(&mut self, app: &App, service: &Service) {
         let Some(first) = service.ports.first() else { return };
         let is_only = service.ports.len() == 1;
@@ -98,7 +99,7 @@ impl<'a> ConfigCompiler<'a> {
         }
     }
 
-    /// Has the address of one port lead to another one, or to itself.
+    /// Adds a listener that forwards the stable address of port `name` to `port`.
     fn add_port_listener(&mut self, app: &App, service: &Service, name: &str, port: &Port) {
         let id = self.cluster_ids[&(&*app.name, &*service.name, &*port.name)];
         let listener = match port.protocol {
@@ -167,7 +168,7 @@ impl<'a> ConfigCompiler<'a> {
     fn add_public_route(&mut self, route: HttpRoute, host: &str, object: String) {
         let key = (host.to_ascii_lowercase(), route.path.trim_end_matches('/').to_owned());
         if let Some(other) = self.owners.get(&key) {
-            let reason = format!("{other} answers to {host}{} already", route.path);
+            let reason = format!("{other} already matches {host}{}", route.path);
             self.rejected.push(RejectedObject { object, reason });
             return;
         }
@@ -185,7 +186,8 @@ impl<'a> ConfigCompiler<'a> {
     }
 }
 
-/// The default limits silence. A manifest that states another time limits the whole request.
+/// Converts a manifest's timeout. The default value limits idle time, and any other limits the
+/// whole request.
 fn timeout(duration: Duration) -> Option<RouteTimeout> {
     match duration {
         Duration::ZERO => None,
@@ -194,8 +196,8 @@ fn timeout(duration: Duration) -> Option<RouteTimeout> {
     }
 }
 
-/// A route of everything to one cluster. No manifest can give it more time, and sagas and subscriptions have
-/// timeouts of their own, so its answers may take any time.
+/// Returns a route that sends all requests to `cluster`. Responses have no time limit, because no
+/// manifest could raise it, and sagas and subscriptions have their own timeouts.
 fn catch_all_route(cluster: ClusterIndex) -> HttpRoute {
     HttpRoute {
         name: String::new(),
@@ -206,7 +208,7 @@ fn catch_all_route(cluster: ClusterIndex) -> HttpRoute {
     }
 }
 
-/// The port that a browser is led to: the first that speaks HTTP/1.1, else the first for gRPC.
+/// Returns the port for browsers: the first HTTP port, or else the first gRPC port.
 fn web_port(service: &Service) -> Option<&str> {
     let first = |protocol| service.ports.iter().find(|port| port.protocol == protocol);
     first(Spoken::Http).or_else(|| first(Spoken::Grpc)).map(|port| &*port.name)
@@ -260,7 +262,8 @@ fn build_cluster(
     }
 }
 
-/// Where an instance has a port. One that was started before ports were renamed has it under an old name.
+/// Returns the instance's address for `port`. An instance that started before a rename has the port
+/// under its old name.
 fn address(instance: &Registration, service: &Service, port: &Port) -> Option<SocketAddr> {
     if instance.ports.contains_key(&port.name) {
         return instance.socket_addr(&port.name);
@@ -273,13 +276,13 @@ fn address(instance: &Registration, service: &Service, port: &Port) -> Option<So
         .ports
         .iter()
         .filter(|(name, registered)| registered.protocol == port.protocol && is_removed(name));
-    // Those that were added come last, as a rule.
+    // Pair old and new names by position, since added ports usually come last.
     let nth =
         service.ports.iter().filter(is_new).position(|declared| declared.name == port.name)?;
     instance.socket_addr(removed.nth(nth)?.0)
 }
 
-/// Whether one of the instances, none of which takes requests, is being replaced.
+/// Returns whether a service without ready instances is replacing one.
 fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool {
     let Some(job) = mirror.job(&app.name, &service.name) else { return false };
     if job.state != JobState::Run {
@@ -289,7 +292,7 @@ fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool
         let is_next = Some(instance.directory) == job.directories.next;
         mirror.status(&app.name, &instance.id).filter(|_| !is_next)
     });
-    // One that rests is about to serve again.
+    // An instance on standby is about to serve again.
     if statuses.any(|status| status.standby.is_some()) {
         return true;
     }
@@ -310,7 +313,7 @@ fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool
         let unready = UnreadyInstance {
             is_stopping: instance.desired == Desired::Stop,
             has_failed: instance.failures > 0 || exit.is_some_and(|exit| exit.failure),
-            // Only who was ready once is registered.
+            // An instance is registered only once it has been ready.
             was_ready: registrations
                 .into_iter()
                 .any(|registration| registration.instance == instance.id),
@@ -319,7 +322,7 @@ fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool
     })
 }
 
-/// Why the instances that do not serve do not, a line each.
+/// Returns one line per unready instance that explains its state.
 fn unready_reasons(
     mirror: &StoreMirror,
     app: &App,
@@ -333,7 +336,7 @@ fn unready_reasons(
         Some(JobState::Run) | None => {}
     }
     let others = mirror.instances(&app.name, &service.name);
-    // Who fills the directory of a rebuild is nobody that requests are meant for.
+    // An instance that is rebuilding a read model is not meant to receive requests.
     let next = job.and_then(|job| job.directories.next);
     let others = others.filter(|instance| Some(instance.directory) != next);
     let others = others.filter(|instance| !serving.contains(&*instance.id));

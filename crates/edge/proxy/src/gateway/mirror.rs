@@ -1,4 +1,4 @@
-//! A copy of the objects that the gateway is compiled from, at one revision.
+//! An in-memory copy of the store's objects from which the gateway's configuration is compiled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use synod_store::{Error, EventKind, KeyValue, Revision, Store};
 use super::RejectedObject;
 use super::address_book::GatewayAddressBook;
 
-/// A copy of the objects, at one revision. Pairs are app and name.
+/// The objects at one revision. Tuple keys are `(app, name)`.
 pub(super) struct StoreMirror {
     /// The name of the gateway's own node.
     node: String,
@@ -25,12 +25,12 @@ pub(super) struct StoreMirror {
     statuses: BTreeMap<(String, String), InstanceStatus>,
     registrations: BTreeMap<RegistrationKey, Registration>,
     pub(super) addresses: GatewayAddressBook,
-    /// What cannot be read, by key.
+    /// Decoding errors, by store key.
     unreadable: BTreeMap<String, String>,
 }
 
 impl StoreMirror {
-    /// A copy of nothing, for the gateway of a node.
+    /// Creates an empty mirror for the gateway of `node`.
     pub(super) fn new(store: &Arc<dyn Store>, node: &str) -> Self {
         Self {
             node: node.to_owned(),
@@ -46,7 +46,7 @@ impl StoreMirror {
         }
     }
 
-    /// Takes in news; true when they matter here.
+    /// Applies an update. Returns whether it affects the gateway.
     pub(super) fn apply(&mut self, update: &RangeUpdate) -> bool {
         if update.is_snapshot() {
             self.clear();
@@ -60,7 +60,7 @@ impl StoreMirror {
     }
 
     fn clear(&mut self) {
-        // All of them: one that is added does not compile until it has its place here.
+        // Destructure exhaustively, so that a new field cannot be missed.
         let Self {
             node: _,
             revision: _,
@@ -120,8 +120,8 @@ impl StoreMirror {
             .map(|(_, registration)| registration)
     }
 
-    /// Whether the instance's address leads to it from this node. The loopback address of another machine would lead
-    /// to whatever listens on that port here.
+    /// Returns whether this node can reach the instance's address. Another machine's loopback
+    /// address would reach an unrelated local process.
     pub(super) fn can_reach(&self, instance: &Registration) -> bool {
         let network = |node: &str| self.nodes.get(node)?.attributes.get(Node::NETWORK);
         instance.node == self.node
@@ -129,14 +129,14 @@ impl StoreMirror {
             || network(&self.node).is_some_and(|own| network(&instance.node) == Some(own))
     }
 
-    /// Deletes the addresses that nobody asks for any more: those of apps that are gone, also on other nodes, and
-    /// of routes that are not `wanted`. A service may come back, and others remember where it was.
+    /// Deletes the addresses of removed apps on all nodes, and of routes that are not `desired`. A
+    /// removed service keeps its address, because it may return and clients remember the address.
     pub(super) async fn prune_addresses(
         &mut self,
         desired: &BTreeSet<AddressKey>,
     ) -> Result<(), Error> {
         let Self { apps, unreadable, .. } = self;
-        // One that can't be read is there.
+        // An app whose record fails to decode still exists.
         let is_gone =
             |app: &str| !apps.contains_key(app) && !unreadable.contains_key(&keys::app(app));
         for key in self.addresses.keys().difference(desired) {
@@ -147,7 +147,8 @@ impl StoreMirror {
         self.addresses.prune_other_nodes(is_gone).await
     }
 
-    /// Whether programs are told this address as that of its service, or were.
+    /// Returns whether `key` is or was its service's first port, whose address clients receive as
+    /// the service's.
     pub(super) fn was_first(&self, key: &AddressKey) -> bool {
         let AddressKey::Service { app, service, port } = key else { return false };
         let service = self.apps.get(app).and_then(|record| record.app.services.get(service));
@@ -162,7 +163,7 @@ impl StoreMirror {
             .map(|(key, reason)| RejectedObject { object: key.clone(), reason: reason.clone() })
     }
 
-    /// Takes in one version of a key; true when it matters here.
+    /// Applies a change to one key. Returns whether it affects the gateway.
     fn apply_change(&mut self, kv: &KeyValue, kind: EventKind) -> bool {
         let store_key = kv.key.to_text_lossy();
         let is_put = kind == EventKind::Put;
@@ -208,7 +209,7 @@ fn pair(app: &str, name: &str) -> (String, String) {
     (app.to_owned(), name.to_owned())
 }
 
-/// Puts, or removes when the value is gone or cannot be read.
+/// Inserts the value, or removes the entry if the value was deleted or failed to decode.
 fn set<K: Ord, V>(
     map: &mut BTreeMap<K, V>,
     key: K,
@@ -239,5 +240,5 @@ fn decode_app(name: &str, kv: &KeyValue) -> Result<AppRecord, String> {
     if record.app.name == name {
         return Ok(record);
     }
-    Err(format!("it is the record of {}", record.app.name))
+    Err(format!("the record belongs to app {}", record.app.name))
 }

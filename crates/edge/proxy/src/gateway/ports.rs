@@ -1,9 +1,8 @@
-//! Which port stands for a service or route.
+//! Chooses the stable port of a service or route.
 //!
-//! The same name should get the same port on every run, so that links and notes stay valid: the
-//! recorded one if there is one, else a place by the name's hash. The range lies below the one
-//! from which the system gives ports to outgoing connections (Linux: from 32768), which would
-//! otherwise take ours now and then.
+//! A name should get the same port on every run, so that saved links stay valid. The recorded port
+//! is preferred, and otherwise the name's hash picks one. The range lies below the ephemeral ports
+//! (from 32768 on Linux), so that outgoing connections cannot take these ports.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -14,11 +13,11 @@ use super::address_book::GatewayAddressBook;
 use crate::{Proxy, ProxyBindError};
 
 const PORTS: Range<u16> = 20_000..30_000;
-/// How many places are tried. Others may hold some of them; nobody holds all of so many.
+/// The number of ports to try. Some may be in use, but hardly this many.
 const ATTEMPTS_MAX: u16 = 1_000;
 
-/// Binds the listener that stands for `key`: where it was recorded, or where its name leads. No port
-/// that was promised to somebody is chosen anew.
+/// Binds the listener for `key` to its recorded address, or else to a port derived from its name. A
+/// newly chosen port is never one that is already recorded.
 pub(super) fn bind(
     proxy: &Proxy,
     key: &AddressKey,
@@ -30,14 +29,14 @@ pub(super) fn bind(
             Ok(bound) => return Ok(bound),
             Err(error) => tracing::warn!(
                 address = %own, listener = name, error = %error.source,
-                "the recorded address is taken; another is chosen, and who knows only the old one \
-                 must be restarted"
+                "the recorded address is already in use; choosing another; restart clients that \
+                 use the old address"
             ),
         }
     } else if let Some(shared) = recorded.shared(key)
         && let Ok(bound) = proxy.listen(&name, shared.socket_addr())
     {
-        // Else it is the address of another node on this machine.
+        // If binding fails, the address belongs to another node on this machine.
         return Ok(bound);
     }
     let reserved = recorded.reserved_ports();
@@ -51,7 +50,7 @@ pub(super) fn bind(
     last_error.map_or_else(|| proxy.listen(&name, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))), Err)
 }
 
-/// The ports to try for a name, in order.
+/// Returns the ports to try for `name`, in order.
 fn candidates(name: &str) -> impl Iterator<Item = u16> {
     // FNV-1a: the same on every machine and in every release.
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

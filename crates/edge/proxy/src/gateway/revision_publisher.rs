@@ -1,4 +1,4 @@
-//! Which revisions may be told: one is applied, and then its withdrawn endpoints are done, too.
+//! Publishes the gateway's routed and applied revisions.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -9,11 +9,12 @@ use tokio::sync::watch;
 
 use crate::Withdrawal;
 
-/// Tells revisions in their order: as routed at once, and as applied when what they withdrew is over.
+/// Publishes revisions in order: as routed immediately, and as applied once their withdrawn
+/// endpoints have drained.
 pub(super) struct RevisionPublisher {
     routed: Arc<watch::Sender<Revision>>,
     applied: Arc<watch::Sender<Revision>>,
-    /// What is waited for, and the newest revision that waits for nothing more.
+    /// Unfinished withdrawals, each with the revision to publish when it completes.
     pending: VecDeque<(Withdrawal, Revision)>,
 }
 
@@ -25,7 +26,7 @@ impl RevisionPublisher {
         Self { routed, applied, pending: VecDeque::new() }
     }
 
-    /// Revisions from here on are told after this withdrawal.
+    /// Delays publishing later revisions as applied until `withdrawal` completes.
     pub(super) fn add_withdrawal(&mut self, withdrawal: Withdrawal) {
         if !withdrawal.is_drained() {
             let last = self.pending.back().map_or(*self.applied.borrow(), |(_, last)| *last);
@@ -33,7 +34,7 @@ impl RevisionPublisher {
         }
     }
 
-    /// Requests are routed by `revision`.
+    /// Records that requests are now routed by `revision`.
     pub(super) fn set_routed(&mut self, revision: Revision) {
         self.routed.send_replace(revision);
         match self.pending.back_mut() {
@@ -42,7 +43,8 @@ impl RevisionPublisher {
         }
     }
 
-    /// Waits for the oldest withdrawal and tells its revision; for ever when there is none.
+    /// Waits for the oldest withdrawal and publishes its revision. Never completes if there is
+    /// none.
     ///
     /// Cancel safety: may be dropped and called again.
     pub(super) async fn publish_next(&mut self) {

@@ -1,4 +1,4 @@
-//! The gateway's routes, for those who want to look at them.
+//! Read-only access to the gateway's routes.
 
 use std::sync::Arc;
 
@@ -11,19 +11,18 @@ use super::compile::compile;
 use super::mirror::StoreMirror;
 use crate::downstream::GATEWAY;
 
-/// What a gateway makes of the store at one moment.
+/// The configuration that a gateway would compile from the store's current state.
 pub struct GatewayRoutes {
-    /// All its listeners and clusters.
     pub config: RoutingConfig,
-    /// What it leaves out.
+    /// The objects that could not be applied.
     pub rejected: Vec<RejectedObject>,
 }
 
 impl GatewayRoutes {
-    /// Those of the gateway of `node`.
+    /// Compiles the routes for the gateway of `node`.
     ///
     /// # Errors
-    /// When the store can't be read.
+    /// Fails if the store cannot be read.
     pub async fn read(store: &Arc<dyn Store>, node: &str) -> Result<Self, Error> {
         let mut mirror = StoreMirror::new(store, node);
         mirror.apply(
@@ -33,12 +32,12 @@ impl GatewayRoutes {
         Ok(Self { config: compiled.config, rejected: compiled.rejected })
     }
 
-    /// The routes of the listener for people.
+    /// Returns the routes of the public listener.
     #[must_use]
     pub fn public(&self) -> &RouteTable {
         match self.config.listener(GATEWAY) {
             Some(ListenerConfig::Http(table)) => table,
-            _ => unreachable!("every compiled configuration has that listener"),
+            _ => unreachable!("every compiled configuration has the public listener"),
         }
     }
 }

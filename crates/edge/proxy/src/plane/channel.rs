@@ -1,4 +1,4 @@
-//! Messages over a unix socket, a line of JSON each. A message may come with a descriptor.
+//! Sends newline-delimited JSON messages over a unix socket, each with an optional file descriptor.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,9 +13,8 @@ use synod_sys::socket::ShortPath;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 
-/// Bytes taken with one read.
 const READ_SIZE: usize = 4096;
-/// Far more than the longest message, which tells what is wrong with every object of the store.
+/// Far above the largest message, which lists an error for every object in the store.
 const MESSAGE_SIZE_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
@@ -40,14 +39,14 @@ pub(super) fn split(stream: UnixStream) -> (ControlSender, ControlReceiver) {
 }
 
 impl ControlSender {
-    /// The process at the other end, where the system tells.
+    /// Returns the peer's process ID, if the OS provides it.
     pub(super) fn peer_pid(&self) -> Option<u32> {
         u32::try_from(self.0.peer_cred().ok()?.pid()?).ok()
     }
 
-    /// Sends a message, and with it a descriptor if there is one.
+    /// Sends a message with an optional file descriptor.
     ///
-    /// Cancel safety: none. What follows half a message can't be understood.
+    /// Not cancel safe: a partial message corrupts the stream.
     pub(super) async fn send(
         &self,
         message: &impl Serialize,
@@ -60,7 +59,7 @@ impl ControlSender {
             let send = || descriptor::send(&*self.0, rest, fd);
             let sent = self.0.async_io(Interest::WRITABLE, send).await?;
             rest = &rest[sent..];
-            // It went with the first bytes.
+            // The descriptor was sent with the first bytes.
             fd = None;
         }
         Ok(())
@@ -68,7 +67,7 @@ impl ControlSender {
 }
 
 impl ControlReceiver {
-    /// The next message; `None` when the other side is gone.
+    /// Returns the next message, or `None` if the peer has disconnected.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
     pub(super) async fn receive<M: DeserializeOwned>(&mut self) -> io::Result<Option<M>> {
@@ -79,7 +78,10 @@ impl ControlReceiver {
                 return Ok(Some(message?));
             }
             if self.inbox.len() > MESSAGE_SIZE_MAX {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "a message has no end"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "control message is too large",
+                ));
             }
             let mut buffer = [0; READ_SIZE];
             let (stream, descriptors) = (&self.stream, &mut self.descriptors);
@@ -95,7 +97,7 @@ impl ControlReceiver {
         }
     }
 
-    /// The descriptor that came with the message that was received last, which says that there is one.
+    /// Takes the descriptor of the last received message, which must be of a kind that carries one.
     pub(super) fn take_descriptor(&mut self) -> io::Result<OwnedFd> {
         let missing = || io::Error::new(io::ErrorKind::InvalidData, "a descriptor is missing");
         self.descriptors.pop_front().ok_or_else(missing)

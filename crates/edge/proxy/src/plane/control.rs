@@ -1,4 +1,4 @@
-//! The side that steers: the daemon's.
+//! The daemon's side of the control protocol.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,45 +29,47 @@ use crate::{
     RouteStats, TrafficTotals,
 };
 
-/// How often a data plane is asked whether it is there.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// How often in a row it may be found to do nothing before it counts as one that hangs.
+/// The number of consecutive idle polls after which a data plane counts as hung.
 const HANG_POLLS: u32 = 3;
-/// The same before it has said anything: with too many connections it pauses before it takes the daemon's.
+/// The threshold before the first message. It is higher, because a data plane with too many
+/// connections pauses before it accepts the daemon's.
 const HANG_POLLS_BEFORE_HELLO: u32 = 7;
 
-/// How many services and routes are counted before all are forgotten: those of apps that are gone stay until then.
+/// The number of service and route entries at which all totals are reset. Entries of removed apps
+/// remain until then.
 const TRAFFIC_ENTRIES_MAX: usize = 10_000;
 
-/// What was served so far.
+/// The sum of the traffic reports received so far.
 struct TrafficHistory {
     /// By service and route.
     services: BTreeMap<(String, String), RouteStats>,
-    /// When more was told last.
+    /// The time of the last non-empty report.
     updated_at: SystemTime,
     recent: RecentTraffic,
 }
 
-/// What is done with the spans of requests.
+/// A callback that receives request spans.
 type OnSpans = Box<dyn Fn(Vec<RequestSpan>) + Send + Sync>;
 
-/// What a daemon knows of its data plane, whichever process that is at the moment.
+/// The daemon's view of its data plane, which persists across data plane processes.
 pub struct DataPlaneView {
     routed: watch::Sender<Revision>,
     applied: watch::Sender<Revision>,
-    /// What each has applied that still has requests.
+    /// The applied revision of each data plane that may still have requests, by its number.
     progress: Mutex<BTreeMap<u32, Revision>>,
     rejected: Mutex<Vec<RejectedObject>>,
-    /// Copies, so that connections wait in the system's queue while nobody accepts them.
+    /// Copies of the listeners, so that connections wait in the backlog while no data plane
+    /// accepts.
     listeners: Mutex<InheritedListeners>,
-    /// Those of them where no HTTP is spoken.
+    /// The names of the listeners that do not use HTTP.
     tcp_listeners: Mutex<BTreeSet<String>>,
-    /// The daemon's own, of which the data plane keeps a copy.
+    /// The daemon's own listener, of which the data plane keeps a copy.
     daemon_listener: Mutex<Option<TcpListener>>,
     on_failed_connection: OnFailedConnection,
     traffic: Mutex<TrafficHistory>,
     on_spans: OnSpans,
-    /// Whether there is one that has the listeners.
+    /// Whether a data plane is accepting on the listeners.
     is_serving: watch::Sender<bool>,
 }
 
@@ -81,7 +83,6 @@ pub struct ControlConnection {
 }
 
 impl DataPlaneView {
-    /// Nothing is known yet.
     #[must_use]
     pub fn new(on_failed_connection: OnFailedConnection) -> Self {
         Self {
@@ -103,13 +104,13 @@ impl DataPlaneView {
         }
     }
 
-    /// The same, but `told` gets the spans of requests. It must not block.
+    /// Sets the callback for request spans. It must not block.
     #[must_use]
     pub fn with_spans(self, callback: impl Fn(Vec<RequestSpan>) + Send + Sync + 'static) -> Self {
         Self { on_spans: Box::new(callback), ..self }
     }
 
-    /// What services were asked since this daemon began.
+    /// Returns the request statistics since this daemon started.
     #[must_use]
     pub fn traffic(&self) -> TrafficTotals {
         let traffic = self.traffic.lock();
@@ -119,7 +120,7 @@ impl DataPlaneView {
         }
     }
 
-    /// What the services of an app were asked since a time, as far as that is still known by slices.
+    /// Returns the retained request statistics of `app` from `since_us` on.
     #[must_use]
     pub fn recent_traffic(&self, app: &str, since_us: u64) -> RecentTraffic {
         self.traffic.lock().recent.for_app(app, since_us)
@@ -144,74 +145,73 @@ impl DataPlaneView {
         }
     }
 
-    /// Completes when there is a data plane that serves.
     pub async fn wait_until_serving(&self) {
-        // The sender is ours, so it is not gone.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.is_serving.subscribe().wait_for(|is_serving| *is_serving).await;
     }
 
-    /// As [`Gateway::routed`](crate::Gateway::routed).
+    /// See [`Gateway::routed`](crate::Gateway::routed).
     #[must_use]
     pub fn routed(&self) -> watch::Receiver<Revision> {
         self.routed.subscribe()
     }
 
-    /// As [`Gateway::applied`](crate::Gateway::applied).
+    /// See [`Gateway::applied`](crate::Gateway::applied).
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<Revision> {
         self.applied.subscribe()
     }
 
-    /// The objects that are not applied.
+    /// Returns the objects that could not be applied.
     #[must_use]
     pub fn rejected(&self) -> Vec<RejectedObject> {
         self.rejected.lock().clone()
     }
 
-    /// Where the gateway listens, if it does.
+    /// Returns the address of the public listener, if there is one.
     #[must_use]
     pub fn gateway_address(&self) -> Option<SocketAddr> {
         self.listeners.lock().get(GATEWAY).and_then(|socket| socket.local_addr().ok())
     }
 
-    /// Has the next data plane serve the gateway here, and not where the one before did.
+    /// Sets the public listener for the next data plane.
     pub fn set_gateway_listener(&self, socket: TcpListener) {
         self.listeners.lock().insert(GATEWAY.to_owned(), socket);
     }
 
-    /// Has the data plane keep a copy of the daemon's own listener, so that connections wait there while one daemon
-    /// follows another.
+    /// Sets the daemon's own listener. The data plane keeps a copy, so that connections wait in its
+    /// backlog while the daemon restarts.
     pub fn set_daemon_listener(&self, socket: TcpListener) {
         *self.daemon_listener.lock() = Some(socket);
     }
 
-    /// The listener that the data plane keeps, if there is one.
+    /// Duplicates the daemon's own listener, if there is one.
     ///
     /// # Errors
-    /// When there are no descriptors left.
+    /// Fails if no file descriptor is available.
     pub fn daemon_listener(&self) -> io::Result<Option<TcpListener>> {
         self.daemon_listener.lock().as_ref().map(TcpListener::try_clone).transpose()
     }
 
-    /// Copies of the listeners.
+    /// Duplicates the gateway's listeners.
     ///
     /// # Errors
-    /// When there are no descriptors left.
+    /// Fails if no file descriptor is available.
     pub fn listeners(&self) -> io::Result<InheritedListeners> {
         let listeners = self.listeners.lock();
         listeners.iter().map(|(name, socket)| Ok((name.clone(), socket.try_clone()?))).collect()
     }
 
-    /// Answers in the place of a data plane that does not come, with `reason`, until this is dropped.
+    /// Starts a proxy that responds with `reason` in place of a data plane that fails to start.
     ///
     /// # Errors
-    /// When there are no descriptors left.
+    /// Fails if no file descriptor is available.
     pub fn start_fallback(&self, reason: &str, tasks: &Tasks) -> io::Result<FallbackProxy> {
         FallbackProxy::start(self.listeners()?, &self.tcp_listeners.lock(), reason, tasks)
     }
 
-    /// Retires the data plane at this socket, if there is one, as [`ControlConnection::retire`] does. Withdrawals wait for
-    /// it from this call on.
+    /// Retires the data plane at `socket`, if any, like [`ControlConnection::retire`]. Withdrawals
+    /// wait for it from this call on, even before the future is polled.
     pub fn retire(
         self: &Arc<Self>,
         socket: PathBuf,
@@ -227,12 +227,14 @@ impl DataPlaneView {
         }
     }
 
-    /// Lets go of the listeners: what has yet to be accepted is refused unless somebody else has them.
+    /// Closes the listener copies. Pending connections are refused unless another process holds the
+    /// listeners.
     pub fn close(&self) {
         self.listeners.lock().clear();
     }
 
-    /// A withdrawn endpoint is done with when no data plane has requests for it. One that has ended has none.
+    /// Records a data plane's applied revision, or `None` once it has exited. Publishes the
+    /// minimum, because an endpoint is drained only when no data plane has requests for it.
     fn set_applied(&self, number: u32, applied: Option<Revision>) {
         let mut progress = self.progress.lock();
         match applied {
@@ -286,11 +288,11 @@ impl DataPlaneView {
 }
 
 impl ControlConnection {
-    /// Connects to the data plane at this socket, and hears what it was begun with. `number` tells it from
-    /// others. One that hangs is ended.
+    /// Connects to the data plane at `socket` and reads its `Hello`. `number` identifies the data
+    /// plane. Kills it if it hangs.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if no data plane responds.
     pub async fn connect(socket: &Path, number: u32) -> io::Result<Self> {
         let (sender, mut receiver) = connect(socket).await?;
         let detector = HangDetector::new(sender.peer_pid());
@@ -313,23 +315,23 @@ impl ControlConnection {
         }
     }
 
-    /// What it was begun with; `None` for one that does not serve yet.
+    /// Returns the data plane's setup, or `None` if it has not been started.
     #[must_use]
     pub fn setup(&self) -> Option<&DataPlaneSetup> {
         self.setup.as_ref()
     }
 
-    /// Whether it has the listeners: it was begun, and none serves in its place.
+    /// Returns whether the data plane is started and not retired.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.setup.is_some() && !self.is_retired
     }
 
-    /// Has it serve, with the listeners that `view` has, and waits until it does. One that hangs is ended. It has to
-    /// be of this build.
+    /// Starts the data plane with the listeners in `view`, and waits until it serves. Kills it if
+    /// it hangs. It must be of the same build.
     ///
     /// # Errors
-    /// When it ends before.
+    /// Fails if the data plane exits first.
     pub async fn start(&mut self, setup: DataPlaneSetup, view: &DataPlaneView) -> io::Result<()> {
         let detector = HangDetector::new(self.sender.peer_pid());
         let listeners = view.listeners()?;
@@ -337,7 +339,7 @@ impl ControlConnection {
             for (name, socket) in listeners {
                 self.sender.send(&ToPlane::Listener { name }, Some(socket.as_fd())).await?;
             }
-            // Before it serves: a daemon that ends meanwhile has left it somewhere.
+            // Send this first, so that the listener survives if the daemon exits during the start.
             self.send_daemon_listener(view).await?;
             self.sender.send(&ToPlane::Start(setup.clone()), None).await
         };
@@ -355,10 +357,11 @@ impl ControlConnection {
         }
     }
 
-    /// Gives it a copy of the daemon's own listener. It has to be of this build.
+    /// Sends a copy of the daemon's own listener to the data plane, which must be of the same
+    /// build.
     ///
     /// # Errors
-    /// When it has ended.
+    /// Fails if the data plane has exited.
     pub async fn send_daemon_listener(&self, view: &DataPlaneView) -> io::Result<()> {
         match view.daemon_listener()? {
             Some(socket) => {
@@ -368,20 +371,20 @@ impl ControlConnection {
         }
     }
 
-    /// Learns which listeners it has. Of others, which nobody wants any more, no copies are kept: connections
-    /// would wait there for ever.
+    /// Receives the listeners of a running data plane. Closes all other copies, on which
+    /// connections would wait forever.
     ///
     /// # Errors
-    /// When it ends before.
+    /// Fails if the data plane exits first.
     pub async fn adopt(&mut self, view: &DataPlaneView) -> io::Result<()> {
         receive_until_started(self.number, &mut self.receiver, view).await
     }
 
-    /// Keeps `view` as it says until it ends, which is an error. One that hangs is ended, too. It has to be of this
-    /// build.
+    /// Updates `view` from the data plane's messages, and kills the data plane if it hangs. It must
+    /// be of the same build.
     ///
     /// # Errors
-    /// When it has ended.
+    /// Fails when the data plane exits.
     pub fn monitor<'a>(
         &'a mut self,
         view: &'a DataPlaneView,
@@ -405,12 +408,14 @@ impl ControlConnection {
         })
     }
 
-    /// Keeps `view` as it says until it ends.
+    /// Updates `view` from the data plane's messages until it exits.
     pub fn wait_for_exit<'a>(&'a mut self, view: &'a DataPlaneView) -> BoxFuture<'a, ()> {
         Box::pin(async move { while self.handle_next(view).await.is_ok() {} })
     }
 
-    /// Takes in what it says next. Cancel safety: nothing is lost.
+    /// Receives and applies one message.
+    ///
+    /// Cancel safety: no message is lost.
     async fn handle_next(&mut self, view: &DataPlaneView) -> io::Result<()> {
         match self.receiver.receive().await {
             Ok(Some(message)) => view.handle_message(self.number, message, &mut self.receiver),
@@ -422,8 +427,8 @@ impl ControlConnection {
         }
     }
 
-    /// Tells it that another one serves now, and waits until it has ended, which it does with its last
-    /// connection.
+    /// Notifies the data plane that a successor has taken over, and waits until it exits after its
+    /// last connection.
     pub fn retire(mut self, view: &DataPlaneView) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.sender.send(&ToPlane::Retire, None).await.is_ok() {
@@ -432,7 +437,7 @@ impl ControlConnection {
                         ToDaemon::Progress { applied, .. } => {
                             view.set_applied(self.number, Some(Revision::new(applied)));
                         }
-                        // The listeners are another's.
+                        // The successor owns the listeners now.
                         ToDaemon::DaemonListener | ToDaemon::Listener { .. } => {
                             drop(self.receiver.take_descriptor());
                         }
@@ -448,7 +453,7 @@ impl ControlConnection {
     }
 }
 
-/// Takes in what a data plane says until it has begun.
+/// Applies a data plane's messages up to `Started`.
 async fn receive_until_started(
     number: u32,
     receiver: &mut ControlReceiver,
@@ -472,8 +477,8 @@ async fn receive_until_started(
     Ok(())
 }
 
-/// Asks a data plane again and again whether it is there. One that waits for the store would do nothing otherwise,
-/// as one that hangs.
+/// Pings a data plane periodically. Otherwise one that waits for the store would be idle and look
+/// hung.
 async fn ping_forever(sender: &ControlSender) -> io::Result<()> {
     loop {
         sleep(PING_INTERVAL).await;
@@ -481,9 +486,9 @@ async fn ping_forever(sender: &ControlSender) -> io::Result<()> {
     }
 }
 
-/// Ends a data plane that hangs.
+/// Kills a hung data plane and returns a timeout error.
 async fn kill_hung(detector: &HangDetector) -> io::Error {
-    tracing::warn!("the data plane does not answer, and does nothing; it is ended");
+    tracing::warn!("the data plane is not responding; killing it");
     detector.kill().await;
     io::ErrorKind::TimedOut.into()
 }
@@ -499,32 +504,33 @@ mod tests {
     #[tokio::test]
     async fn closes_listener_unused_by_next_data_plane() {
         let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
-        let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let socket = TcpListener::bind("127.0.0.1:0").expect("bind listener");
         view.listeners.lock().insert("shop/service/gone/http".to_owned(), socket);
-        let (ours, theirs) = UnixStream::pair().expect("two ends");
+        let (ours, theirs) = UnixStream::pair().expect("create socket pair");
         let (plane, _theirs) = split(theirs);
-        plane.send(&ToDaemon::Started, None).await.expect("it is heard");
+        plane.send(&ToDaemon::Started, None).await.expect("send message");
         let (sender, receiver) = split(ours);
         let mut control =
             ControlConnection { number: 1, sender, receiver, setup: None, is_retired: false };
-        control.adopt(&view).await.expect("it has begun");
-        assert!(view.listeners().expect("descriptors").is_empty());
+        control.adopt(&view).await.expect("adopt data plane");
+        assert!(view.listeners().expect("duplicate listeners").is_empty());
     }
 
     #[tokio::test]
     async fn requests_traffic_if_supported_and_sums_it() {
         for can_observe in [false, true] {
-            let dir = tempfile::tempdir().expect("a directory");
+            let dir = tempfile::tempdir().expect("create temp dir");
             let socket = dir.path().join("control.sock");
-            let listener = tokio::net::UnixListener::bind(&socket).expect("a name");
+            let listener = tokio::net::UnixListener::bind(&socket).expect("bind control socket");
             let plane = async {
-                let (sender, mut receiver) = split(listener.accept().await.expect("a daemon").0);
+                let (sender, mut receiver) =
+                    split(listener.accept().await.expect("accept daemon").0);
                 let hello = match can_observe {
                     true => json!({"hello": {"setup": null, "can_observe": true}}),
-                    // As releases before say it.
+                    // The format of earlier releases.
                     false => json!({"hello": {"setup": null, "is_retired": false}}),
                 };
-                sender.send(&hello, None).await.expect("it is heard");
+                sender.send(&hello, None).await.expect("send message");
                 for status in [200, 503] {
                     let responses = BTreeMap::from([(status, 1)]);
                     let traffic = RouteStats {
@@ -533,26 +539,26 @@ mod tests {
                         ..RouteStats::default()
                     };
                     let traffic = ToDaemon::Traffic { services: vec![traffic], spans: vec![] };
-                    sender.send(&traffic, None).await.expect("it is heard");
+                    sender.send(&traffic, None).await.expect("send message");
                 }
-                let command = receiver.receive().await.expect("the daemon has left");
+                let command = receiver.receive().await.expect("receive command");
                 assert_eq!(command, can_observe.then_some(ToPlane::Observe));
             };
             let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
             let daemon = async {
                 let mut control =
-                    ControlConnection::connect(&socket, 1).await.expect("it is there");
+                    ControlConnection::connect(&socket, 1).await.expect("connect to data plane");
                 for _ in 0..2 {
-                    control.handle_next(&view).await.expect("it says so");
+                    control.handle_next(&view).await.expect("receive traffic");
                 }
             };
             tokio::join!(plane, daemon);
-            let [traffic] = &*view.traffic().services else { panic!("one service") };
+            let [traffic] = &*view.traffic().services else { panic!("expected one service") };
             assert_eq!(traffic.responses, BTreeMap::from([(200, 1), (503, 1)]));
         }
     }
 
-    /// Says hello as one that has yet to begin, and is stopped.
+    /// A fake data plane that sends `Hello` without a setup, and then stops itself.
     const HUNG_PLANE_SCRIPT: &str = r#"
 import os, signal, socket, sys
 listener = socket.socket(socket.AF_UNIX)
@@ -565,11 +571,11 @@ os.kill(os.getpid(), signal.SIGSTOP)
 
     #[tokio::test]
     async fn kills_data_plane_that_hangs_during_start() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let socket = dir.path().join("control.sock");
         let mut plane = tokio::process::Command::new("python3");
         let plane = plane.args(["-c", HUNG_PLANE_SCRIPT]).arg(&socket).kill_on_drop(true).spawn();
-        let mut plane = plane.expect("python3 is there");
+        let mut plane = plane.expect("spawn python3");
         let mut control = loop {
             match ControlConnection::connect(&socket, 1).await {
                 Ok(control) => break control,
@@ -585,9 +591,9 @@ os.kill(os.getpid(), signal.SIGSTOP)
             trusted_proxies: String::new(),
         };
         let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
-        let error = control.start(setup, &view).await.expect_err("it hangs");
+        let error = control.start(setup, &view).await.expect_err("start should time out");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert!(!plane.wait().await.expect("it has ended").success());
+        assert!(!plane.wait().await.expect("wait for data plane").success());
     }
 
     #[tokio::test]
@@ -596,7 +602,7 @@ os.kill(os.getpid(), signal.SIGSTOP)
         let retired = view.retire("/nowhere/control.sock".into(), 1);
         view.set_applied(2, Some(Revision::new(9)));
         assert_eq!(*view.applied().borrow(), Revision::ZERO);
-        // There is none.
+        // No data plane listens on that socket.
         retired.await;
         assert_eq!(*view.applied().borrow(), Revision::new(9));
     }

@@ -1,4 +1,4 @@
-//! Says why nobody serves.
+//! Serves error responses while no data plane is running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,13 +11,13 @@ use synod_task::Tasks;
 
 use crate::{InheritedListeners, Proxy, ProxyOptions};
 
-/// Answers every request with 503 and the reason, and closes other connections, until it is dropped.
+/// Responds to every request with 503 and a reason, and closes non-HTTP connections, until dropped.
 pub struct FallbackProxy {
     proxy: Proxy,
 }
 
 impl FallbackProxy {
-    /// Accepts what waits at these listeners, of which some speak no HTTP.
+    /// Starts accepting on `listeners`. `tcp` names those that do not use HTTP.
     pub(super) fn start(
         listeners: InheritedListeners,
         tcp: &BTreeSet<String>,
@@ -42,7 +42,7 @@ impl FallbackProxy {
             draining: Vec::new(),
         };
         let config =
-            RoutingConfig::new(0, entries, vec![cluster]).expect("the only cluster is there");
+            RoutingConfig::new(0, entries, vec![cluster]).expect("the only cluster exists");
         let proxy = Proxy::start([], config, ProxyOptions::default(), tasks)
             .map_err(|error| error.source)?;
         for (name, socket) in listeners {
@@ -51,8 +51,8 @@ impl FallbackProxy {
         Ok(Self { proxy })
     }
 
-    /// Accepts nothing more, and completes when the connections that it has accepted have ended. Dropping it instead
-    /// resets those whose request it has not read yet.
+    /// Stops accepting, and waits for the accepted connections to close. Dropping the proxy instead
+    /// resets connections whose request is still unread.
     pub async fn retire(self) {
         self.proxy.retire().await;
     }

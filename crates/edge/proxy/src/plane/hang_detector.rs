@@ -1,8 +1,8 @@
-//! Tells a data plane that hangs from one that works hard.
+//! Distinguishes a hung data plane from a busy one.
 //!
-//! Time alone can't: on a machine with too much to do an answer may take as long as it likes. But one that owes an
-//! answer, whose threads have not run meanwhile and do not want to, won't give it: it was stopped, or its threads
-//! wait for each other.
+//! A timeout is not enough, because a response can take arbitrarily long on an overloaded machine.
+//! But if a response is due and no thread has run or is runnable, the process is stopped or
+//! deadlocked.
 
 use std::time::Duration;
 
@@ -11,22 +11,22 @@ use synod_sys::signal::Signal;
 use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often to look whether one that was killed is gone.
+/// The interval between checks whether a killed process has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Looks at a process that owes an answer.
+/// Monitors a process from which a response is due.
 pub(super) struct HangDetector {
     process: Option<Process>,
 }
 
 impl HangDetector {
-    /// Without an id the process never stands still.
+    /// Creates a detector. Without a `pid`, it never reports a hang.
     pub(super) fn new(pid: Option<u32>) -> Self {
         Self { process: pid.and_then(Process::find) }
     }
 
-    /// Completes when the process was found so many times in a row to have done nothing since the look before. The
-    /// looks count and not the time, in which this process may have been stopped as well.
+    /// Completes once `polls` consecutive polls find that the process has not run. It counts polls
+    /// instead of time, because this process may have been stopped too.
     pub(super) async fn wait_for_hang(&self, polls: u32) {
         let (mut previous, mut idle_polls) = (None, 0);
         while idle_polls < polls {
@@ -39,11 +39,11 @@ impl HangDetector {
         }
     }
 
-    /// Kills it, and waits until it has let go of what it had.
+    /// Kills the process and waits until it has released its resources.
     pub(super) async fn kill(&self) {
         let Some(process) = self.process else { return };
         if let Err(error) = process.signal(Signal::KILL) {
-            tracing::warn!(%error, "the data plane can't be ended");
+            tracing::warn!(%error, "failed to kill the data plane");
             return;
         }
         while process.is_running() {

@@ -1,7 +1,7 @@
-//! What a daemon and its data plane say to each other.
+//! The control protocol between a daemon and its data plane.
 //!
-//! After an upgrade the new daemon speaks to the old data plane. So what `ToDaemon` says, and `Retire`, are only
-//! ever added to, with defaults.
+//! After an upgrade, the new daemon controls the old data plane. `ToDaemon` and `ToPlane::Retire`
+//! may therefore only be extended, with defaults for new fields.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,83 +10,83 @@ use serde::{Deserialize, Serialize};
 
 use crate::{RejectedObject, RequestSpan, RouteStats};
 
-/// What a data plane is begun with. One that was begun with something else is replaced.
+/// A data plane's startup configuration. The daemon replaces a data plane whose setup differs from
+/// the desired one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataPlaneSetup {
-    /// Which build of the program it is.
+    /// Identifies the build of the binary.
     pub program: String,
     pub node: String,
-    /// The socket at which the store is served.
+    /// The path of the store's socket.
     pub store: PathBuf,
-    /// Which store that is.
+    /// The store's cluster ID.
     pub cluster: String,
-    /// The proxies in front of the gateway that are believed.
+    /// The trusted proxies, as a comma-separated list.
     pub trusted_proxies: String,
 }
 
-/// From the daemon.
+/// A command from the daemon.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ToPlane {
-    /// Serve by what the store says.
+    /// Start serving the routes in the store.
     #[serde(rename = "begin")]
     Start(DataPlaneSetup),
-    /// The listener that comes with this is the daemon's own: keep a copy for the next one.
+    /// Keep the attached listener, which is the daemon's own, for the next daemon.
     #[serde(rename = "keep")]
     KeepDaemonListener,
-    /// The listener that comes with this is yours.
+    /// Take over the attached listener.
     Listener { name: String },
-    /// Say about once a second what was served. Only for one that [can](ToDaemon::Hello).
+    /// Report traffic about once per second. Sent only if [`ToDaemon::Hello`] announced support.
     Observe,
-    /// Say that you are there. Only for one of the same build.
+    /// Respond with `Pong`. Sent only to a data plane of the same build.
     Ping,
-    /// Another one serves now: end with the last connection.
+    /// A successor has taken over: exit after the last connection closes.
     Retire,
 }
 
-/// From the data plane.
+/// A message from the data plane.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ToDaemon {
-    /// It serves, and has told all its listeners.
+    /// The data plane is serving and has sent all its listeners.
     #[serde(rename = "begun")]
     Started,
     Closed {
         name: String,
     },
-    /// An instance took no connection, or failed a request.
+    /// An instance refused a connection or failed a request.
     Failed {
         service: String,
         instance: String,
         address: SocketAddr,
     },
-    /// First of all: what it was begun with, if it was, and whether another one serves in its place.
+    /// The first message: the setup, if already started, and whether a successor has taken over.
     Hello {
         setup: Option<DataPlaneSetup>,
         #[serde(default)]
         is_retired: bool,
-        /// Whether it says what was served, when it is [asked to](ToPlane::Observe).
+        /// Whether the data plane supports [`ToPlane::Observe`].
         #[serde(default)]
         can_observe: bool,
     },
-    /// The listener of a daemon before, which was to be kept, comes with this.
+    /// Carries the listener that was kept for a previous daemon.
     #[serde(rename = "kept")]
     DaemonListener,
-    /// A copy of the listener comes with this. Where no HTTP is spoken nothing can be answered.
+    /// Carries a copy of a listener. Error responses can be sent only on HTTP listeners.
     Listener {
         name: String,
         speaks_http: bool,
     },
-    /// It is there.
     Pong,
-    /// How far it follows the store.
+    /// The routed and applied store revisions.
     Progress {
         routed: u64,
         applied: u64,
     },
-    /// What it does not apply.
+    /// The objects that could not be applied.
     Rejected(Vec<RejectedObject>),
-    /// What was served since it was last told.
+    /// The traffic since the last report.
     #[serde(rename = "served")]
     Traffic {
         #[serde(default)]

@@ -1,4 +1,4 @@
-//! The side that serves.
+//! The data plane's side of the control protocol.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,72 +29,75 @@ use crate::{
     OnFailedConnection, RejectedObject,
 };
 
-/// How often to look whether a daemon that has gone is dead: the system may take long to free what it had.
+/// The initial interval between checks whether a disconnected daemon has died. The OS may be slow
+/// to release its resources.
 const DAEMON_POLL_MIN: Duration = Duration::from_millis(20);
 const DAEMON_POLL_MAX: Duration = Duration::from_secs(1);
-/// How long one that was started is waited for before the next one is.
+/// The delay between attempts to restart the daemon.
 const RESTART_BACKOFF: Backoff = Backoff::from_millis(5_000, 60_000);
-/// How often to look for the store of the next daemon. What changes is routed only from then on.
+/// Maximum delay between attempts to reach the next daemon's store. Routes are stale until one
+/// succeeds.
 const STORE_RETRY_MAX: Duration = Duration::from_millis(500);
-/// How often to look whether the data directory is still there.
+/// The interval between checks that the data directory still exists.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// How long one that has never served waits while there is a daemon, which may have another one.
+/// Maximum time that an unstarted data plane waits for a running daemon, which may be using another
+/// one.
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a daemon is told what was served, and how much of it by one message: what is longer is slow to read.
+/// The interval between traffic reports. Each is split into small messages, because long ones are
+/// slow to read.
 const TRAFFIC_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const SERVICES_PER_MESSAGE: usize = 100;
 const SPANS_PER_MESSAGE: usize = 20;
-/// How many failed connections wait to be told; of more it is enough to hear later.
+/// Capacity of the queue of connection failures. Further failures are dropped, and reported when
+/// they recur.
 const FAILURE_QUEUE_SIZE: usize = 64;
 
-/// Why a data plane ended that was not asked to.
+/// An error that stops the data plane.
 #[derive(Debug, ThisError)]
 pub enum DataPlaneError {
-    /// Its socket can't be used.
-    #[error("the daemon can't be heard")]
+    #[error("failed to communicate with the daemon")]
     ControlSocket(#[from] io::Error),
-    /// It can't serve.
     #[error(transparent)]
     Start(#[from] GatewayStartError),
-    /// The store is not there.
-    #[error("the store can't be reached")]
+    #[error("failed to connect to the store")]
     Store(#[from] StoreError),
 }
 
-/// What is known of a daemon that is not connected.
+/// The state of a daemon that is not connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DaemonLiveness {
-    /// It died, and another one is to follow.
+    /// The daemon died and should be restarted.
     Died,
-    /// It ended as it should, or somebody else starts the next one.
+    /// The daemon exited cleanly, or another supervisor restarts it.
     Stopped,
-    /// There is one: it begins or ends, or the system has yet to free what it had.
+    /// A daemon is starting or stopping, or the OS has not released its resources yet.
     Running,
 }
 
-/// Starts daemons in the place of those that died.
+/// Restarts the daemon after it dies.
 pub trait DaemonRestarter: Sync {
-    /// Why there is no daemon now.
+    /// Returns the state of the disconnected daemon.
     fn liveness(&self) -> DaemonLiveness;
 
     /// Starts the next daemon.
     fn restart(&self);
 
-    /// Whether anything runs that is reached through the data plane.
+    /// Returns whether any running service is reached through the data plane.
     fn is_needed(&self) -> bool;
 }
 
-/// A data plane that waits for its daemon, or serves.
+/// A data plane, either serving or waiting for its daemon.
 pub struct DataPlane {
     socket: PathBuf,
-    /// The device and inode of `socket` as this one made it.
+    /// The device and inode of `socket` when this process created it.
     socket_id: (u64, u64),
     listener: UnixListener,
     tasks: Tasks,
     serving: Option<RunningGateway>,
-    /// Whether another one serves now. Later daemons are still told how far this one is.
+    /// Whether a successor has taken over. A retired data plane still reports its progress to later
+    /// daemons.
     is_retired: bool,
-    /// The daemon's own listener, for the next one.
+    /// The daemon's own listener, kept for the next daemon.
     daemon_listener: Mutex<Option<TcpListener>>,
     failures: (mpsc::Sender<ToDaemon>, mpsc::Receiver<ToDaemon>),
 }
@@ -105,10 +108,11 @@ struct RunningGateway {
 }
 
 impl DataPlane {
-    /// Waits for a daemon at `socket`, in a directory that is private. Works below `tasks`.
+    /// Binds the control socket, which must be in a private directory. Tasks are spawned under
+    /// `tasks`.
     ///
     /// # Errors
-    /// When the socket can't be made.
+    /// Fails if the socket cannot be created.
     pub fn new(socket: &Path, tasks: Tasks) -> io::Result<Self> {
         match fs::remove_file(socket) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -128,12 +132,12 @@ impl DataPlane {
         })
     }
 
-    /// Serves one daemon after the other, until another data plane has taken over and the last connection
-    /// has ended, or there is neither a daemon nor anything that it is needed for. When a daemon dies it has the
-    /// next one started.
+    /// Serves successive daemons, and restarts any that dies. Returns when this data plane is
+    /// retired and its last connection has closed, or when there is no daemon and no service needs
+    /// it.
     ///
     /// # Errors
-    /// When it can't serve.
+    /// Fails if the gateway cannot start or the control socket fails.
     pub fn run<'a>(
         &'a mut self,
         restarter: &'a dyn DaemonRestarter,
@@ -154,14 +158,14 @@ impl DataPlane {
         })
     }
 
-    /// Lets requests be answered until `deadline` is over.
+    /// Gives in-flight requests `deadline` to finish.
     pub async fn shutdown(&self, deadline: Duration) {
         if let Some(serving) = &self.serving {
             serving.gateway.shutdown(deadline).await;
         }
     }
 
-    /// The next daemon; `None` when none is to be expected.
+    /// Waits for a daemon to connect. Returns `None` if none is expected.
     async fn next_daemon(&self, restarter: &dyn DaemonRestarter) -> Option<UnixStream> {
         let since = Instant::now();
         let (mut delay, mut delay_max) = (DAEMON_POLL_MIN, DAEMON_POLL_MAX);
@@ -169,7 +173,7 @@ impl DataPlane {
             match timeout(delay, self.listener.accept()).await {
                 Ok(Ok((stream, _))) => return Some(stream),
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "the daemon can't be heard");
+                    tracing::warn!(%error, "failed to accept the daemon's connection");
                     sleep(delay).await;
                 }
                 Err(_) => {}
@@ -192,7 +196,7 @@ impl DataPlane {
                 }
                 DaemonLiveness::Stopped if self.serving.is_some() && restarter.is_needed() => {
                     if delay == IDLE_POLL_INTERVAL {
-                        // Whoever connects hears at once that no daemon is about to come.
+                        // No daemon is about to start, so make connections to it fail fast.
                         self.daemon_listener.lock().take();
                     }
                     IDLE_POLL_INTERVAL
@@ -204,15 +208,16 @@ impl DataPlane {
         }
     }
 
-    /// Where the socket is gone, so is the data directory. Where it is another's, two were started at once when a
-    /// daemon died, and one that does not serve yet is not missed.
+    /// Returns `false` if the socket is gone, and with it the data directory, or if another data
+    /// plane replaced the socket before this one started serving. Two may be spawned at once when a
+    /// daemon dies.
     fn is_socket_valid(&self) -> bool {
         fs::metadata(&self.socket)
             .is_ok_and(|metadata| self.serving.is_some() || file_id(&metadata) == self.socket_id)
     }
 
-    /// Does what the daemon says, and tells it what there is to tell. Returns once that is gone: whether this data
-    /// plane is replaced, and no connection is left.
+    /// Handles one daemon's commands and sends it updates. Returns `false` when the daemon
+    /// disconnects, or `true` when this data plane is retired and has no connections left.
     async fn serve(
         &mut self,
         sender: &ControlSender,
@@ -247,7 +252,7 @@ impl DataPlane {
                 biased;
                 () = drain_gateway(self.serving.as_ref().filter(|_| self.is_retired)) => {
                     if let (true, Some(serving)) = (traffic_ticks.is_some(), &self.serving) {
-                        // Whoever is gone meanwhile misses little.
+                        // The final report is best effort.
                         let _ = send_traffic(sender, &serving.gateway).await;
                     }
                     return Ok(true);
@@ -292,7 +297,7 @@ impl DataPlane {
                 Ok(Some(ToPlane::Retire)) if self.serving.is_none() => return Ok(true),
                 Ok(Some(ToPlane::Retire)) => {
                     self.is_retired = true;
-                    // This is the other one's affair.
+                    // The successor keeps the daemon's listener now.
                     self.daemon_listener.lock().take();
                 }
                 Ok(None) => return Ok(false),
@@ -316,7 +321,7 @@ impl DataPlane {
         options.proxy.trusted_proxies = setup.trusted_proxies.parse().unwrap_or_default();
         let failed = self.failures.0.clone();
         let on_failure = move |failure: FailedConnection<'_>| {
-            // Who fails goes on failing, and is told of again.
+            // A dropped report is harmless, because a failing instance is reported again.
             let _ = failed.try_send(ToDaemon::Failed {
                 service: failure.service.to_owned(),
                 instance: failure.instance.to_owned(),
@@ -330,12 +335,12 @@ impl DataPlane {
     }
 }
 
-/// What tells a file from others for as long as it is open.
+/// Returns the device and inode, which identify a file while it is open.
 fn file_id(file: &fs::Metadata) -> (u64, u64) {
     (file.dev(), file.ino())
 }
 
-/// Says that it is there for as long as the daemon waits for it to begin.
+/// Responds to pings for as long as the daemon waits for the gateway to start.
 async fn respond_to_pings(sender: &ControlSender, receiver: &mut ControlReceiver) {
     while let Ok(Some(ToPlane::Ping)) = receiver.receive().await {
         if sender.send(&ToDaemon::Pong, None).await.is_err() {
@@ -344,7 +349,7 @@ async fn respond_to_pings(sender: &ControlSender, receiver: &mut ControlReceiver
     }
 }
 
-/// Completes when one that accepts no more has no connection left.
+/// Retires the gateway and waits for its last connection to close. Never completes for `None`.
 async fn drain_gateway(serving: Option<&RunningGateway>) {
     match serving {
         Some(serving) => serving.gateway.retire().await,
@@ -352,13 +357,13 @@ async fn drain_gateway(serving: Option<&RunningGateway>) {
     }
 }
 
-/// Completes when it is time again; never when nobody wants to know.
+/// Waits until the next traffic report is due. Never completes if reports are disabled.
 async fn tick(traffic_ticks: &mut Option<Interval>) {
     let Some(ticks) = traffic_ticks else { return pending().await };
     ticks.tick().await;
 }
 
-/// Tells what was served since the last time, if anything was.
+/// Sends the traffic since the last report, if any.
 async fn send_traffic(sender: &ControlSender, gateway: &Gateway) -> io::Result<()> {
     let (services, spans) = gateway.take_traffic();
     for batch in services.chunks(SERVICES_PER_MESSAGE) {
@@ -372,7 +377,7 @@ async fn send_traffic(sender: &ControlSender, gateway: &Gateway) -> io::Result<(
     Ok(())
 }
 
-/// What a daemon was told of the gateway, which is the same as long as nothing changes.
+/// Sends changes in the gateway's state to the daemon.
 struct GatewayReporter {
     routed: watch::Receiver<Revision>,
     applied: watch::Receiver<Revision>,
@@ -398,7 +403,7 @@ impl GatewayReporter {
         reporter
     }
 
-    /// Sends what is new.
+    /// Sends the changes since the last call.
     async fn send(&mut self, sender: &ControlSender, gateway: &Gateway) -> io::Result<()> {
         if has_changed(&self.listeners) {
             let listeners = self.listeners.borrow_and_update().clone();
@@ -437,10 +442,10 @@ fn has_changed<T>(receiver: &watch::Receiver<T>) -> bool {
     receiver.has_changed().unwrap_or(false)
 }
 
-/// Completes when there is something to tell.
+/// Waits until there is a change to report.
 async fn wait_for_change(reporter: &mut Option<GatewayReporter>) {
     let Some(reporter) = reporter else { return pending().await };
-    // What has changed has yet to be sent.
+    // Mark the value as changed again, because it has not been sent yet.
     let is_alive = tokio::select! {
         changed = reporter.routed.changed() => changed.map(|()| reporter.routed.mark_changed()),
         changed = reporter.applied.changed() => changed.map(|()| reporter.applied.mark_changed()),
@@ -448,7 +453,7 @@ async fn wait_for_change(reporter: &mut Option<GatewayReporter>) {
         changed = reporter.listeners.changed() => changed.map(|()| reporter.listeners.mark_changed()),
     };
     if is_alive.is_err() {
-        // The gateway has ended; the process is about to.
+        // The gateway has stopped, and the process is about to exit.
         pending::<()>().await;
     }
 }

@@ -1,38 +1,38 @@
-//! What services were asked in the last minutes, slice by slice.
+//! Request statistics for the last few minutes, in fixed time slices.
 
 use std::collections::VecDeque;
 
 use crate::RouteStats;
 
-/// How long a slice is.
+/// The length of a slice, in microseconds.
 pub const SLICE_US: u64 = 5_000_000;
 
-/// A quarter of an hour, and a minute to compare its beginning with.
+/// Covers 15 minutes, plus one earlier minute as a baseline.
 const SLICES_MAX: u64 = 192;
 
-/// Counts of so many services and routes are remembered in all slices together, which is a few megabytes.
+/// Maximum number of entries across all slices, which amounts to a few megabytes.
 const ENTRIES_MAX: usize = 20_000;
 
-/// The newest requests. Times are in microseconds since the Unix epoch.
+/// Recent request statistics. Times are in microseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentTraffic {
-    /// All requests since then are here.
+    /// The statistics are complete from this time on.
     pub since_us: u64,
-    /// Each slice that had requests, by its beginning, the oldest first.
+    /// The non-empty slices with their start times, oldest first.
     pub slices: VecDeque<(u64, Vec<RouteStats>)>,
 }
 
 impl RecentTraffic {
     pub(super) fn record(&mut self, now_us: u64, services: &[RouteStats]) {
         let current_start_us = now_us - now_us % SLICE_US;
-        // After the clock was set back, slices would lie ahead.
+        // Drop slices that lie in the future because the clock was set back.
         self.slices.retain(|(start_us, _)| *start_us <= current_start_us);
         self.since_us = self.since_us.min(now_us);
         if self.slices.back().is_none_or(|(start_us, _)| *start_us < current_start_us) {
             self.evict(current_start_us);
             self.slices.push_back((current_start_us, Vec::new()));
         }
-        let (_, slice) = self.slices.back_mut().expect("there is one by now");
+        let (_, slice) = self.slices.back_mut().expect("the current slice exists");
         for delta in services {
             let index = slice.binary_search_by(|stats| {
                 (&stats.service, &stats.route).cmp(&(&delta.service, &delta.route))
@@ -55,7 +55,7 @@ impl RecentTraffic {
         }
     }
 
-    /// Those of an app, in the slices that begin at `since_us` or later.
+    /// Returns the statistics of `app` in the slices that start at or after `since_us`.
     pub(super) fn for_app(&self, app: &str, since_us: u64) -> Self {
         let is_in_app = |stats: &&RouteStats| {
             stats.service.split_once('/').is_some_and(|(service_app, _)| service_app == app)

@@ -1,16 +1,15 @@
-//! Raw bytes in, for each rule of framing, host, path and headers.
+//! Tests the framing, host, path and header rules with raw requests.
 
 use tokio::io::AsyncWriteExt;
 
 use crate::support::{TestProxy, echo_endpoint, parse_response, read_to_end, read_until};
 
-/// What a row expects.
 enum ExpectedOutcome {
-    /// This status, and the connection closed.
+    /// The proxy returns this status and closes the connection.
     Rejected(u16),
-    /// Passed on; the endpoint saw this text.
+    /// The forwarded request contains this text.
     Forwarded(&'static str),
-    /// Passed on; the endpoint did not see this text.
+    /// The request is forwarded without this text.
     Stripped(&'static str),
 }
 use ExpectedOutcome::{Forwarded, Rejected, Stripped};
@@ -33,13 +32,13 @@ async fn check(cases: &[(&str, String, ExpectedOutcome)]) {
             }
             Stripped(text) => {
                 assert_eq!(status, 200, "{name}: {response}");
-                assert!(!body.contains(text), "{name}: {body:?} holds {text:?}");
+                assert!(!body.contains(text), "{name}: {body:?} contains {text:?}");
             }
         }
     }
 }
 
-/// A POST with these header lines and this body.
+/// Builds a POST with these header lines and this body.
 fn post(lines: &str, body: &str) -> String {
     format!("POST /x HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{lines}\r\n{body}")
 }
@@ -303,11 +302,12 @@ async fn idle_timeout_ignores_pending_request() {
         TestProxy::with_config(crate::support::config_for_host("a", &[upstream]), options);
     let mut waiting = fixture.connect().await;
     waiting.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
-    // Begun later and closed for silence: by then the waiting one has been silent for longer.
+    // This connection opens later, so when it times out, the waiting one has been quiet for even
+    // longer.
     let mut idle = fixture.connect().await;
     idle.write_all(b"OPTIONS /none HTTP/1.1\r\nHost: b\r\n\r\n").await.unwrap();
     assert!(read_to_end(&mut idle).await.starts_with("HTTP/1.1 404"));
     release.send(true).unwrap();
     read_until(&mut waiting, "late").await;
-    assert_eq!(read_to_end(&mut waiting).await, "", "and then it is closed for silence");
+    assert_eq!(read_to_end(&mut waiting).await, "", "should close once idle");
 }

@@ -1,4 +1,4 @@
-//! Instances that take no connections are told of at once, and not once for each request.
+//! Failing instances are reported immediately, but not once per request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::support::{
 
 type FailureReports = Arc<Mutex<Vec<(String, SocketAddr)>>>;
 
-/// A proxy that holds nobody, and what it tells.
+/// Starts a proxy that holds no requests, and collects its failure reports.
 fn start_proxy(config: RoutingConfig) -> (TestProxy, FailureReports) {
     let reports = FailureReports::default();
     let sink = Arc::clone(&reports);

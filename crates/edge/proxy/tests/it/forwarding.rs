@@ -1,4 +1,4 @@
-//! Requests that are in order: where they go and how they and their answers get there.
+//! Tests the routing and forwarding of valid requests and their responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,12 +57,12 @@ async fn routes_by_host_and_path() {
         assert_eq!(
             fixture.get("shop.localhost", ambiguous).await.0,
             400,
-            "{ambiguous} may be stock's or not"
+            "{ambiguous} is ambiguous"
         );
     }
     let (status, body) = fixture.get("other.localhost", "/x").await;
     assert_eq!(status, 404);
-    assert!(body.contains("no route answers to http://other.localhost/x"), "{body}");
+    assert!(body.contains("no route matches http://other.localhost/x"), "{body}");
 }
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn balances_by_weight_and_round_robin() {
     let (old, new) = (counts["old0"] + counts["old1"], counts["new"]);
     assert_eq!(old + new, 400);
     assert!((25..=55).contains(&new), "about a tenth is new: {counts:?}");
-    assert!(counts["old0"].abs_diff(counts["old1"]) <= 1, "turns are even: {counts:?}");
+    assert!(counts["old0"].abs_diff(counts["old1"]) <= 1, "round-robin should be even: {counts:?}");
 }
 
 #[tokio::test]
@@ -124,7 +124,7 @@ async fn explains_missing_instances() {
 
 #[tokio::test]
 async fn bodies_stream_both_ways() {
-    // The endpoint answers each piece before the next one is sent, so nothing can be collected.
+    // The endpoint responds to each chunk before the next is sent, so buffering would deadlock.
     let upstream = scripted_endpoint(|_, mut socket| async move {
         read_until(&mut socket, "one").await;
         let head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nONE\r\n";
@@ -248,7 +248,7 @@ async fn times_out_unresponsive_endpoint() {
     let (status, body) =
         TestProxy::with_config(config, ProxyOptions::default()).get("localhost", "/").await;
     assert_eq!(status, 504);
-    assert!(body.contains("shop/stock did not answer within 50ms"), "{body}");
+    assert!(body.contains("shop/stock did not respond within 50ms"), "{body}");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! A gateway in front of a store: what is written there is routed here.
+//! Tests that a gateway routes by the contents of its store.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -25,7 +25,7 @@ use crate::support::{
     scripted_endpoint, text_endpoint, with_timeout,
 };
 
-/// The node that gateways are on, but for those that share a store.
+/// The default node of a test gateway.
 const NODE: &str = "n1";
 
 struct TestGateway {
@@ -39,7 +39,7 @@ impl TestGateway {
     }
 
     async fn with_store(store: Arc<dyn Store>) -> Self {
-        // No test waits for that long.
+        // Longer than any test.
         Self::with_drain_timeout(store, Duration::from_secs(3600)).await
     }
 
@@ -140,7 +140,7 @@ fn route(name: &str, path: &str, to: &[(&str, u32)]) -> Value {
     })
 }
 
-/// The app `shop` of services `web` and `stock`, each with an HTTP port.
+/// Returns the record of the app `shop`, whose services `web` and `stock` each have an HTTP port.
 fn shop(routes: &[Value]) -> Value {
     let by_name = |values: &[Value]| -> Value {
         values.iter().map(|v| (v["name"].as_str().unwrap().to_owned(), v.clone())).collect()
@@ -188,8 +188,8 @@ async fn routes_by_host_name_and_stable_address() {
     assert!(fixture.gateway.listener_stats()["gateway"].responses[1] >= 4);
 }
 
-/// Starts an upload to `host` that sends a byte after 20 seconds and then stalls. Returns after how many
-/// seconds, in tens, it is answered with 504.
+/// Starts an upload to `host` that sends a byte after 20 seconds and then stalls. Returns the
+/// seconds until the 504 response, in steps of ten.
 async fn stalled_upload(host: &str, routes: &[Value]) -> Option<u64> {
     let fixture = TestGateway::new().await;
     let listener = tokio::net::TcpListener::bind(any_port()).await.unwrap();
@@ -208,7 +208,7 @@ async fn stalled_upload(host: &str, routes: &[Value]) -> Option<u64> {
     let mut timed_out_after = None;
     for seconds in (30..100).step_by(10) {
         clock.advance(Duration::from_millis(10_010)).await;
-        // One round for the timer, and one for the request.
+        // Yield once for the timer, and once for the request.
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
         if fixture.gateway.listener_stats()["gateway"].responses[4] > 0 {
@@ -241,7 +241,7 @@ async fn removing_app_deletes_addresses_of_lost_node() {
     let lost = AddressStore::for_node(fixture.store.clone(), "lost");
     fixture.put("apps/shop", &shop(&[])).await;
     lost.put(&stock_key(), SocketAddr::from(([127, 0, 0, 1], 20_000)).into()).await.unwrap();
-    // It may return as long as there is something to return to, readable or not.
+    // The node's records stay while the app exists, even if the app's record fails to decode.
     fixture.put("apps/shop", &json!("from a later release")).await;
     fixture.put("apps/shop", &shop(&[route("all", "/", &[("web", 1)])])).await;
     assert!(lost.get(&stock_key()).await.unwrap().is_some());
@@ -293,7 +293,7 @@ async fn routes_only_to_passing_instances() {
         fixture.register("stock", address, health).await;
         assert_eq!(fixture.get("stock.shop.localhost", "/").await.0, expected, "{health:?}");
     }
-    // A revision of something else is published too: whoever waits for it need not know.
+    // Unrelated revisions are published too, so callers can wait for any revision.
     fixture.put("else/where", &json!(1)).await;
 }
 
@@ -312,7 +312,7 @@ async fn publishes_revision_after_endpoint_drains() {
             .await;
         let web = registration("web", text_endpoint("web").await, InstanceHealth::Passing);
         let last = fixture.write_without_waiting(web).await;
-        // What came after the withdrawal is in use, so the gateway would have told by now.
+        // Once the later change is routed, a premature publication would be visible.
         with_timeout(async { while fixture.get("web.shop.localhost", "/").await.0 != 200 {} })
             .await;
         assert_eq!(fixture.get("stock.shop.localhost", "/").await.0, 503);
@@ -339,7 +339,7 @@ async fn drain_times_out_without_aborting_request() {
         release.send(true).unwrap();
     };
     let (response, ()) = tokio::join!(request, withdraw);
-    assert_eq!(response, (200, "ok".to_owned()), "the request itself is not cut");
+    assert_eq!(response, (200, "ok".to_owned()), "the request should not be aborted");
 }
 
 #[tokio::test]
@@ -369,15 +369,15 @@ async fn shutdown_keeps_applied_channel_open() {
     let fixture = TestGateway::new().await;
     let applied = fixture.gateway.applied();
     fixture.gateway.shutdown(Duration::from_secs(5)).await;
-    assert!(applied.has_changed().is_ok(), "who waits for a revision would go on");
+    assert!(applied.has_changed().is_ok(), "a closed channel would release the waiters");
 }
 
 #[tokio::test]
 async fn addresses_outlive_the_gateway() {
     let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
     let first = TestGateway::with_store(store.clone()).await;
-    // A name of its own: by their names others would be led to the same ports, and take them while
-    // no gateway runs here.
+    // Use a unique name. Other tests would otherwise hash to the same ports, and take them while
+    // this gateway is down.
     let name = format!("outlives-{}", std::process::id());
     let mut record = shop(&[]);
     record["app"]["name"] = json!(name);
@@ -389,7 +389,7 @@ async fn addresses_outlive_the_gateway() {
     first.gateway.shutdown(Duration::from_secs(5)).await;
     assert!(TcpStream::connect(stock_before.socket_addr()).await.is_err());
 
-    // Somebody else takes one of the ports meanwhile.
+    // Occupy one of the ports while the gateway is down.
     let blocker = tokio::net::TcpListener::bind(web_before.socket_addr()).await.unwrap();
     let second = TestGateway::with_store(store).await;
     assert_eq!(second.address(&stock).await, Some(stock_before));
@@ -403,7 +403,7 @@ async fn addresses_outlive_the_gateway() {
 #[tokio::test]
 async fn old_address_works_after_port_rename() {
     let fixture = TestGateway::new().await;
-    // Names of its own, as above.
+    // Use unique names, so that other tests do not hash to the same ports.
     let [old, new] = ["old", "new"].map(|name| format!("{name}-{}", std::process::id()));
     let with_port = |port: &str| {
         let mut app = shop(&[]);
@@ -416,7 +416,7 @@ async fn old_address_works_after_port_rename() {
         fixture.address(&key).await.unwrap().socket_addr()
     };
     let old_address = address(&old).await;
-    // It calls its port `http`, and nobody waits for the instance that has the new name.
+    // The instance still names its port `http`, and must be used despite the different name.
     fixture.register("stock", text_endpoint("stock").await, InstanceHealth::Passing).await;
     assert_eq!(get(old_address, "a", "/").await, (200, "stock".into()));
 
@@ -424,7 +424,7 @@ async fn old_address_works_after_port_rename() {
     assert_eq!(get(address(&new).await, "a", "/").await, (200, "stock".into()));
     assert_eq!(get(old_address, "a", "/").await, (200, "stock".into()));
 
-    // Also when the service was gone meanwhile, as on another branch.
+    // The address survives a temporary removal of the service, as when switching branches.
     let mut without = with_port(&new);
     without["app"]["services"].as_object_mut().unwrap().remove("stock");
     fixture.put("apps/shop", &without).await;
@@ -437,7 +437,7 @@ async fn old_address_works_after_port_rename() {
     fixture.put("apps/shop", &with_port(&new)).await;
     assert_eq!(get(old_address, "a", "/").await, (200, "stock".into()));
 
-    // Also when another port is added at once. That one's own address leads nowhere else.
+    // It also survives adding a port during the rename. The second port's address is not aliased.
     let with_ports = |first: &str, second: &str| {
         let mut app = with_port(first);
         let more = service("stock", second, "http")["ports"][0].clone();
@@ -460,7 +460,7 @@ async fn gateways_sharing_store_get_distinct_addresses() {
     let mut record = shop(&[]);
     record["app"]["name"] = json!(name);
     let stock = AddressKey::service(&name, "stock", "http");
-    // As the first release left it.
+    // Write the record as the first release did.
     let shared = AddressStore::shared(store.clone());
     let before = reserved_address();
     shared.put(&stock, before.into()).await.unwrap();
@@ -477,7 +477,7 @@ async fn gateways_sharing_store_get_distinct_addresses() {
         assert_eq!(get(address, "a", "/").await.0, 503);
     }
 
-    // They come to rest, and have not touched what daemons of the first release read.
+    // The gateways stop writing, and leave the first release's record unchanged.
     let mut stable_rounds = 0;
     for _ in 0..100 {
         let all = RangeRequest::new(SYNOD, KeyRange::all());
@@ -488,17 +488,17 @@ async fn gateways_sharing_store_get_distinct_addresses() {
         stable_rounds =
             if read().await.unwrap().revision == revision { stable_rounds + 1 } else { 0 };
     }
-    assert!(stable_rounds > 50, "they go on writing");
+    assert!(stable_rounds > 50, "the gateways keep writing");
     assert_eq!(shared.get(&stock).await.unwrap(), Some(before.into()));
     let web = AddressKey::service(&name, "web", "http");
     assert_eq!(
         shared.get(&web).await.unwrap(),
         first.address(&web).await,
-        "it is told of new ones"
+        "new addresses get a shared record"
     );
 }
 
-/// The instance `stock-0-<serial>` of the app `shop`.
+/// Returns the record of instance `stock-0-<serial>` of the app `shop`.
 fn instance(serial: u64, desired: &str) -> Value {
     json!({
         "id": format!("stock-0-{serial}"), "app": "shop", "service": "stock", "slot": 0,
@@ -518,7 +518,11 @@ async fn holds_requests_during_restart_but_not_after_stop() {
     });
     fixture.put(&keys::job("shop", "stock"), &job).await;
     fixture.put(&keys::instance("shop", "stock-0-1"), &instance(1, "run")).await;
-    assert_eq!(fixture.get("stock.shop.localhost", "/").await.0, 503, "it has only begun");
+    assert_eq!(
+        fixture.get("stock.shop.localhost", "/").await.0,
+        503,
+        "a first start holds no requests"
+    );
     let old = text_endpoint("old").await;
     fixture.register("stock", old, InstanceHealth::Passing).await;
 
@@ -566,11 +570,11 @@ async fn skips_and_reports_invalid_objects() {
     let status = fixture.gateway.status();
     let reason = |object: &str| {
         let found = status.iter().find(|rejected| rejected.object == object);
-        found.unwrap_or_else(|| panic!("{object} among {status:?}")).reason.clone()
+        found.unwrap_or_else(|| panic!("{object} not found in {status:?}")).reason.clone()
     };
     assert_eq!(status.len(), 4, "{status:?}");
     assert_eq!(reason("route shop/bad"), "service nowhere has no port http");
-    assert_eq!(reason("route shop/late"), "route shop/good answers to shop.localhost/ already");
+    assert_eq!(reason("route shop/late"), "route shop/good already matches shop.localhost/");
     assert_eq!(reason("route shop/zero"), "no target has a weight above 0");
     assert!(reason("apps/torn").contains("invalid type"));
 
@@ -628,7 +632,7 @@ async fn shutdown_finishes_in_flight_requests() {
         with_timeout(has_request.wait_for(|received| *received)).await.unwrap();
         let shutdown = fixture.gateway.shutdown(crate::support::TEST_TIMEOUT);
         let release_request = async {
-            // The idle connection's end says that the shutdown has begun.
+            // The idle connection closes once the shutdown has started.
             read_to_end(&mut idle).await;
             release.send(true).unwrap();
         };
@@ -652,7 +656,7 @@ async fn reloads_state_after_compaction() {
     let fixture = TestGateway::new().await;
     fixture.put("apps/shop", &shop(&[])).await;
     fixture.register("stock", text_endpoint("stock").await, InstanceHealth::Passing).await;
-    // Nothing here yields to the watch, so all of it is compacted away unseen.
+    // Nothing here yields to the watch, so these changes are compacted before it sees them.
     let gone = DeleteRange::new(SYNOD, KeyRange::prefix("registry/"));
     fixture.write_without_waiting(Op::Delete(gone)).await;
     let newest = fixture.write_without_waiting(Op::Put(Put::new(SYNOD, "other", "value"))).await;

@@ -20,7 +20,7 @@ use crate::support::{
 const POST: &[u8] =
     b"POST / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 2\r\n\r\nhi";
 
-/// A service whose only instance is being replaced.
+/// Returns a configuration in which the service's only instance is being replaced.
 fn replacing_config(protocol: UpstreamProtocol, timeout: Option<Duration>) -> RoutingConfig {
     let target = RouteTarget { cluster: ClusterIndex(0), weight: 1 };
     let listener = match protocol {
@@ -36,7 +36,7 @@ fn replacing_config(protocol: UpstreamProtocol, timeout: Option<Duration>) -> Ro
     RoutingConfig::new(1, BTreeMap::from([("main".to_owned(), listener)]), vec![cluster]).unwrap()
 }
 
-/// The same service once the next instance is ready.
+/// Returns a configuration with a ready instance at `address`.
 fn ready_config(protocol: UpstreamProtocol, address: SocketAddr) -> RoutingConfig {
     let listener = ListenerConfig::Tcp(ClusterIndex(0));
     match protocol {
@@ -49,7 +49,7 @@ fn ready_config(protocol: UpstreamProtocol, address: SocketAddr) -> RoutingConfi
     }
 }
 
-/// A proxy whose service has just lost its only instance.
+/// Starts a proxy whose service has just lost its only instance.
 async fn proxy_during_replacement(
     protocol: UpstreamProtocol,
     timeout: Option<Duration>,
@@ -88,7 +88,7 @@ async fn requests_wait_for_the_next_instance() {
         client.write_all(POST).await.unwrap();
     }
     wait_for_held_requests(&fixture, 2).await;
-    // News of something else changes nothing.
+    // An unrelated configuration change keeps the requests held.
     fixture.proxy.apply(replacing_config(UpstreamProtocol::Http1, None));
     fixture.proxy.apply(ready_config(UpstreamProtocol::Http1, text_endpoint("back").await));
     for client in &mut clients {
@@ -120,14 +120,14 @@ async fn hold_timeout_starts_when_last_instance_is_lost() {
     let (status, body) = parse_response(&fixture.send_raw(POST).await);
     assert_eq!(status, 503);
     assert!(body.contains("no ready instance of shop/stock: stock-0-3 restarts"), "{body}");
-    // Now the service has been away for too long, so that nobody waits any more.
+    // The hold timeout has passed, so further requests fail immediately.
     fixture.proxy.apply(replacing_config(UpstreamProtocol::Http1, None));
     let start = std::time::Instant::now();
     let attempts = 20;
     for _ in 0..attempts {
         assert_eq!(parse_response(&fixture.send_raw(POST).await).0, 503);
     }
-    assert!(start.elapsed() < Duration::from_millis(100) * attempts, "each waited anew");
+    assert!(start.elapsed() < Duration::from_millis(100) * attempts, "each request was held again");
 }
 
 #[tokio::test]
@@ -171,7 +171,7 @@ async fn released_request_frees_its_slot() {
     let (slow, mut has_request, release) = gated_endpoint().await;
     fixture.proxy.apply(ready_config(UpstreamProtocol::Http1, slow));
     with_timeout(has_request.wait_for(|received| *received)).await.unwrap();
-    // It is replaced before it has answered.
+    // The instance is replaced before it responds.
     fixture.proxy.apply(replacing_config(UpstreamProtocol::Http1, None));
     second.write_all(POST).await.unwrap();
     wait_for_held_requests(&fixture, 2).await;

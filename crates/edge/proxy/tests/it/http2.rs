@@ -1,4 +1,4 @@
-//! HTTP/2 without TLS, on either side.
+//! Tests cleartext HTTP/2 with clients and with endpoints.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -170,13 +170,13 @@ async fn rejects_connect() {
     assert_eq!(send(fixture.address, sent).await.unwrap().status(), 405);
 }
 
-/// A frame of HTTP/2: length, type, flags, stream.
+/// Encodes an HTTP/2 frame.
 pub(crate) fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let length = u8::try_from(payload.len()).unwrap();
     [&[0, 0, length, kind, flags, 0, 0, 0, stream], payload].concat()
 }
 
-/// The type and the payload of the next frame.
+/// Reads the next frame, and returns its type and payload.
 async fn read_frame(socket: &mut TcpStream) -> (u8, Vec<u8>) {
     let mut head = [0; 9];
     with_timeout(socket.read_exact(&mut head)).await.unwrap();
@@ -243,7 +243,7 @@ async fn forwards_path_and_trusted_headers_to_both_versions() {
     }
 }
 
-/// A header in HPACK: literal, new name, no Huffman.
+/// Encodes a header as an HPACK literal with a new name, without Huffman coding.
 fn hpack_literal(name: &str, value: &str) -> Vec<u8> {
     let length = |text: &str| u8::try_from(text.len()).unwrap();
     [&[0, length(name)], name.as_bytes(), &[length(value)], value.as_bytes()].concat()
@@ -277,7 +277,7 @@ async fn resets_request_smuggling_attempts() {
         bytes.extend(frame(1, 5, 1, &block));
         let mut socket = fixture.connect().await;
         socket.write_all(&bytes).await.unwrap();
-        // RST_STREAM on stream 1, or GOAWAY; never an answer.
+        // Expect RST_STREAM on stream 1 or GOAWAY, never a response.
         let kind = with_timeout(async {
             loop {
                 if let (kind @ (0 | 1 | 3 | 7), _) = read_frame(&mut socket).await {

@@ -1,4 +1,4 @@
-//! What a service says before its final answer (RFC 9110 §15.2).
+//! Tests interim (1xx) responses (RFC 9110 §15.2).
 
 use http::Response;
 use http_body_util::Full;
@@ -36,7 +36,8 @@ async fn forwards_early_hints_immediately() {
     assert!(read_until(&mut client, "ok").await.starts_with("HTTP/1.1 200"));
 }
 
-/// A proxy whose service sends two interim answers and a body of `size` bytes in one write.
+/// Starts a proxy whose service sends two interim responses and a body of `size` bytes in one
+/// write.
 async fn proxy_with_interim_responses(size: usize) -> TestProxy {
     let upstream = scripted_endpoint(move |_, mut socket| async move {
         read_until(&mut socket, "\r\n\r\n").await;

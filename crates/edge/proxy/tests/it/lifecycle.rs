@@ -1,4 +1,4 @@
-//! Configurations, listeners and the proxy come and go while requests are under way.
+//! Tests configuration changes, listener changes and shutdown with requests in flight.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,14 +50,15 @@ async fn withdrawal_completes_with_last_request() {
     let withdrawal = fixture.proxy.apply(config(&[kept], UpstreamProtocol::Http1, None));
     assert!(!withdrawal.is_drained());
     assert!(fixture.proxy.apply(config(&[kept], UpstreamProtocol::Http1, None)).is_drained());
-    // The request at the endpoint that stays began with the old configuration, and does not count.
+    // The request to the remaining endpoint does not delay the withdrawal, although it uses the old
+    // configuration.
     old_release.send(true).unwrap();
     with_timeout(withdrawal.drained()).await;
     kept_release.send(true).unwrap();
     for client in &mut clients {
         read_until(client, "ok").await;
     }
-    // Nor does a connection that waits for its next request.
+    // An idle connection does not delay a withdrawal either.
     assert!(fixture.proxy.apply(config(&[], UpstreamProtocol::Http1, None)).is_drained());
 }
 
@@ -115,7 +116,7 @@ async fn does_not_retry_on_withdrawn_endpoint() {
 
 #[tokio::test]
 async fn retries_on_next_endpoint_after_connection_closes() {
-    // It answers once, and breaks off whatever comes after, on new connections too.
+    // The endpoint responds once, and then closes every connection on its next request.
     let dying = scripted_endpoint(|number, mut socket| async move {
         read_until(&mut socket, "\r\n\r\n").await;
         if number == 0 {
@@ -191,7 +192,7 @@ async fn adds_and_removes_listeners() {
     assert!(response.starts_with("HTTP/1.1 404"), "{response}");
     fixture.proxy.close_listener("second");
     assert_eq!(fixture.proxy.address("second"), None);
-    // Its idle connection is closed, and so is its port.
+    // Both the idle connection and the port are closed.
     read_to_end(&mut socket).await;
     with_timeout(async {
         while TcpStream::connect(address).await.is_ok() {

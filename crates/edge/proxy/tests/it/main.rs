@@ -1,4 +1,4 @@
-//! The proxy from outside: bytes in, bytes out.
+//! Black-box tests of the proxy over real sockets.
 
 mod bad_requests;
 mod causes;

@@ -1,5 +1,5 @@
-//! Where one message ends and the next begins, when client, proxy and service read them differently
-//! or not to the end (RFC 9112 §6 and §9, RFC 9113 §8).
+//! Tests message boundaries when client, proxy and service frame a message differently or read only
+//! part of it (RFC 9112 §6 and §9, RFC 9113 §8).
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::support::{
 
 const GET: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
 
-/// What a client gets of an answer that a service writes like this.
+/// Has a service send the raw `response`, and returns it as the client receives it.
 async fn forwarded_response(response: &'static str) -> String {
     let upstream = scripted_endpoint(move |_, mut socket| async move {
         read_until(&mut socket, "\r\n\r\n").await;
@@ -66,7 +66,7 @@ async fn forwards_bodyless_responses() {
     assert!(response.starts_with("HTTP/1.1 304") && response.ends_with("\r\n\r\n"), "{response}");
 }
 
-/// A POST with a body of this many bytes.
+/// Builds a POST with a body of `length` bytes.
 fn post(length: usize) -> Vec<u8> {
     let head = format!("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
     [head.into_bytes(), vec![b'x'; length]].concat()
@@ -88,7 +88,7 @@ async fn connection_stays_usable_after_proxy_error() {
 async fn large_upload_receives_error_before_close() {
     let fixture = TestProxy::new(&[]);
     let (mut reader, mut writer) = fixture.connect().await.into_split();
-    // Writes all before it reads, as simple clients do.
+    // Write the whole request before reading, as simple clients do.
     with_timeout(async { drop(writer.write_all(&post(8_000_000)).await) }).await;
     let mut response = String::new();
     with_timeout(reader.read_to_string(&mut response)).await.unwrap();
@@ -146,7 +146,7 @@ async fn service_controls_100_continue() {
 
 #[tokio::test]
 async fn forwards_early_response() {
-    // It closes with much unread, which resets the connection.
+    // The endpoint closes with unread data, which resets the connection.
     let upstream = scripted_endpoint(|_, mut socket| async move {
         read_until(&mut socket, "\r\n\r\n").await;
         let response = b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 3\r\n\r\nbig";

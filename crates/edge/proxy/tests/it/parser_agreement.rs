@@ -1,4 +1,4 @@
-//! The inspector and the HTTP library behind it read the same requests out of the same bytes.
+//! Checks that the inspector and hyper split the same bytes into the same requests.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::with_timeout;
 
-/// Whole requests, which mostly are followed by more, and what may come loose.
+/// Complete requests and fragments, which the test concatenates at random.
 const PIECES: &[&str] = &[
     "GET / HTTP/1.1\r\nHost: a\r\n\r\n",
     "GET / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n",
@@ -35,7 +35,8 @@ const PIECES: &[&str] = &[
     "0\r\n\r\n",
 ];
 
-/// The bodies that the library sees in `bytes`, one per request, and whether it refused one.
+/// Returns the body length of each request that hyper parses from `bytes`, and whether it rejected
+/// one.
 async fn parse_with_hyper(bytes: &[u8]) -> (Vec<usize>, bool) {
     let lengths = Arc::new(Mutex::new(Vec::new()));
     let shared = lengths.clone();
@@ -58,7 +59,7 @@ async fn parse_with_hyper(bytes: &[u8]) -> (Vec<usize>, bool) {
         client.read_to_end(&mut responses).await.unwrap();
         String::from_utf8_lossy(&responses).contains(" 400 ")
     };
-    // How the connection ends is not the question.
+    // The connection's result is irrelevant here.
     let (_, is_rejected) = with_timeout(async { tokio::join!(connection, exchange) }).await;
     let lengths = lengths.lock().unwrap();
     (lengths.clone(), is_rejected)
@@ -83,11 +84,11 @@ proptest! {
         let (lengths, is_rejected) = runtime.block_on(parse_with_hyper(&bytes[..released]));
         let heads = usize::try_from(inspector.head_count()).unwrap();
         prop_assert!(lengths.len() <= heads, "{} heads released, {:?} seen", heads, lengths);
-        // The library may be stricter, and ends HTTP/1.0 connections after one request.
+        // hyper may be stricter, and closes HTTP/1.0 connections after one request.
         let ends_early = is_rejected || bytes.windows(8).any(|window| window == b"HTTP/1.0");
         if status == InspectorStatus::NeedMore && inspector.is_between_requests() && !ends_early {
             prop_assert_eq!(lengths.len(), heads, "{}", String::from_utf8_lossy(&bytes));
-            prop_assert!(!lengths.contains(&usize::MAX), "every body is whole: {:?}", lengths);
+            prop_assert!(!lengths.contains(&usize::MAX), "every body should be complete: {:?}", lengths);
         }
     }
 }

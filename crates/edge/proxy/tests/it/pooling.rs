@@ -1,4 +1,4 @@
-//! Connections to endpoints: reused, and not trusted further than they can be.
+//! Tests the reuse of upstream connections, and retries when they close.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -51,7 +51,8 @@ async fn connections_are_reused() {
     assert_eq!(connections.load(Ordering::Relaxed), 1);
 }
 
-/// An endpoint that answers once per connection, reads the next request and closes without a word.
+/// Starts an endpoint that responds to a connection's first request, and closes it after reading
+/// the second.
 async fn endpoint_closing_on_second_request(
     requests: watch::Sender<usize>,
 ) -> std::net::SocketAddr {
@@ -138,7 +139,7 @@ async fn skips_unreachable_endpoint() {
         .await;
     assert!(response.starts_with("HTTP/1.1 503"), "{response}");
     assert!(response.contains("x-synod-cause: connect_failed"), "{response}");
-    assert!(response.contains("stock-0 of shop/stock took no connection"), "{response}");
+    assert!(response.contains("failed to connect to stock-0 of shop/stock"), "{response}");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What lasts long and moves lives; what is silent for too long ends. The clock is turned by hand.
+//! Tests route timeouts on long-lived requests and streams, with a manually advanced clock.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,10 +17,9 @@ use crate::support::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Not too long by itself.
 const BELOW_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An endpoint that says what it is told to, and tells what it hears.
+/// An endpoint whose single connection the test reads and writes directly.
 struct ManualEndpoint {
     address: SocketAddr,
     outgoing: UnboundedSender<&'static str>,
@@ -61,11 +60,12 @@ impl ManualEndpoint {
     async fn receive_until(&mut self, suffix: &str) {
         let mut received = String::new();
         while !received.ends_with(suffix) {
-            received += &self.incoming.recv().await.expect("more is heard");
+            received += &self.incoming.recv().await.expect("the connection should stay open");
         }
     }
 
-    /// A client behind a route with a timeout, whose request has arrived.
+    /// Sends `request` through a proxy with an idle timeout, and waits until it arrives. Returns
+    /// the proxy and the client's socket.
     async fn start_request(&mut self, request: &str) -> (TestProxy, TcpStream) {
         self.start_request_with_timeout(RouteTimeout::Idle(TIMEOUT), request).await
     }
@@ -101,7 +101,7 @@ async fn response_progress_resets_idle_timeout() {
         read_until(&mut client, "part\r\n").await;
     }
     clock.advance(TIMEOUT).await;
-    assert_eq!(read_to_end(&mut client).await, "", "it was silent for too long");
+    assert_eq!(read_to_end(&mut client).await, "", "the idle response should time out");
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,7 +129,7 @@ async fn stalled_upload_times_out() {
     clock.advance(TIMEOUT).await;
     let response = read_until(&mut client, "}\n").await;
     assert!(response.starts_with("HTTP/1.1 504"), "{response}");
-    assert!(response.contains("shop/stock did not answer within 30s"), "{response}");
+    assert!(response.contains("shop/stock did not respond within 30s"), "{response}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -173,7 +173,7 @@ async fn upload_timeout_does_not_limit_response() {
     }
 }
 
-/// Many servers send the head of an event stream, or of an answer by gRPC, with the first message.
+/// Many servers send the head of an event stream or gRPC response only with the first message.
 #[tokio::test(start_paused = true)]
 async fn streams_never_time_out() {
     let headers = ["Accept: text/event-stream", "Content-Type: application/grpc", "X: y"];
@@ -222,7 +222,7 @@ async fn event_stream_closes_only_when_instance_drains() {
     read_until(&mut client, "last\r\n").await;
     clock.advance(stream_grace_period).await;
     read_until(&mut client, "0\r\n\r\n").await;
-    assert_eq!(endpoint.incoming.recv().await, None, "its connection has ended");
+    assert_eq!(endpoint.incoming.recv().await, None, "the upstream connection should be closed");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! A proxy between a client and endpoints that tests write by hand.
+//! Test fixtures: a proxy, raw clients and scripted endpoints.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,10 +24,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// An upper bound for anything that should happen.
+/// The timeout for any expected event.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An answer.
 pub(crate) const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 /// A proxy with one HTTP listener.
@@ -37,7 +36,7 @@ pub(crate) struct TestProxy {
 }
 
 impl TestProxy {
-    /// A proxy in front of HTTP/1.1 endpoints.
+    /// Starts a proxy in front of HTTP/1.1 endpoints.
     pub(crate) fn new(endpoints: &[SocketAddr]) -> Self {
         Self::with_config(config(endpoints, UpstreamProtocol::Http1, None), ProxyOptions::default())
     }
@@ -67,9 +66,9 @@ impl TestProxy {
     }
 }
 
-/// Keeps a paused clock from going by itself while everybody waits for a socket.
+/// Keeps tokio's paused clock from auto-advancing while all tasks wait for sockets.
 pub(crate) struct FrozenClock(
-    #[expect(dead_code, reason = "the clock goes on when it is dropped")] mpsc::Sender<()>,
+    #[expect(dead_code, reason = "dropping it lets the clock auto-advance")] mpsc::Sender<()>,
 );
 
 impl FrozenClock {
@@ -88,22 +87,22 @@ pub(crate) fn any_port() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
 }
 
-/// Status and body of an answer.
+/// Returns the status and body of a raw response.
 pub(crate) fn parse_response(response: &str) -> (u16, String) {
     let status = response.get(9..12).and_then(|code| code.parse().ok());
     let body = response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
-    let status = status.unwrap_or_else(|| panic!("not an answer: {response:?}"));
+    let status = status.unwrap_or_else(|| panic!("not an HTTP response: {response:?}"));
     (status, body.unwrap_or_default())
 }
 
-/// Everything until the peer closes. A reset counts as a close.
+/// Reads until the peer closes or resets the connection.
 pub(crate) async fn read_to_end(socket: &mut TcpStream) -> String {
     let mut received = Vec::new();
     with_timeout(async { drop(socket.read_to_end(&mut received).await) }).await;
     String::from_utf8_lossy(&received).into_owned()
 }
 
-/// Reads until what was read holds `mark`.
+/// Reads until the received text contains `needle`.
 pub(crate) async fn read_until(socket: &mut TcpStream, needle: &str) -> String {
     let mut received = Vec::new();
     with_timeout(async {
@@ -119,10 +118,10 @@ pub(crate) async fn read_until(socket: &mut TcpStream, needle: &str) -> String {
 }
 
 pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("it should have happened by now")
+    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("timed out")
 }
 
-/// One listener, one route for everything, one cluster.
+/// Returns a configuration with one listener, one catch-all route and one cluster.
 pub(crate) fn config(
     endpoints: &[SocketAddr],
     protocol: UpstreamProtocol,
@@ -131,7 +130,7 @@ pub(crate) fn config(
     config_with_timeout(endpoints, protocol, timeout.map(RouteTimeout::Idle))
 }
 
-/// As [`config`], with any kind of timeout.
+/// Like [`config`], but with any kind of timeout.
 pub(crate) fn config_with_timeout(
     endpoints: &[SocketAddr],
     protocol: UpstreamProtocol,
@@ -145,7 +144,7 @@ pub(crate) fn config_with_timeout(
     RoutingConfig::new(1, listeners, vec![cluster]).unwrap()
 }
 
-/// As [`config`], but only for one host.
+/// Like [`config`], but the route matches only `host`.
 pub(crate) fn config_for_host(host: &str, endpoints: &[SocketAddr]) -> RoutingConfig {
     let target = RouteTarget { cluster: ClusterIndex(0), weight: 1 };
     let table = RouteTable::new([route(host, "/", vec![target])]);
@@ -176,8 +175,8 @@ pub(crate) fn route(host: &str, path: &str, targets: Vec<RouteTarget>) -> HttpRo
     HttpRoute { name: "all".into(), host, path: path.into(), targets, timeout: None }
 }
 
-/// An endpoint that answers with what it got: `METHOD target`, the headers, a blank line, the body.
-/// Speaks HTTP/1.1 and HTTP/2.
+/// Starts an HTTP/1.1 and HTTP/2 endpoint that echoes each request: `METHOD target`, the headers, a
+/// blank line, and the body.
 pub(crate) async fn echo_endpoint() -> SocketAddr {
     serve(|request| async move {
         let (parts, body) = request.into_parts();
@@ -196,7 +195,7 @@ pub(crate) async fn echo_endpoint() -> SocketAddr {
     .await
 }
 
-/// An endpoint that always answers with this text.
+/// Starts an endpoint that always responds with `text`.
 pub(crate) async fn text_endpoint(text: &'static str) -> SocketAddr {
     serve(move |_| async move { Response::new(Full::from(text)) }).await
 }
@@ -224,7 +223,7 @@ where
     address
 }
 
-/// An endpoint whose connections are handled by `script`, which gets their number.
+/// Starts an endpoint that calls `script` with each connection and its sequence number.
 pub(crate) async fn scripted_endpoint<F, Fut>(script: F) -> SocketAddr
 where
     F: Fn(usize, TcpStream) -> Fut + Send + 'static,
@@ -242,7 +241,8 @@ where
     address
 }
 
-/// An endpoint that says when it has a request and answers it when told to.
+/// Starts an endpoint that signals each request on the returned receiver, and responds once `true`
+/// is sent on the returned sender.
 pub(crate) async fn gated_endpoint() -> (SocketAddr, watch::Receiver<bool>, watch::Sender<bool>) {
     let (received, has_request) = watch::channel(false);
     let (release, released) = watch::channel(false);

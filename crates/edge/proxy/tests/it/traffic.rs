@@ -1,4 +1,4 @@
-//! What the proxy tells of the requests that it served.
+//! Tests the proxy's request statistics and spans.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,9 +21,10 @@ use crate::support::{
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-/// The spans of requests, as soon as there are so many: a request is counted before its answer leaves.
+/// Takes exactly `N` spans. No wait is needed, because a request is recorded before its response is
+/// sent.
 fn take_spans<const N: usize>(fixture: &TestProxy) -> [RequestSpan; N] {
-    fixture.proxy.take_spans().try_into().expect("one for each request")
+    fixture.proxy.take_spans().try_into().expect("one span per request")
 }
 
 fn statuses(stats: &RouteStats) -> Vec<(u16, u64)> {
@@ -81,7 +82,7 @@ async fn joins_sampled_trace_and_forwards_unsampled_one() {
     assert!(response.contains(&unsampled), "{response}");
     assert_eq!(fixture.proxy.take_spans(), []);
 
-    // Two are none, and what belongs to them means nothing.
+    // A repeated `traceparent` is invalid, so `tracestate` is dropped too.
     let twice = format!("traceparent: 00-{TRACE}-00f067aa0ba902b7-01\r\n").repeat(2);
     let response = send(&twice).await;
     assert!(!response.contains(TRACE) && !response.contains("some=thing"), "{response}");
@@ -98,9 +99,9 @@ async fn records_failed_and_slow_requests_of_unsampled_traces() {
     let response = fixture.send_raw(request.as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 503"), "{response}");
     let [span] = take_spans(&fixture);
-    let (cause, reason) = span.cause.expect("the answer is the proxy's own");
+    let (cause, reason) = span.cause.expect("a proxy error has a cause");
     assert_eq!(cause, "connect_failed");
-    assert!(reason.contains("stock-0 of shop/stock took no connection"), "{reason}");
+    assert!(reason.contains("failed to connect to stock-0 of shop/stock"), "{reason}");
     assert!(span.held_us > 0 && span.held_us <= span.took_us, "{} {}", span.held_us, span.took_us);
 
     let clock = FrozenClock::new();
@@ -142,7 +143,7 @@ async fn span_limit_does_not_clear_sampled_flag() {
     assert_eq!(statuses(&stats[0]), [(200, 250)]);
     assert_eq!(spans.len(), 100);
 
-    // The service's span is a part of the caller's, since there will be none between them.
+    // The gateway records no span, so the caller's span stays the parent.
     let header = format!("traceparent: 00-{TRACE}-00f067aa0ba902b7-01");
     let request = format!("GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{header}\r\n\r\n");
     let response = fixture.send_raw(request.as_bytes()).await;
@@ -163,11 +164,11 @@ async fn reserves_failure_spans_per_service() {
     assert_eq!(span.service, "shop/stock");
 }
 
-/// The span of the only request, and how it was counted, once the proxy has given it up.
+/// Waits until the proxy abandons the only request. Returns its span and the status counts.
 async fn wait_until_abandoned(fixture: &TestProxy) -> (RequestSpan, Vec<(u16, u64)>) {
     let deadline = std::time::Instant::now() + TEST_TIMEOUT;
     while fixture.proxy.listener_stats()["main"].requests_in_flight > 0 {
-        assert!(std::time::Instant::now() < deadline, "the request goes on");
+        assert!(std::time::Instant::now() < deadline, "the request is still in flight");
         tokio::task::yield_now().await;
     }
     let [span] = take_spans(fixture);
@@ -184,13 +185,13 @@ async fn abandoned_slow_request_counts_as_failure() {
     has_request.wait_for(|received| *received).await.unwrap();
     clock.advance(Duration::from_secs(3)).await;
     drop(client);
-    // By its answer the proxy has seen what came before.
+    // This round trip ensures that the proxy has seen the disconnect.
     assert!(fixture.send_raw(b"what?\r\n\r\n").await.starts_with("HTTP/1.1 400"));
     drop((fixture.proxy.take_spans(), fixture.proxy.take_route_stats()));
     clock.advance(ProxyOptions::default().half_close_timeout + Duration::from_secs(1)).await;
     let (span, counts) = wait_until_abandoned(&fixture).await;
     assert_eq!((span.status, counts), (NO_RESPONSE, vec![(NO_RESPONSE, 1)]));
-    let line = "the client left after 3.0 s, and stock-0 of shop/stock had not answered";
+    let line = "the client disconnected after 3.0 s, and stock-0 of shop/stock had not responded";
     assert_eq!(span.cause, Some(("client_left".into(), line.into())));
 }
 
@@ -233,8 +234,8 @@ async fn truncated_response_has_failed_span() {
     let [head, rest] = take_spans(&fixture);
     assert_eq!((head.has_failed(), rest.has_failed(), rest.parent), (false, true, Some(head.span)));
     assert_ne!(head.span, rest.span);
-    let (_, message) = rest.cause.expect("it says why");
-    assert!(message.starts_with("the answer of shop/stock was cut off: "), "{message}");
+    let (_, message) = rest.cause.expect("the span has a cause");
+    assert!(message.starts_with("the response from shop/stock was cut off: "), "{message}");
     assert_eq!(statuses(&fixture.proxy.take_route_stats()[0]), [(200, 1)]);
 
     let unsampled = format!("traceparent: 00-{TRACE}-00f067aa0ba902b7-00");

@@ -1,4 +1,4 @@
-//! Trailers that no head has declared, between any two versions of HTTP.
+//! Tests the forwarding of undeclared trailers between HTTP versions.
 
 use std::convert::Infallible;
 

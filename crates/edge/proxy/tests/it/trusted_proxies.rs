@@ -1,4 +1,4 @@
-//! Proxies in front: what those say that are trusted, and what anybody else says.
+//! Tests forwarding headers from trusted and untrusted peers.
 
 use synod_proxy::ProxyOptions;
 use synod_routing::UpstreamProtocol;
@@ -9,7 +9,8 @@ const FORWARDING_HEADERS: &str = "X-Forwarded-Proto: https\r\nX-Forwarded-For: 2
     X-Forwarded-For: 10.0.0.1\r\nX-Forwarded-Host: shop.example\r\nX-Forwarded-Port: 443\r\n\
     X-Real-IP: 203.0.113.9\r\n";
 
-/// What a service sees of a request with these headers, when these proxies are trusted.
+/// Sends a request with `headers` while trusting the `trusted` proxies, and returns it as the
+/// service received it.
 async fn forwarded_request(trusted: &str, headers: &str) -> String {
     let options =
         ProxyOptions { trusted_proxies: trusted.parse().unwrap(), ..ProxyOptions::default() };
@@ -58,7 +59,8 @@ async fn adds_missing_headers_unless_forwarded_is_present() {
     assert!(!text.contains("x-forwarded"), "{text}");
 }
 
-/// The proxy passes on what it does not know, and some servers read it as what they do know.
+/// A trusted proxy passes unknown spellings through from its client, and some servers treat them as
+/// the real header.
 #[tokio::test]
 async fn strips_noncanonical_names_from_trusted_proxy() {
     let text =

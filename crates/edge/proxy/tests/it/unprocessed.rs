@@ -1,4 +1,4 @@
-//! HTTP/2 endpoints that give requests back.
+//! Tests retries of requests that an HTTP/2 endpoint reports as unprocessed.
 
 use std::net::SocketAddr;
 
@@ -34,8 +34,8 @@ async fn read_request(socket: &mut TcpStream) {
     .await;
 }
 
-/// An endpoint that answers the first request with a frame and the end of the connection, and the others
-/// with what they are.
+/// Starts an endpoint that sends the given frame after the first request and closes. Later
+/// connections echo.
 async fn endpoint_failing_once(kind: u8, stream: u8, payload: &'static [u8]) -> SocketAddr {
     let echo = echo_endpoint().await;
     scripted_endpoint(move |number, mut socket| async move {
