@@ -1,6 +1,6 @@
-//! What is said of a program that goes into the background.
+//! The log notice for a program that daemonizes.
 
-/// How programs that go into the background are kept in the foreground.
+/// Hints for keeping well-known servers in the foreground.
 const FOREGROUND_HINTS: [(&str, &str); 8] = [
     ("apache2", "run it with `-D FOREGROUND`"),
     ("httpd", "run it with `-D FOREGROUND`"),
@@ -12,23 +12,23 @@ const FOREGROUND_HINTS: [(&str, &str); 8] = [
     ("valkey-server", "run it with `--daemonize no`"),
 ];
 
-/// What the log says when the program of `run` has ended and these still run.
+/// Returns the notice for `programs` that are still running after the main process has exited.
 pub(crate) fn background_notice(programs: &[String]) -> String {
     let mut names: Vec<&str> = programs.iter().map(String::as_str).collect();
     names.sort_unstable();
     names.dedup();
     let known = names.iter().find_map(|name| {
         let found = FOREGROUND_HINTS.iter().find(|(known, _)| {
-            // PHP's has its version behind it.
+            // Allow a version suffix, as in `php-fpm8.2`.
             name.strip_prefix(known).is_some_and(|rest| !rest.contains(char::is_alphabetic))
         });
         found.map(|(_, remedy)| *remedy)
     });
     let remedy = known.unwrap_or(
-        "keep it in the foreground, by an option such as `--foreground`, or in a shell without `&`",
+        "keep it in the foreground with an option such as `--foreground`, or run it without `&`",
     );
     format!(
-        "the program of `run` has ended and left {} in the background, which ends with it; {remedy}",
+        "the `run` command exited and left {} in the background, which will be stopped; {remedy}",
         names.join(", ")
     )
 }

@@ -15,10 +15,10 @@ use crate::protocol::{ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatu
 pub struct BlockingLink(UnixStream);
 
 impl BlockingLink {
-    /// Connects to the shim in `directory`, and sends the greeting followed by `request`.
+    /// Connects to the shim in `directory`, and sends `Hello` followed by `request`.
     ///
     /// # Errors
-    /// When no shim listens there.
+    /// Fails if no shim is listening.
     pub fn connect(
         directory: &InstanceDirectory,
         request: Option<ShimRequest>,

@@ -1,4 +1,4 @@
-//! A connection to a shim, never waited for.
+//! The shim's end of a client connection. It never blocks.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -8,18 +8,17 @@ use synod_sys::poll::PollInterest;
 
 use crate::protocol::{ClientRole, ShimRequest, ShimResponse};
 
-/// A peer that lets this much pile up does not read, and is left.
+/// A client with more unsent output than this is not reading, and is disconnected.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// No request is longer.
+/// The maximum length of a request.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// One end of a connection.
 #[derive(Debug)]
 pub(crate) struct ShimClient {
     stream: File,
     input: Vec<u8>,
     output: Vec<u8>,
-    /// `None` before it said hello.
+    /// `None` until the client sends `Hello`.
     pub(crate) role: Option<ClientRole>,
     open: bool,
 }
@@ -48,7 +47,7 @@ impl ShimClient {
         if self.output.is_empty() { PollInterest::read(fd) } else { PollInterest::read_write(fd) }
     }
 
-    /// Reads what has arrived and returns the requests that are whole.
+    /// Reads the available input and returns the complete requests.
     pub(crate) fn receive(&mut self) -> Vec<ShimRequest> {
         let mut chunk = [0; 4096];
         loop {
@@ -70,7 +69,7 @@ impl ShimClient {
             match serde_json::from_slice(&line) {
                 Ok(request) => requests.push(request),
                 Err(error) => {
-                    let reason = format!("not a request of this shim's protocol: {error}");
+                    let reason = format!("invalid shim request: {error}");
                     self.send(&ShimResponse::Refused { reason });
                 }
             }
@@ -78,9 +77,10 @@ impl ShimClient {
         requests
     }
 
-    /// Sends a reply as far as the peer takes it now; the rest follows with [`ShimClient::flush`].
+    /// Sends as much of a response as possible without blocking. [`ShimClient::flush`] sends the
+    /// rest.
     pub(crate) fn send(&mut self, response: &ShimResponse) {
-        let line = serde_json::to_vec(response).expect("replies hold nothing that JSON can't");
+        let line = serde_json::to_vec(response).expect("responses serialize to JSON");
         self.output.extend_from_slice(&line);
         self.output.push(b'\n');
         self.flush();

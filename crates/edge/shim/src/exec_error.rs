@@ -1,29 +1,32 @@
-//! Why the system did not run a program that is there, in better words than its own.
+//! Explains why an existing program could not be executed.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-/// No first line that the kernel reads is longer.
+/// The maximum length of a shebang line that the kernel reads.
 const LINE_BYTES_MAX: u64 = 256;
 
-/// Says why, without the program's path: that may be of the caller's `PATH`, and reasons get into the store.
+/// Describes the error without the program's path. The path may come from the caller's `PATH`,
+/// which must not reach the store.
 pub(crate) fn describe_exec_error(program: &Path, error: &io::Error) -> String {
     let hint = match (error.kind(), interpreter(program)) {
         (io::ErrorKind::NotFound, Some(name)) => {
-            format!("; is {name} there, the interpreter in its first line?")
+            format!("; check that its interpreter {name} exists")
         }
         (io::ErrorKind::NotFound, None) => "; was it built for another system?".to_owned(),
         (io::ErrorKind::PermissionDenied, Some(name)) => {
-            format!("; may this user run it, and {name}, the interpreter in its first line?")
+            format!("; check that this user can execute it and its interpreter {name}")
         }
-        (io::ErrorKind::PermissionDenied, None) => "; may this user run it?".to_owned(),
+        (io::ErrorKind::PermissionDenied, None) => {
+            "; check that this user can execute it".to_owned()
+        }
         _ => String::new(),
     };
-    format!("its program is there and does not run: {error}{hint}")
+    format!("its program exists but failed to execute: {error}{hint}")
 }
 
-/// What the first line of a script asks for.
+/// Returns the interpreter from a script's shebang line.
 fn interpreter(program: &Path) -> Option<String> {
     let mut line = Vec::new();
     BufReader::new(File::open(program).ok()?.take(LINE_BYTES_MAX))

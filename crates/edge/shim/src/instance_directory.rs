@@ -1,17 +1,18 @@
-//! What is on disk of an instance: `instances/<app>/<id>/` in the data directory.
+//! An instance's files, in `instances/<app>/<id>/` under the data directory. Only their owner can
+//! read them.
 //!
-//! | file | written by | what |
+//! | file | written by | contents |
 //! |---|---|---|
-//! | `assignment.json` | agent | what it started, enough to take it up again or clean up after it |
-//! | `environment.json` | agent | the instance's whole environment; like all of these for its user's eyes only |
-//! | `references.json` | agent | the values of the service's `${env.NAME}`, if it has any, for masking check output |
-//! | `start.json` | shim | its process and the instance's |
-//! | `exit.json` | shim | how the instance ended; synced, so that nothing is lost without a daemon |
-//! | `shim.sock` | shim | where it is spoken to |
-//! | `shim.log` | shim | what went wrong in the shim itself; empty as a rule |
+//! | `assignment.json` | agent | the data needed to adopt the instance or clean up after it |
+//! | `environment.json` | agent | the instance's full environment |
+//! | `references.json` | agent | the values of the service's `${env.NAME}`, if any, for masking probe output |
+//! | `start.json` | shim | the processes of the shim and the instance |
+//! | `exit.json` | shim | the instance's exit; synced, so that it survives without a daemon |
+//! | `shim.sock` | shim | the control socket |
+//! | `shim.log` | shim | the shim's own errors; normally empty |
 //!
-//! Who reads them may be of another release than who wrote them: fields are only ever added, with a
-//! default, and unknown ones are passed over.
+//! The reader and the writer may be of different releases. So fields are only ever added, with a
+//! default, and unknown fields are ignored.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,17 +31,16 @@ pub struct InstanceDirectory {
 }
 
 impl InstanceDirectory {
-    /// The directory of an instance in a data directory. It need not exist.
+    /// Returns the directory of an instance, which need not exist.
     pub fn new(data_dir: &Path, app: &str, id: &str) -> Self {
         Self { path: data_dir.join("instances").join(app).join(id) }
     }
 
-    /// A directory that exists.
     pub fn from_path(path: PathBuf) -> Self {
         Self { path }
     }
 
-    /// Every instance's directory in a data directory.
+    /// Lists the directories of all instances.
     pub fn all(data_dir: &Path) -> io::Result<Vec<Self>> {
         let mut found = Vec::new();
         for app in directories(&data_dir.join("instances"))? {
@@ -49,32 +49,32 @@ impl InstanceDirectory {
         Ok(found)
     }
 
-    /// Every instance's directory of an app.
+    /// Lists the directories of an app's instances.
     pub fn list_for_app(data_dir: &Path, app: &str) -> io::Result<Vec<Self>> {
         let found = directories(&data_dir.join("instances").join(app))?;
         Ok(found.into_iter().map(Self::from_path).collect())
     }
 
-    /// The names of the apps that have instances.
+    /// Returns the names of the apps that have instances.
     pub fn apps(data_dir: &Path) -> io::Result<Vec<String>> {
         let found = directories(&data_dir.join("instances"))?;
         let name = |path: PathBuf| Some(path.file_name()?.to_str()?.to_owned());
         Ok(found.into_iter().filter_map(name).collect())
     }
 
-    /// The one that a shim works for, where the system tells what a process has open.
+    /// Finds the directory of a running shim from its stderr, which is `shim.log`.
     pub fn from_shim_pid(pid: u32) -> Option<Self> {
         let directory =
             Self::from_path(fs::read_link(format!("/proc/{pid}/fd/2")).ok()?.parent()?.to_owned());
         directory.socket().exists().then_some(directory)
     }
 
-    /// The data directory in which it is.
+    /// Returns the data directory that contains this directory.
     pub fn data_dir(&self) -> Option<PathBuf> {
         self.path.ancestors().nth(3).map(Path::to_owned)
     }
 
-    /// The app and the id that it is called after.
+    /// Returns the app and the instance id from the path.
     pub fn app_and_id(&self) -> Option<(String, String)> {
         let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
         Some((name(self.path.parent()?)?, name(&self.path)?))
@@ -96,13 +96,13 @@ impl InstanceDirectory {
         fs::create_dir_all(&self.path)
     }
 
-    /// Removes it and all that is in it.
+    /// Removes the directory recursively.
     pub fn remove(&self) -> io::Result<()> {
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        // The app's directory goes with its last instance.
+        // Remove the app's directory too if it is now empty.
         if let Some(app) = self.path.parent() {
             let _ = fs::remove_dir(app);
         }
@@ -133,12 +133,13 @@ impl InstanceDirectory {
         self.read("references.json")
     }
 
-    /// A power cut ends the processes too, so this record need not outlive one.
+    /// Does not sync, because the processes do not survive a power cut either.
     pub(crate) fn write_start(&self, start: &StartRecord) -> io::Result<()> {
         self.write("start.json", start, Durability::Volatile)
     }
 
-    /// Who was started, unless the machine was started anew since then: the same ids are others' now.
+    /// Reads the start record. Ignores one from before a reboot, whose process ids may have been
+    /// reused.
     pub fn start_record(&self) -> io::Result<Option<StartRecord>> {
         let record: Option<StartRecord> = self.read("start.json")?;
         Ok(record.filter(|record| record.boot.is_none() || record.boot == process::boot_id()))
@@ -170,21 +171,21 @@ impl InstanceDirectory {
     }
 }
 
-/// What a shim started.
+/// The contents of `start.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartRecord {
-    /// The protocol that the shim speaks.
+    /// The shim's protocol version.
     pub protocol: u32,
     pub shim: ProcessRecord,
     pub instance: ProcessRecord,
     /// Milliseconds since the Unix epoch.
     pub started_ms: u64,
-    /// Which start of the machine this was in. The first release does not say.
+    /// The machine's boot id. The first release does not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<String>,
 }
 
-/// A process, as records name it.
+/// The serialized form of a [`Process`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessRecord {
     pub pid: u32,
@@ -203,12 +204,12 @@ impl From<ProcessRecord> for Process {
     }
 }
 
-/// How an instance ended, as its shim saw it.
+/// The contents of `exit.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitRecord {
     #[serde(with = "synod_jobs::format")]
     pub cause: ExitCause,
-    /// Whether it was asked to end, so that its end is no failure.
+    /// Whether a stop was requested, in which case the exit is not a failure.
     #[serde(rename = "asked")]
     pub stop_requested: bool,
     /// Milliseconds since the Unix epoch.

@@ -23,13 +23,14 @@ use crate::link::ShimLink;
 use crate::protocol::ShimStatus;
 use crate::spec::ShimSpec;
 
-/// The environment variable that marks a shim and all that descends from it.
+/// The environment variable that marks a shim and all its descendants.
 pub const MARK_VARIABLE: &str = "SYNOD_RUN";
 
-/// How long a shim may take to start its instance.
+/// The longest wait for a shim to start its instance.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// By what people tell shims apart, and whoever waits for what an instance owns.
+/// Variables passed to the shim itself, so that users and instances waiting for its directory lock
+/// can identify it.
 const IDENTITY_VARIABLES: [&str; 2] = ["SYNOD_APP", "SYNOD_SERVICE"];
 
 /// Starts shims.
@@ -44,8 +45,8 @@ impl ShimLauncher {
         Self { shim }
     }
 
-    /// Starts a shim, marked with `mark`, and hands it the spec and the directory that the instance
-    /// owns. Its first status says whether the instance started.
+    /// Starts a shim marked with `mark`, and passes it the spec and the locked data directory. The
+    /// returned status shows whether the instance started.
     pub async fn start(
         &self,
         spec: &ShimSpec,
@@ -58,9 +59,9 @@ impl ShimLauncher {
             Ok(None) => {
                 let log = InstanceDirectory::from_path(spec.directory.clone()).shim_log();
                 let log = std::fs::read_to_string(log).unwrap_or_default();
-                Err(io::Error::other(format!("its shim ended at once: {}", log.trim())))
+                Err(io::Error::other(format!("its shim exited immediately: {}", log.trim())))
             }
-            Err(_) => Err(io::Error::other("its shim does not answer")),
+            Err(_) => Err(io::Error::other("timed out waiting for its shim")),
         }
     }
 
@@ -75,8 +76,8 @@ impl ShimLauncher {
         ours.set_nonblocking(true)?;
         let mut line = serde_json::to_vec(spec)?;
         line.push(b'\n');
-        // As much as there is room for, which is all of most. Else the shim would wait until this thread has seen to
-        // whatever else is to be done.
+        // Fill the socket buffer before spawning, which usually covers the whole spec. Otherwise
+        // the shim would wait until this task is polled again.
         let sent = ours.write(&line)?;
         let log = InstanceDirectory::from_path(spec.directory.clone()).shim_log();
         let log = OpenOptions::new().append(true).create(true).mode(0o600).open(log)?;

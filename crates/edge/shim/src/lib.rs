@@ -45,11 +45,11 @@ pub use link::{Adoption, ShimLink};
 pub use spec::{CredentialsRecord, ShimSpec};
 use supervisor::ShimSupervisor;
 
-/// No spec is longer: the kernel takes no larger environment.
+/// The maximum size of a spec. The kernel accepts no larger environment.
 const SPEC_BYTES_MAX: usize = 16 << 20;
 
-/// Runs a shim until its instance has ended. Call it at the start of a program, before any thread
-/// is started; the agent executes the program with its spec on standard input.
+/// Runs a shim until its instance has exited. Must be called before any thread is started. The
+/// agent sends the spec on standard input.
 pub fn main() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
@@ -62,22 +62,22 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> io::Result<()> {
-    // A leader of a session already is one that was started by hand; that is as good.
+    // This fails if the shim was started by hand and is already a leader, which is fine.
     let _ = synod_sys::spawn::new_session();
     synod_sys::spawn::close_on_exec();
     synod_sys::spawn::adopt_orphans()?;
     synod_sys::signal::ignore_write_signals();
     let mut daemon = File::from(synod_sys::spawn::take_stdin()?);
-    // A shim prints nothing: the directory, if there is one, comes in the place of its output.
+    // A shim prints nothing, so stdout is used to pass the locked data directory, if any.
     let data = DirectoryLock::inherited(synod_sys::spawn::take_stdout()?)?;
     let spec = read_spec(&mut daemon)?;
-    // Nothing is kept busy by the shim but its own directory, and its socket's name stays short.
+    // This avoids keeping other directories busy, and keeps the socket path short.
     std::env::set_current_dir(&spec.directory)?;
     let restart = ShimSupervisor::start(spec, daemon, data)?.run()?;
     restart.map_or(Ok(()), |spec| Err(exec_program(spec)))
 }
 
-/// Goes on as the program itself. Returns only when that fails.
+/// Replaces this process with the program. Returns only on failure.
 fn exec_program(spec: ShimSpec) -> io::Error {
     let mut args = spec.args.into_iter();
     let mut command = Command::new(&spec.program);
@@ -85,12 +85,12 @@ fn exec_program(spec: ShimSpec) -> io::Error {
     command.env_clear().envs(spec.environment).current_dir(spec.working_directory).exec()
 }
 
-/// Reads the first line.
+/// Reads the spec, which is the first line.
 fn read_spec(input: &mut File) -> io::Result<ShimSpec> {
     let mut line = Vec::new();
     let mut chunk = [0; 4096];
     while line.last() != Some(&b'\n') {
-        // The daemon sends nothing behind the spec before it was answered.
+        // This cannot read too far, because the daemon sends nothing more until the shim responds.
         let count = input.read(&mut chunk)?;
         if count == 0 || line.len() > SPEC_BYTES_MAX {
             return Err(io::ErrorKind::UnexpectedEof.into());

@@ -16,9 +16,9 @@ use crate::protocol::{
     ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatus, StopReason, is_supported,
 };
 
-/// How long a shim that runs may be out of reach: before it has its socket, or since that was removed.
+/// The longest wait for a running shim whose socket does not exist yet or was removed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often to try. Nobody tells of a socket that comes.
+/// The socket must be polled, because there is no notification when it appears.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A connection to a shim. Dropping it leaves the shim and its instance as they are.
@@ -30,14 +30,15 @@ pub struct ShimLink {
     _child: Option<Child>,
 }
 
-/// What was found of an instance that was started before.
+/// The result of reconnecting to an existing instance's shim.
 #[derive(Debug)]
 pub enum Adoption {
-    /// It ended, and its shim wrote down how. Nothing but its records is left.
+    /// The instance exited, and the shim recorded the exit. No processes remain.
     Exited(ExitRecord),
-    /// Its shim is gone without a word, or does not speak to us. Processes may be left.
+    /// The shim died without an exit record, or is unreachable or incompatible. Processes may
+    /// remain.
     Lost,
-    /// Its shim answers.
+    /// The shim responded.
     Running(Box<ShimLink>, ShimStatus),
 }
 
@@ -47,11 +48,11 @@ impl ShimLink {
         Self { lines: BufReader::new(reader).lines(), writer, _child: child }
     }
 
-    /// Takes up an instance whose shim was started before. A record that can't be read counts as none: a
-    /// power cut may leave empty ones.
+    /// Reconnects to an existing shim. An unreadable record counts as missing, because a power cut
+    /// can leave empty files.
     ///
-    /// Waits for as long as a shim that can be reached takes to answer. It may be swapped out or wait for a disk,
-    /// and its instance is well.
+    /// Once connected, waits for the response without a timeout: the shim may be swapped out or
+    /// blocked on a disk while its instance is healthy.
     pub async fn adopt(directory: &InstanceDirectory) -> Adoption {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         loop {
@@ -60,7 +61,7 @@ impl ShimLink {
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => return Adoption::Lost,
                 Err(_) => {}
             }
-            // It may have ended just now, and then it has left its record before.
+            // Check the shim before reading the exit record, which it writes before it exits.
             let started = directory.start_record().ok().flatten();
             let shim = started.map(|started| Process::from(started.shim));
             let gone = !shim.is_some_and(|shim| shim.is_running());
@@ -83,7 +84,9 @@ impl ShimLink {
             }
             Some(ShimResponse::Hello { protocol, .. }) => Err(io::Error::new(
                 io::ErrorKind::Unsupported,
-                format!("the shim speaks protocol {protocol}, this daemon {PROTOCOL}"),
+                format!(
+                    "unsupported shim protocol {protocol}; this daemon supports up to {PROTOCOL}"
+                ),
             )),
             Some(ShimResponse::Refused { reason }) => {
                 Err(io::Error::new(io::ErrorKind::Unsupported, reason))
@@ -92,7 +95,7 @@ impl ShimLink {
         }
     }
 
-    /// The shim's next status; `None` when the connection is gone.
+    /// Returns the shim's next status, or `None` if the connection is closed.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
     pub async fn next(&mut self) -> Option<ShimStatus> {
@@ -102,21 +105,21 @@ impl ShimLink {
                     return Some(status);
                 }
                 Ok(Some(ShimResponse::Refused { reason })) => {
-                    tracing::warn!(reason, "a shim refused a request");
+                    tracing::warn!(reason, "a shim rejected a request");
                 }
                 Ok(None) | Err(_) => return None,
             }
         }
     }
 
-    /// Asks the shim to end its instance.
+    /// Requests that the shim stop its instance.
     pub async fn stop(&mut self, reason: StopReason) -> io::Result<()> {
         self.send(&ShimRequest::Stop { grace_ms: None, reason }).await
     }
 
-    /// Tells a shim whose instance has ended that this is known, so that it need not stay.
+    /// Acknowledges the instance's exit, so that the shim can exit too.
     pub async fn acknowledge_exit(&mut self) {
-        // A shim that has left already can't be told, and need not.
+        // The shim may have exited already.
         let _ = self.send(&ShimRequest::Forget).await;
     }
 

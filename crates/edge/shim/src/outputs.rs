@@ -1,4 +1,4 @@
-//! The ends of an instance's output pipes.
+//! The pipes that capture an instance's stdout and stderr.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,10 +9,10 @@ use synod_sys::clock::now_us;
 use synod_sys::spawn;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// Read from one stream at a time before others have their turn.
+/// The most bytes read from one pipe per call, so that it cannot starve other work.
 const READ_BUDGET_BYTES: usize = 1 << 20;
 
-/// The ends to read, until the last process that could write is gone.
+/// The read ends of the pipes. Each stays open until its last writer is gone.
 #[derive(Debug)]
 pub(crate) struct OutputPipes {
     open: Vec<(LogStream, File)>,
@@ -20,7 +20,7 @@ pub(crate) struct OutputPipes {
 }
 
 impl OutputPipes {
-    /// Two pipes: the ends to read, and those to hand to the instance, standard output first.
+    /// Creates the pipes, and returns them with the write ends for stdout and stderr.
     pub(crate) fn new() -> io::Result<(Self, [OwnedFd; 2])> {
         let (out, stdout) = spawn::pipe()?;
         let (err, stderr) = spawn::pipe()?;
@@ -35,8 +35,8 @@ impl OutputPipes {
         self.open.iter().map(|(_, file)| file.as_fd())
     }
 
-    /// Moves what was printed to the log, as much as is there or as one turn allows. Returns
-    /// whether anything was moved.
+    /// Copies available output to the log, up to [`READ_BUDGET_BYTES`] per pipe. Returns whether
+    /// there was any.
     pub(crate) fn drain(&mut self, log: &mut LogWriter) -> bool {
         let mut moved = false;
         let chunk = &mut self.chunk;

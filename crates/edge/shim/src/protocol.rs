@@ -1,12 +1,12 @@
-//! What a shim and whoever speaks to it say: lines of JSON.
+//! The shim's control protocol, in JSON lines.
 //!
-//! The one that connects says hello first, with the protocol it speaks. The daemon that started the
-//! shim need not: its connection is the shim's standard input.
+//! A client first sends `Hello` with its protocol version. The daemon that started the shim skips
+//! this, because its connection is the shim's standard input.
 //!
-//! A shim may live longer than the release that it is of. So every daemon speaks all protocols since
-//! the first, and a shim answers a daemon in the lower of their two. Within a protocol fields may be
-//! added, with a default, and are passed over by who does not know them. A new kind of line, or a
-//! field that may not be passed over, makes the next protocol and is said only to who speaks it.
+//! A shim may outlive an upgrade. So every daemon supports all versions since the first, and a
+//! connection uses the lower of the two sides' versions. Within a version, fields may be added with
+//! a default, and unknown fields are ignored. A new message, or a field that must not be ignored,
+//! requires a new version and is sent only to peers that support it.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,19 +14,19 @@ use crate::instance_directory::{ExitRecord, ProcessRecord};
 
 /// The protocol of the first release.
 const MIN_PROTOCOL: u32 = 1;
-/// The newest protocol that this release's shims and daemons speak.
+/// The newest protocol version that this release supports.
 pub const PROTOCOL: u32 = 1;
 
-/// Whether a daemon of this release can speak to a shim of that protocol.
+/// Returns whether this daemon supports a shim's protocol version.
 pub(crate) fn is_supported(protocol: u32) -> bool {
     (MIN_PROTOCOL..=PROTOCOL).contains(&protocol)
 }
 
-/// To a shim.
+/// A message to a shim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 pub enum ShimRequest {
-    /// What happened is known: a shim whose instance has ended need not stay to tell it.
+    /// Acknowledges the instance's exit, so that the shim can exit.
     Forget,
     /// The first line on a new connection.
     Hello {
@@ -38,37 +38,35 @@ pub enum ShimRequest {
         signal: i32,
     },
     Status,
-    /// Ends the instance. A second time it only shortens the grace.
+    /// Stops the instance. A repeated request can only shorten the grace period.
     Stop {
-        /// From the signal to the kill; `None` for the spec's.
+        /// The time from the stop signal to the kill; `None` uses the spec's.
         grace_ms: Option<u64>,
         reason: StopReason,
     },
 }
 
-/// Who connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClientRole {
-    /// A daemon, for as long as it lives: it is told of every change, and while it is connected
-    /// the instance is no orphan.
+    /// A daemon. It receives every status change, and the instance is not orphaned while it is
+    /// connected.
     Daemon,
-    /// Someone with a question.
+    /// A client that only gets responses to its own requests.
     Visitor,
 }
 
-/// Why an instance should end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StopReason {
-    /// It is wanted no more.
+    /// The instance should no longer run.
     #[serde(rename = "asked")]
     Requested,
-    /// A probe failed; which, and its last answer.
+    /// A probe failed. The text names the probe and its last result.
     Probe(String),
 }
 
-/// From a shim.
+/// A message from a shim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 pub enum ShimResponse {
@@ -76,11 +74,11 @@ pub enum ShimResponse {
         protocol: u32,
         status: ShimStatus,
     },
-    /// What was asked can't be done.
+    /// The request was rejected.
     Refused {
         reason: String,
     },
-    /// How the instance stands now.
+    /// The instance's current status.
     Status {
         status: ShimStatus,
     },
@@ -97,17 +95,17 @@ pub struct ShimStatus {
     /// The instance's id.
     pub instance: String,
     pub shim: ProcessRecord,
-    /// Its process while it runs.
+    /// The main process, while it is running.
     pub process: Option<ProcessRecord>,
-    /// When it was started, in milliseconds since the Unix epoch.
+    /// The start time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
-    /// Whether it was asked to end.
+    /// Whether a stop was requested.
     pub stopping: bool,
-    /// How it ended; there once nothing of it is left.
+    /// The exit, set once all of the instance's processes are gone.
     pub exit: Option<ExitRecord>,
-    /// Lines it printed that could not be written.
+    /// The number of output lines that could not be written to the log.
     pub dropped_lines: u64,
-    /// Why lines can't be written now.
+    /// The error that currently prevents writing the log.
     #[serde(rename = "log_trouble")]
     pub log_error: Option<String>,
 }
@@ -118,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    /// A daemon of the next release says and reads exactly this.
+    /// Daemons of later releases depend on these exact messages.
     #[test]
     fn wire_format_is_stable() {
         let probe = StopReason::Probe("live: x".into());

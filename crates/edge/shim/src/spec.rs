@@ -1,4 +1,4 @@
-//! What a shim is told to run.
+//! The specification of the process that a shim runs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,53 +7,54 @@ use serde::{Deserialize, Serialize};
 use synod_logs::SegmentLimits;
 use synod_sys::user::UserCredentials;
 
-/// What a shim is told to run: one line of JSON on its standard input. New fields need a default.
+/// The process to run, sent as one JSON line on the shim's standard input. New fields need a
+/// default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShimSpec {
     /// The instance's id.
     pub instance: String,
     pub directory: PathBuf,
-    /// Where the slot's log segments are.
+    /// The directory of the slot's log segments.
     pub log_directory: PathBuf,
     pub log_limits: SegmentLimits,
-    /// The program's path, already found.
+    /// The resolved path of the executable.
     pub program: PathBuf,
-    /// Its arguments, its own name first.
+    /// The arguments, including `argv[0]`.
     pub args: Vec<String>,
-    /// Its whole environment.
+    /// The full environment.
     pub environment: BTreeMap<String, String>,
     pub working_directory: PathBuf,
-    /// The control group that was made for it.
+    /// The cgroup created for the instance.
     pub cgroup: Option<PathBuf>,
-    /// How it is asked to end.
     pub stop_signal: i32,
-    /// From there to the kill, in milliseconds.
+    /// The time from the stop signal to the kill.
     pub stop_grace_ms: u64,
-    /// How long the instance outlives a daemon that is gone, in milliseconds; `None` for ever.
+    /// The time without a daemon after which the instance is stopped; `None` for never.
     pub orphan_after_ms: Option<u64>,
-    /// In whose name it runs; `None` for the shim's own user.
+    /// The user to run as; `None` for the shim's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<CredentialsRecord>,
-    /// Whether its standard input stays open as long as it runs. It is empty either way.
+    /// Whether stdin stays open while the instance runs. It is empty either way.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open_input: bool,
-    /// Whether it is a service, which is no longer ready once its program has ended, however well.
+    /// Whether this is a service, which becomes unready when its main process exits, even
+    /// successfully.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_service: bool,
-    /// How many files it may open; `None` for as many as the shim.
+    /// The open file limit; `None` inherits the shim's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_files: Option<u64>,
-    /// `None` for that of the shim.
+    /// `None` inherits the shim's umask.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub umask: Option<u32>,
-    /// Whether it may start a daemon. What it starts is no part of it and runs on when it ends, and it is started again
-    /// when there is no daemon that would.
+    /// Set for a program that may start a daemon. Its descendants are not supervised and outlive
+    /// it. If it fails while no daemon is connected, the shim restarts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "is_alone")]
     pub main_process_only: bool,
 }
 
-/// In whose name a program runs.
+/// The serialized form of [`UserCredentials`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialsRecord {
     user: u32,

@@ -1,37 +1,38 @@
-//! Who is told to end, and when: each process once.
+//! Chooses which processes get the stop signal, so that each gets it only once.
 //!
-//! A second signal is no reminder: Node's `once` handlers are gone by then and the default ends the program in
-//! the middle of its last answers, and others take it for "at once". So the signal goes down the tree from the
-//! first process, as far as nobody else passes it on. A shell and a program without a handler pass nothing
-//! on, so what they started is told, too. Whoever handles the signal sees to its own processes: npm passes it
-//! on, and a master of workers ends them in its order. What is left behind by somebody who ended is told then.
+//! A second signal does harm. Node's `once` handlers are gone by then, so the default action kills
+//! the program with requests in flight, and other programs take it to mean "exit now". So the shim
+//! signals the tree from the main process down, and stops at any process that forwards the signal
+//! itself. Shells and programs without a handler do not forward it, so their children are signalled
+//! too. A program with a handler is trusted to stop its children: npm forwards the signal, and a
+//! master process stops its workers in its own order. Orphans are signalled once their parent has
+//! exited.
 //!
-//! What somebody starts after being told is how it ends, such as the dump that a shell makes in its `trap`.
-//! Only the last call reaches that.
+//! A child that a process starts after being signalled is part of its shutdown, such as a dump in a
+//! shell's `trap`. It is signalled only in the final stage.
 
 use std::collections::BTreeSet;
 
 use synod_sys::process::{self, Descendant, Process};
 use synod_sys::signal::Signal;
 
-/// Programs that may handle a signal and still tell nobody.
+/// Programs that may handle a signal without forwarding it.
 const SHELLS: [&str; 9] = ["ash", "bash", "busybox", "dash", "fish", "ksh", "mksh", "sh", "zsh"];
 
-/// How far the end of an instance has come.
+/// The progress of stopping an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopStage {
-    /// Its first process runs.
     MainRunning,
-    /// Its first process ended in order, and may have told those of its group.
+    /// The main process exited normally, and may have signalled its group.
     MainExited,
-    /// What is left has nobody to tell it.
+    /// No parent is left to signal the remaining processes.
     Orphaned,
-    /// The kill is near, so whoever was not told by us is.
+    /// The kill is near, so signal every process that the shim has not signalled yet.
     Final,
 }
 
-/// Who is to be told now. `family` is all that runs below the shim, parents before their children; `first` is
-/// the group of the instance's first process.
+/// Returns the processes to signal now. `descendants` lists all processes below the shim, parents
+/// before children.
 pub(crate) fn signal_targets(
     descendants: &[Descendant],
     shim: u32,
@@ -40,14 +41,15 @@ pub(crate) fn signal_targets(
     signalled: &BTreeSet<Process>,
     forwards: impl Fn(u32) -> bool,
 ) -> Vec<Process> {
-    // Those who are told, with their group if what they started in it is told, too.
+    // The pid and group of each target that does not forward the signal. Its children in that group
+    // are targets too.
     let mut non_forwarding: BTreeSet<(u32, u32)> = BTreeSet::new();
     let mut targets = Vec::new();
     for child in descendants {
         let (pid, group) = (child.process.pid, child.group);
         let is_target = match stage {
             StopStage::Final => true,
-            // Whoever left the group is the first process's own affair while that runs.
+            // While the main process runs, it is responsible for processes that left its group.
             StopStage::MainRunning if child.parent == shim => group == main_group,
             StopStage::MainExited if child.parent == shim => group != main_group,
             StopStage::Orphaned if child.parent == shim => true,
@@ -65,9 +67,9 @@ pub(crate) fn signal_targets(
     targets
 }
 
-/// Whether a process sees to it that what it started gets the signal.
+/// Returns whether a process is expected to forward the signal to its children.
 pub(crate) fn forwards_signal(pid: u32, signal: Signal) -> bool {
-    // A terminal sends these to the whole group, so programs rely on it and tell nobody.
+    // A terminal sends these signals to the whole group, so programs do not forward them.
     let is_terminal_signal = [Signal::INT, Signal::QUIT].contains(&signal);
     let is_shell = || {
         let names = [process::program(pid), process::name(pid)];
@@ -80,7 +82,7 @@ pub(crate) fn forwards_signal(pid: u32, signal: Signal) -> bool {
 mod tests {
     use super::*;
 
-    /// Each process as `pid parent group`; the shim is 1, the first process 2.
+    /// Each process is written as `pid parent group`. The shim is 1, and the main process is 2.
     fn check(
         descendants: &str,
         stage: StopStage,
@@ -108,19 +110,21 @@ mod tests {
     fn signals_each_process_once() {
         use StopStage::{Final, MainExited, MainRunning, Orphaned};
 
-        // sh -c "server; true": both, and the server not again when the shell has died.
+        // sh -c "server; true": signal both, and do not signal the server again after the shell
+        // dies.
         check("2 1 2, 3 2 2", MainRunning, &[], &[3], &[2, 3]);
         check("3 1 2", Orphaned, &[2, 3], &[3], &[]);
-        // sh -c "a; b", where b began just before the shell was told.
+        // sh -c "a; b", where b started just before the shell was signalled.
         check("4 1 2", Orphaned, &[2, 3], &[], &[4]);
-        // sh -c "trap 'dump; exit' TERM; server", once the server has ended: the dump is let finish.
+        // sh -c "trap 'dump; exit' TERM; server", after the server has exited: the dump may finish.
         check("2 1 2, 4 2 2", MainRunning, &[2, 3], &[], &[]);
         check("2 1 2, 4 2 2", Final, &[2, 3], &[], &[4]);
-        // npm -> node: npm passes it on, and is the only one to do so.
+        // npm -> node: only npm signals node.
         check("2 1 2, 3 2 2", MainRunning, &[], &[2, 3], &[2]);
-        // npm -> sh -> node: the shell died of what npm told it, which node never heard.
+        // npm -> sh -> node: the signal from npm killed the shell and never reached node.
         check("2 1 2, 4 1 2", MainRunning, &[2], &[2, 4], &[4]);
-        // yarn passes it on and leaves at once; what it left has heard it, or else is told a little later.
+        // yarn forwards the signal and exits at once. Its child is signalled only if it is still
+        // running a little later.
         check("3 1 2, 4 1 4", MainExited, &[2], &[3], &[4]);
         check("3 1 2", Orphaned, &[2], &[3], &[3]);
         // gunicorn below a shell: the master, not its workers.
@@ -128,10 +132,10 @@ mod tests {
         // PostgreSQL below a shell: each of its processes leads a group of its own.
         check("2 1 2, 3 2 2, 4 3 4, 5 3 5", MainRunning, &[], &[], &[2, 3]);
         check("3 1 2, 4 3 4, 5 3 5", Orphaned, &[2, 3], &[], &[]);
-        // A daemon that left the group before, and what it started.
+        // A daemon that left the group earlier, and its child.
         check("2 1 2, 3 1 3, 4 3 3", MainRunning, &[], &[], &[2]);
         check("3 1 3, 4 3 3", MainExited, &[2], &[], &[3, 4]);
-        // A program that handles the signal, waits for others and tells them nothing.
+        // A program that handles the signal and waits for its children without signalling them.
         check("2 1 2, 3 2 2, 4 3 4", Final, &[2], &[2], &[3, 4]);
     }
 }

@@ -30,35 +30,36 @@ use crate::protocol::{ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatu
 use crate::spec::ShimSpec;
 use crate::stop_signal::{StopStage, forwards_signal, signal_targets};
 
-/// From one kill to the next, while something is left.
+/// The delay between kills while processes remain.
 const KILL_INTERVAL: Duration = Duration::from_millis(50);
-/// From one look for processes that nobody has told to end to the next. They come to us unannounced.
+/// The delay between scans for processes that still need the stop signal. Orphans are reparented to
+/// the shim without notification.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(500);
-/// What a program that ended in order has passed on to others arrives within this time.
+/// The time allowed for a signal to take effect that the main process forwarded before it exited
+/// normally.
 const FORWARDING_DELAY: Duration = Duration::from_secs(1);
-/// How long before the kill everybody is told who was not told by us.
+/// This long before the kill, the shim signals every process that it has not signalled yet.
 const FINAL_SIGNAL_LEAD: Duration = Duration::from_secs(2);
-/// How long helpers may take to follow a program that ended by itself before they count as left behind. One
-/// may still pass on its last words, such as `tee`.
+/// The time that helpers get to exit after the main process exits on its own. A helper such as
+/// `tee` may still be forwarding output.
 const HELPER_EXIT_DELAY: Duration = Duration::from_millis(500);
-/// How long what a program left behind may take to end: the next instance waits for it.
+/// The maximum grace period for leftover processes, because the next instance waits for them.
 const LEFTOVER_GRACE_MAX: Duration = Duration::from_secs(10);
-/// From one attempt to write down the end to the next.
+/// The delay between attempts to write the exit record.
 const RECORD_RETRY_DELAY: Duration = Duration::from_millis(250);
-/// How long the kernel may hold an emptied control group.
+/// The longest wait for the kernel to release an empty cgroup.
 const CGROUP_REMOVE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How far back a kill for want of memory may lie to have been this instance's, where the kernel
-/// counts them for the whole machine only.
+/// The maximum age of an OOM kill that is attributed to this instance, if only a machine-wide count
+/// is available.
 const OOM_WINDOW: Duration = Duration::from_secs(30);
 
-/// What the log says of one that did not end in time.
-const KILLED_NOTICE: &str = "killed, since it had not ended when its time to stop was over; `stop.grace` gives it \
-                      more, and `stop.signal` asks it in another way";
-/// What the log says of one that somebody did not want to wait for.
-const KILLED_EARLY_NOTICE: &str =
-    "killed before its time to stop was over, as whoever stopped it wanted";
+/// The log notice for an instance that did not exit in time.
+const KILLED_NOTICE: &str = "killed because it had not exited by the end of its grace period; increase `stop.grace`, or \
+     choose another `stop.signal`";
+/// The log notice for a kill after a shortened grace period.
+const KILLED_EARLY_NOTICE: &str = "killed before the end of its grace period, as requested";
 
-/// An instance and all that is waited for on its behalf.
+/// The state of the shim's event loop.
 pub(crate) struct ShimSupervisor {
     spec: ShimSpec,
     directory: InstanceDirectory,
@@ -68,44 +69,44 @@ pub(crate) struct ShimSupervisor {
     outputs: OutputPipes,
     log: LogWriter,
     cgroup: Option<Cgroup>,
-    /// The directory that the instance owns, until nothing of it is left.
+    /// The lock on the data directory, held until all processes are gone.
     data: Option<DirectoryLock>,
     shim: Process,
     started_ms: u64,
-    /// The instance's first process until it was reaped.
+    /// The instance's main process, until it is reaped.
     main: Option<Process>,
-    /// That process's group.
+    /// The process group of the main process.
     main_group: u32,
-    /// The end to write of the instance's standard input: it ends when this is closed.
+    /// The write end of the instance's stdin, held to keep that open.
     _input: Option<OwnedFd>,
     stop: Option<StopReason>,
     /// Whether we sent KILL while `main` ran.
     killed: bool,
-    /// Whether the log tells of a kill.
+    /// Whether the kill notice has been logged.
     kill_logged: bool,
-    /// When to kill all that is left.
+    /// The time to kill all remaining processes.
     kill_at: Option<Instant>,
-    /// Whether that is sooner than the manifest says.
+    /// Whether a request shortened the manifest's grace period.
     grace_shortened: bool,
-    /// Who was told to end.
+    /// The processes that were sent the stop signal.
     signalled: BTreeSet<Process>,
-    /// When to look whom else to tell.
+    /// The time of the next scan for processes to signal.
     signal_at: Option<Instant>,
-    /// Until when those that the first process has told may not know yet.
+    /// The time until which the main process is assumed to have forwarded the signal to its group.
     forwarding_until: Option<Instant>,
-    /// Since when no daemon is connected.
+    /// The time since which no daemon has been connected.
     disconnected_since: Option<Instant>,
     exit: Option<ExitRecord>,
-    /// When to write `exit` down; `None` once it is, or before there is one.
+    /// The time of the next attempt to write `exit`; `None` if there is nothing to write.
     record_at: Option<Instant>,
     /// Whether no child is left.
     childless: bool,
-    /// Whether everything is over and was told.
+    /// Whether cleanup is complete and the exit has been reported.
     finished: bool,
-    /// Whether a daemon has seen to that.
+    /// Whether a daemon has acknowledged the exit.
     acknowledged: bool,
     oom_kills: OomKillCounter,
-    /// What the daemons were last told about the log.
+    /// The log error last reported to the daemons.
     reported_log_error: Option<String>,
 }
 
@@ -118,7 +119,7 @@ enum PollSource {
 }
 
 impl ShimSupervisor {
-    /// Starts the instance. Its failing to start is not an error here: it is how it ended.
+    /// Starts the instance. A failure to start is reported as the instance's exit, not as an error.
     pub(crate) fn start(
         spec: ShimSpec,
         daemon: File,
@@ -136,7 +137,7 @@ impl ShimSupervisor {
         };
         let credentials: Option<UserCredentials> = spec.credentials.clone().map(Into::into);
         if let Some(UserCredentials { user, group, .. }) = &credentials {
-            // So that it can open them by name too, as /dev/stderr.
+            // Let the user open the pipes by name too, as in `/dev/stderr`.
             for pipe in [&stdout, &stderr] {
                 fchown(pipe, Some(*user), Some(*group))?;
             }
@@ -199,8 +200,8 @@ impl ShimSupervisor {
         Ok(this)
     }
 
-    /// Runs until the instance has ended and its end is known. Returns the spec of a program that a daemon needs when
-    /// it failed and there is none to start it again.
+    /// Runs until the instance has exited and the exit is recorded or acknowledged. Returns the
+    /// spec if the program needs a restart and no daemon is connected to do it.
     pub(crate) fn run(mut self) -> io::Result<Option<ShimSpec>> {
         loop {
             self.reap()?;
@@ -213,7 +214,8 @@ impl ShimSupervisor {
                 if !needs_restart {
                     return Ok(None);
                 }
-                // What this process goes on as is no shim, and nobody is to wait for it as for one.
+                // After the exec this process is no longer a shim, so clients must not wait for it
+                // as one.
                 let _ = fs::remove_file("start.json");
                 return Ok(Some(self.spec));
             }
@@ -221,7 +223,8 @@ impl ShimSupervisor {
         }
     }
 
-    /// Whether a daemon has yet to start this program again.
+    /// Returns whether a `main_process_only` program has failed and no daemon has acknowledged
+    /// that.
     fn needs_restart(&self) -> bool {
         let has_failed =
             self.exit.as_ref().is_some_and(|exit| !matches!(exit.cause, ExitCause::Code(0)));
@@ -297,7 +300,7 @@ impl ShimSupervisor {
                 self.clients[client].close();
             }
             _ if self.clients[client].role.is_none() => {
-                let reason = "say hello first".to_owned();
+                let reason = "the first request must be hello".to_owned();
                 self.clients[client].send(&ShimResponse::Refused { reason });
             }
             ShimRequest::Forget => {
@@ -323,7 +326,8 @@ impl ShimSupervisor {
     }
 
     fn on_started(&mut self, pid: u32) {
-        // It can't be gone: nobody has reaped it. One that has ended already has no start time.
+        // The child has not been reaped, so the pid is still valid. If it has already exited, its
+        // start time is unknown.
         let main = Process::find(pid).unwrap_or(Process { pid, start: 0 });
         (self.main, self.main_group) = (Some(main), pid);
         let record = StartRecord {
@@ -333,13 +337,13 @@ impl ShimSupervisor {
             started_ms: self.started_ms,
             boot: process::boot_id(),
         };
-        // On a full disk the instance runs on; the shim still knows all of this.
+        // Keep the instance running on a full disk. The shim can still report all of this.
         if let Err(error) = self.directory.write_start(&record) {
-            eprintln!("shim: start.json was not written: {error}");
+            eprintln!("shim: failed to write start.json: {error}");
         }
     }
 
-    /// Asks the instance to end, or shortens the grace of one that was asked.
+    /// Starts stopping the instance, or shortens the grace period if it is already stopping.
     fn request_stop(&mut self, reason: StopReason, grace: Option<Duration>) {
         let default_grace = Duration::from_millis(self.spec.stop_grace_ms);
         let grace = grace.unwrap_or(default_grace);
@@ -358,7 +362,8 @@ impl ShimSupervisor {
         self.notify_daemons();
     }
 
-    /// Asks those to end who were not asked and whom nobody else asks.
+    /// Signals the processes that have not had the stop signal and will not get it from their
+    /// parent.
     fn send_stop_signal(&mut self, now: Instant) {
         let descendants = self.descendants();
         let signal = self.stop_signal();
@@ -384,13 +389,13 @@ impl ShimSupervisor {
             self.signalled.insert(process);
         }
         if let (true, Some(main)) = (descendants.is_empty(), self.main) {
-            // The system does not say who is there, but for the group.
+            // The descendants cannot be listed, so fall back to the process group.
             let _ = process::signal_group(main.pid, signal);
         }
         self.signal_at = Some(now + SIGNAL_INTERVAL);
     }
 
-    /// All processes that the instance consists of.
+    /// Returns all processes that belong to the instance.
     fn descendants(&self) -> Vec<Descendant> {
         let mut descendants = process::descendants(self.shim.pid);
         if self.spec.main_process_only {
@@ -399,7 +404,8 @@ impl ShimSupervisor {
         descendants
     }
 
-    /// What the first process left behind when it ended by itself: nobody watches over it, so it ends, too.
+    /// Stops the processes that remain after the main process exited on its own, since nothing
+    /// supervises them.
     fn stop_leftovers(&mut self, now: Instant) {
         let has_failed = !matches!(&self.exit, Some(ExitRecord { cause: ExitCause::Code(0), .. }));
         if !has_failed && self.signalled.is_empty() {
@@ -411,7 +417,7 @@ impl ShimSupervisor {
             }
         }
         self.send_stop_signal(now);
-        // It serves no more.
+        // Report that the instance is no longer serving.
         self.notify_daemons();
     }
 
@@ -433,14 +439,14 @@ impl ShimSupervisor {
                 ReapOutcome::StillRunning => break,
             }
         }
-        // Most programs leave nothing behind, and nobody should hear that they did.
+        // Handle leftovers only after reaping all children, so that none are reported by mistake.
         if let (Some(status), false) = (main_exit, self.childless) {
             self.on_leftovers(status, Instant::now());
         }
         Ok(())
     }
 
-    /// Sees to what the first process left behind.
+    /// Schedules stopping the processes that outlived the main process.
     fn on_leftovers(&mut self, status: ChildExit, now: Instant) {
         if self.stop.is_some() {
             self.forwarding_until =
@@ -451,7 +457,7 @@ impl ShimSupervisor {
             self.kill_at = Some(now + grace);
             self.signal_at = Some(now + HELPER_EXIT_DELAY);
             if self.spec.is_service || status != ChildExit::Code(0) {
-                // It serves no more.
+                // Report that the instance is no longer serving.
                 self.notify_daemons();
             }
         }
@@ -512,7 +518,7 @@ impl ShimSupervisor {
             && deadline <= now
         {
             let written = self.directory.write_exit(exit);
-            // Where the directory is gone, nobody will ever read it.
+            // Do not retry if the directory is gone, because the record would never be read.
             let should_retry = written.is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
             self.record_at = should_retry.then(|| now + RECORD_RETRY_DELAY);
         }
@@ -520,15 +526,14 @@ impl ShimSupervisor {
         self.log.flush_partial(now_us(), now);
     }
 
-    /// Kills everything that the instance consists of.
     fn kill_all(&mut self) {
         if self.childless {
             return;
         }
         let stop_requested = matches!(self.stop, Some(StopReason::Requested));
         if stop_requested && !std::mem::replace(&mut self.kill_logged, true) {
-            // Else nobody would know why a database finds its files as after a crash. That may have run below a
-            // program that ended sooner.
+            // Log the kill even if the main process has exited. It explains why a database,
+            // possibly a child process, later recovers as if from a crash.
             self.log.notice(
                 now_us(),
                 if self.grace_shortened { KILLED_EARLY_NOTICE } else { KILLED_NOTICE },
@@ -541,7 +546,7 @@ impl ShimSupervisor {
         if let Some(cgroup) = &self.cgroup {
             let _ = cgroup.kill();
         }
-        // Those that left the group, too: orphans come to us.
+        // This includes processes that left the group, because the shim is their subreaper.
         for descendant in self.descendants() {
             let _ = descendant.process.signal(Signal::KILL);
         }
@@ -551,20 +556,20 @@ impl ShimSupervisor {
         Signal::new(self.spec.stop_signal).unwrap_or(Signal::TERM)
     }
 
-    /// Once nothing of the instance is left: the rest of its output, and the news.
+    /// Once all processes are gone, flushes the log, cleans up and reports the exit.
     fn finish_if_exited(&mut self) {
         if self.finished || !self.childless || self.exit.is_none() {
             return;
         }
-        // Nobody can print any more, so this ends. A descriptor that was handed to a process
-        // elsewhere is not waited for.
+        // No writers remain, so this loop terminates. It does not wait for a pipe that was passed
+        // to an unrelated process.
         while self.outputs.drain(&mut self.log) {}
         self.log.finish(now_us());
         if let Some(cgroup) = &self.cgroup {
             let _ = cgroup.remove_within(CGROUP_REMOVE_TIMEOUT);
         }
         (self.kill_at, self.signal_at) = (None, None);
-        // Whoever hears of the end may start the next one.
+        // Release the lock first, because the daemon may start the next instance at once.
         self.data = None;
         self.finished = true;
         self.notify_daemons();
@@ -598,12 +603,11 @@ impl ShimSupervisor {
     }
 }
 
-/// How often the kernel killed for want of memory: in the instance's control group where that is
-/// counted, else anywhere on the machine.
+/// Detects OOM kills in the instance's cgroup or, if that has no counter, on the whole machine.
 struct OomKillCounter {
     cgroup: Option<Cgroup>,
     baseline: Option<u64>,
-    /// When to forget older ones; `None` where they can only be the instance's.
+    /// The time to reset the baseline; `None` if the counter covers only this instance.
     reset_at: Option<Instant>,
 }
 
