@@ -1,12 +1,13 @@
-//! How fast spans are taken and found again, and what that costs.
+//! Measures the speed and resource use of span ingestion and queries.
 //!
 //! ```text
 //! cargo bench -p synod-telemetry                 a million spans
-//! cargo bench -p synod-telemetry -- 10000000     so many
+//! cargo bench -p synod-telemetry -- 10000000     ten million spans
 //! ```
 //!
-//! Not a harness of short samples: what is searched has to be there first. `SYNOD_BENCH_DIR` names the directory to
-//! use, by default the system's temporary one, which should not be in memory. Spans are made before the clock runs.
+//! This uses no sampling harness, because the store must be filled before it is queried.
+//! `SYNOD_BENCH_DIR` sets the directory, which should not be in memory; the default is the system's
+//! temporary directory. Generating the spans is not timed.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,21 +21,20 @@ use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TraceId, TraceQuer
 
 const SPANS: u64 = 1_000_000;
 const SPANS_PER_TRACE: u64 = 8;
-/// As SDKs send them.
+/// The batch size that SDKs use.
 const BATCH: u64 = 512;
 const SERVICES: u64 = 20;
 const OPERATIONS: u64 = 10;
-/// How often each question is asked.
 const RUNS_PER_QUERY: u64 = 200;
-/// Spans begin so far apart.
+/// Interval between span start times.
 const STEP_US: u64 = 10;
 
 fn main() {
     let count = std::env::args().skip(1).find_map(|arg| arg.parse().ok()).unwrap_or(SPANS);
     let parent = std::env::var_os("SYNOD_BENCH_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
-    let directory = tempfile::tempdir_in(parent).expect("a directory for files");
+    let directory = tempfile::tempdir_in(parent).expect("create temp dir");
     let options = TelemetryOptions { bytes_max: 64 << 30, ..TelemetryOptions::default() };
-    let telemetry = Telemetry::open(directory.path(), options).expect("an empty directory");
+    let telemetry = Telemetry::open(directory.path(), options).expect("open store");
     let base_us = now_us() - count * STEP_US;
 
     let mut ingest_time = Duration::ZERO;
@@ -48,7 +48,7 @@ fn main() {
         let started = Instant::now();
         rejected += telemetry.ingest(None, batch).rejected;
         ingest_time += started.elapsed();
-        // A sender that is faster than the disk would lose some.
+        // Flush regularly, or spans would be dropped when the sender outruns the disk.
         if first / BATCH % 64 == 63 {
             telemetry.flush();
         }
@@ -57,8 +57,8 @@ fn main() {
     let cost = cpu_time() - before - generate_time;
     let bytes = telemetry.usage().bytes;
     println!(
-        "taken: {count} spans, {rejected} dropped, {:.0} a second of CPU time, of which {:.0} ms are the sender's; {} \
-         bytes each on disk, {} MB in memory",
+        "ingested: {count} spans, {rejected} dropped, {:.0} a second of CPU time, of which {:.0} \
+         ms are the sender's; {} bytes each on disk, {} MB in memory",
         count as f64 / cost.as_secs_f64(),
         ingest_time.as_secs_f64() * 1e3,
         bytes / count,
@@ -67,7 +67,7 @@ fn main() {
 
     drop(telemetry);
     let opened = Instant::now();
-    let telemetry = Telemetry::open(directory.path(), options).expect("it was written");
+    let telemetry = Telemetry::open(directory.path(), options).expect("reopen store");
     telemetry.traces(&TraceQuery::default()).expect("readable");
     println!("opened in {:.0} ms", opened.elapsed().as_secs_f64() * 1e3);
 
@@ -75,7 +75,7 @@ fn main() {
     let traces = count / SPANS_PER_TRACE;
     report("trace by id", || {
         let found = telemetry.trace(id(random(&mut state) % traces)).expect("readable");
-        assert_eq!(found.expect("it is kept").spans.len() as u64, SPANS_PER_TRACE);
+        assert_eq!(found.expect("trace exists").spans.len() as u64, SPANS_PER_TRACE);
     });
     let service = |number: u64| Some(format!("service-{}", number % SERVICES));
     let mut state = 2;
@@ -91,7 +91,7 @@ fn main() {
             TraceQuery { service: service(number), operation, status, ..TraceQuery::default() };
         telemetry.traces(&query).expect("readable");
     });
-    report("slow ones in a time", || {
+    report("slow spans in a range", || {
         let since_us = base_us + random(&mut state) % count * STEP_US;
         let query = TraceQuery {
             service: service(random(&mut state)),
@@ -102,14 +102,14 @@ fn main() {
         };
         telemetry.traces(&query).expect("readable");
     });
-    report("what is not there", || {
+    report("no match", || {
         let query = TraceQuery { duration_us_min: Some(5_000_000), ..TraceQuery::default() };
         assert!(telemetry.traces(&query).expect("readable").traces.is_empty());
     });
     println!("{} MB in memory", resident_mb());
 }
 
-/// Asks again and again, and tells how long that took.
+/// Runs `query` repeatedly and prints latency percentiles.
 fn report(label: &str, mut query: impl FnMut()) {
     let mut times: Vec<f64> = (0..RUNS_PER_QUERY)
         .map(|_| {
@@ -187,7 +187,7 @@ fn id(trace: u64) -> TraceId {
     TraceId(bytes)
 }
 
-/// Ids look random.
+/// Scrambles `number`, so that ids look random.
 fn scramble(number: u64) -> u64 {
     let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (random(&mut state) << 32 | random(&mut state)) | 1
@@ -210,11 +210,11 @@ fn cpu_time() -> Duration {
 
 fn resident_mb() -> u64 {
     let status = fs::read_to_string("/proc/self/status").expect("Linux");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("it has one");
+    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("status has VmRSS");
     line.split_whitespace().nth(1).expect("a number").parse::<u64>().expect("a number") >> 10
 }
 
 fn now_us() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.expect("a clock that is right").as_micros() as u64
+    since.expect("clock is after 1970").as_micros() as u64
 }

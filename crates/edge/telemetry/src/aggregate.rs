@@ -1,4 +1,5 @@
-//! Looks at all rows of a time, where a search finds only the newest. It reads columns and no messages.
+//! Aggregates all rows in a time range, whereas a search finds only the newest. Reads only columns,
+//! never messages.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -12,10 +13,11 @@ use crate::table::RowSource;
 use crate::view::{OperationStats, ScatterPoint};
 use crate::{QueryError, TraceId};
 
-/// So many spans tell well enough where time goes.
+/// Maximum number of spans to aggregate, which is enough for a representative result.
 const SPANS_MAX: usize = 200_000;
 
-/// The spans by service and name, and since when they were looked at if there are too many.
+/// Groups spans by service and name. If the scan stopped early, also returns the time before which
+/// spans may be missing.
 pub(crate) fn operations(
     sources: &[RowSource],
     filter: &RowFilter<'_>,
@@ -50,7 +52,8 @@ pub(crate) fn operations(
     Ok((found, since_us))
 }
 
-/// One span for each step of time, factor of two in duration, and outcome: the first one.
+/// Returns the earliest span for each combination of time step, power-of-two duration bucket and
+/// error status.
 pub(crate) fn scatter(
     sources: &[RowSource],
     filter: &RowFilter<'_>,
@@ -81,7 +84,8 @@ pub(crate) fn scatter(
     Ok(cells.into_values().collect())
 }
 
-/// Of each sender and name the newest rows in each step of time, and the last ones before a counter began anew.
+/// Returns the newest rows per sender, name and time step, and the last rows before each counter
+/// reset.
 pub(crate) fn downsample(
     sources: &[RowSource],
     filter: &RowFilter<'_>,
@@ -113,8 +117,8 @@ pub(crate) fn downsample(
     Ok(newest.into_values().flatten().collect())
 }
 
-/// Gives `each` the wanted rows of one block after another, the newest first, while it wants more and there is time.
-/// Answers the time before which rows may be missing.
+/// Calls `each` with the matching rows of each block, newest first, until it returns `false` or the
+/// scan times out. Returns the time before which rows may be missing.
 fn scan_blocks(
     sources: &[RowSource],
     filter: &RowFilter<'_>,

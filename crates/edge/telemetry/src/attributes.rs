@@ -6,7 +6,7 @@ use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 
 use crate::float;
 
-/// A name, such as that of an operation, has so many bytes at most.
+/// Maximum length of a name, such as an operation name.
 pub(crate) const NAME_BYTES_MAX: usize = 256;
 
 pub(crate) fn truncate_text(text: &mut String, bytes_max: usize) {
@@ -16,7 +16,7 @@ pub(crate) fn truncate_text(text: &mut String, bytes_max: usize) {
     }
 }
 
-/// A value as people write it: texts without quotes, all else as JSON has it.
+/// Formats a value for display: strings without quotes, everything else as JSON.
 pub(crate) fn to_text(value: Option<&AnyValue>) -> String {
     match to_json(value) {
         Value::String(text) => text,
@@ -28,7 +28,7 @@ pub(crate) fn to_map(attributes: &[KeyValue]) -> Map<String, Value> {
     attributes.iter().map(|item| (item.key.clone(), to_json(item.value.as_ref()))).collect()
 }
 
-/// The same with how much of each kind was dropped, under the names that OpenTelemetry gives these counts.
+/// Like [`to_map`], but adds the non-zero dropped counts under OpenTelemetry's attribute names.
 pub(crate) fn to_map_with_dropped(
     attributes: &[KeyValue],
     dropped: &[(&str, u32)],

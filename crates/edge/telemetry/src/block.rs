@@ -1,12 +1,13 @@
-//! Blocks on disk: some thousand rows with a summary.
+//! The on-disk block format: a few thousand rows and a summary.
 //!
 //! ```text
-//! magic "SYT", version | length of the head, its hash | head | columns | messages
+//! magic "SYT", version | header length, header hash | header | columns | messages
 //! ```
 //!
-//! The head stays in memory: times, [groups](Group) of names, a filter of traces, and where the rest stands. The
-//! columns and each piece of the messages are compressed by themselves and have a hash, so a search reads only what
-//! it needs and takes no damage for data. All numbers are little-endian.
+//! The header stays in memory. It holds the time range, the [row groups](RowGroup), a Bloom filter
+//! of trace ids, and the locations of the other parts. The columns and each chunk of messages are
+//! compressed and hashed separately, so a search reads only the parts it needs and detects
+//! corruption. All numbers are little-endian.
 
 use std::fs::File;
 use std::io;
@@ -20,35 +21,34 @@ use crate::row_filter::{self, RowGroup};
 use crate::rows::{Columns, RowBuffer, RowKey};
 
 const MAGIC: [u8; 4] = *b"SYT\x01";
-/// The magic, the head's length and its hash.
+/// Size of the magic, the header length and the header hash.
 const PREFIX_BYTES: usize = 16;
-/// A piece of the messages has about so many bytes, which is as far as LZ4 looks back.
+/// Target size of a chunk of messages, equal to LZ4's window.
 const CHUNK_BYTES: usize = 64 << 10;
-/// More than any part of a block has; a length above it is damage.
+/// Upper bound on the size of a part. A greater length indicates corruption.
 const PART_BYTES_MAX: usize = 64 << 20;
 
-/// A compressed part of a block.
+/// Location and checksum of a compressed part of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BlockPart {
-    /// From the end of the head.
+    /// Relative to the end of the header.
     offset: u32,
     length: u32,
-    /// How long it is when it is not compressed.
     uncompressed_length: u32,
     hash: u32,
 }
 
-/// A piece of the messages, and the first row behind it.
+/// The messages of consecutive rows, up to `end_row` (exclusive).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MessageChunk {
     end_row: u32,
     part: BlockPart,
 }
 
-/// What is known of a block without reading it again.
+/// Block metadata that stays in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BlockHeader {
-    /// Blocks of a signal are numbered as they were written.
+    /// Sequence number among the signal's blocks, in write order.
     pub(crate) number: u64,
     pub(crate) written_us: u64,
     pub(crate) rows: u32,
@@ -58,7 +58,7 @@ pub(crate) struct BlockHeader {
     pub(crate) filter: BloomFilter,
     columns: BlockPart,
     chunks: Vec<MessageChunk>,
-    /// All of the block's bytes.
+    /// Total size of the block in bytes.
     pub(crate) length: u64,
 }
 
@@ -66,11 +66,11 @@ pub(crate) struct BlockHeader {
 pub(crate) struct Block {
     pub(crate) header: BlockHeader,
     pub(crate) file: Arc<File>,
-    /// Where the parts begin.
+    /// File offset of the first part.
     pub(crate) offset: u64,
 }
 
-/// The bytes of a block.
+/// Encodes `rows` as a block.
 pub(crate) fn encode(rows: &RowBuffer, number: u64, written_us: u64) -> Vec<u8> {
     let columns = &rows.columns;
     let mut parts = Vec::with_capacity(rows.bodies.len() / 4 + 64 * columns.len());
@@ -124,8 +124,8 @@ pub(crate) fn encode(rows: &RowBuffer, number: u64, written_us: u64) -> Vec<u8> 
     block
 }
 
-/// Reads the block at an offset of a file. `None` when there is no whole one: the file ends before, or was cut off
-/// while it was written.
+/// Reads the header of the block at `offset`. Returns `None` if there is no complete block, as at
+/// the end of the file or after a torn write.
 pub(crate) fn open(file: &Arc<File>, offset: u64) -> io::Result<Option<Block>> {
     let remaining = file.metadata()?.len().saturating_sub(offset);
     if remaining < PREFIX_BYTES as u64 {
@@ -156,13 +156,13 @@ pub(crate) fn open(file: &Arc<File>, offset: u64) -> io::Result<Option<Block>> {
 }
 
 impl Block {
-    /// The columns; `None` when they are damaged.
+    /// Reads the columns, or returns `None` if they are corrupt.
     pub(crate) fn columns(&self) -> io::Result<Option<Columns>> {
         let Some(bytes) = self.read_part(self.header.columns)? else { return Ok(None) };
         Ok(decode_columns(&bytes, self.header.rows as usize))
     }
 
-    /// All of its rows; `None` when a part is damaged.
+    /// Reads all rows, or returns `None` if any part is corrupt.
     pub(crate) fn rows(&self) -> io::Result<Option<RowBuffer>> {
         let Some(columns) = self.columns()? else { return Ok(None) };
         let mut bodies = Vec::new();
@@ -174,17 +174,16 @@ impl Block {
         Ok(is_complete.then(|| RowBuffer::from_parts(columns, bodies)))
     }
 
-    /// Which piece has the message of a row.
+    /// Returns the index of the chunk that holds the message of `row`.
     pub(crate) fn chunk_index(&self, row: usize) -> usize {
         self.header.chunks.partition_point(|chunk| chunk.end_row as usize <= row)
     }
 
-    /// The first row of a piece.
     pub(crate) fn first_row(&self, chunk: usize) -> usize {
         if chunk == 0 { 0 } else { self.header.chunks[chunk - 1].end_row as usize }
     }
 
-    /// The messages of a piece; `None` when they are damaged.
+    /// Reads a chunk's messages, or returns `None` if they are corrupt.
     pub(crate) fn read_chunk(&self, chunk: usize) -> io::Result<Option<Vec<u8>>> {
         match self.header.chunks.get(chunk) {
             Some(chunk) => self.read_part(chunk.part),
@@ -283,7 +282,7 @@ fn put_bytes(bytes: &mut Vec<u8>, text: &[u8]) {
     bytes.extend(text);
 }
 
-/// Columns in which every number that points somewhere does so rightly.
+/// Decodes the columns, and checks that indices are in bounds and message offsets are sorted.
 fn decode_columns(bytes: &[u8], rows: usize) -> Option<Columns> {
     let mut reader = BlockReader(bytes);
     let columns = Columns {
@@ -313,10 +312,10 @@ fn decode_columns(bytes: &[u8], rows: usize) -> Option<Columns> {
 }
 
 fn to_u32(number: usize) -> u32 {
-    u32::try_from(number).expect("a block has some megabytes")
+    u32::try_from(number).expect("block size fits in u32")
 }
 
-/// Reads what may be damaged.
+/// A bounds-checked reader for possibly corrupt bytes.
 struct BlockReader<'a>(&'a [u8]);
 
 impl<'a> BlockReader<'a> {
@@ -336,8 +335,7 @@ impl<'a> BlockReader<'a> {
         value: impl Fn([u8; N]) -> T,
     ) -> Option<Vec<T>> {
         let bytes = self.take(count.checked_mul(N)?)?;
-        let value =
-            |bytes: &[u8]| value(bytes.try_into().expect("it is cut in pieces of that length"));
+        let value = |bytes: &[u8]| value(bytes.try_into().expect("chunk has N bytes"));
         Some(bytes.chunks_exact(N).map(value).collect())
     }
 
@@ -371,7 +369,7 @@ impl<'a> BlockReader<'a> {
         String::from_utf8(self.bytes()?.to_vec()).ok()
     }
 
-    /// A list of values, each of which has at least so many bytes.
+    /// Reads a count-prefixed list. `min_item_bytes` bounds the allocation if the count is corrupt.
     fn list<T>(
         &mut self,
         min_item_bytes: usize,

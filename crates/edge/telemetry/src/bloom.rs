@@ -1,5 +1,4 @@
-//! A Bloom filter of the traces of a block: it never misses one, and takes one in three thousand for there that
-//! is not.
+//! A Bloom filter of a block's trace ids, with a false positive rate of about 1 in 3,000.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -12,7 +11,7 @@ pub(crate) struct BloomFilter {
 }
 
 impl BloomFilter {
-    /// A filter of traces, in which one may stand several times. Rows without a trace have zeros there.
+    /// Builds a filter. Ignores duplicates and the all-zero id of rows without a trace.
     pub(crate) fn new(traces: &[[u8; 16]]) -> Self {
         let mut distinct: Vec<_> = traces.iter().filter(|trace| **trace != [0; 16]).collect();
         distinct.sort_unstable();
@@ -41,7 +40,8 @@ impl BloomFilter {
     }
 }
 
-/// The bits of a trace in a filter of so many words. Ids are what services say, so they are hashed.
+/// Returns the bit positions of `trace` in a filter of `words` words. Services choose the ids, so
+/// they are hashed first.
 fn bits(trace: &[u8; 16], words: usize) -> impl Iterator<Item = usize> {
     let hash = xxh3_64(trace);
     let (first, step) = (hash & 0xffff_ffff, hash >> 32 | 1);
@@ -49,7 +49,7 @@ fn bits(trace: &[u8; 16], words: usize) -> impl Iterator<Item = usize> {
     (0..u64::from(PROBES)).map(move |probe| {
         let position = first.wrapping_add(probe.wrapping_mul(step)) & 0xffff_ffff;
         // Spreads 32 bits over the filter without a division.
-        usize::try_from((position * count) >> 32).expect("it is less than the filter's bits")
+        usize::try_from((position * count) >> 32).expect("bit index fits in usize")
     })
 }
 

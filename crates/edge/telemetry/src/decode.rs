@@ -1,4 +1,4 @@
-//! From rows to what people read.
+//! Decodes stored rows into query results.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,7 @@ use crate::search::SearchHit;
 use crate::view::{Log, Point, Series, Span, SpanEvent, SpanLink, TraceSummary};
 use crate::{SpanId, TelemetrySource, TraceId};
 
-/// OTLP's kinds of spans by number.
+/// OTLP span kinds, indexed by their number.
 const SPAN_KINDS: [&str; 6] = ["unknown", "internal", "server", "client", "producer", "consumer"];
 
 fn source(columns: &Columns, hit: &SearchHit) -> TelemetrySource {
@@ -28,7 +28,7 @@ fn source(columns: &Columns, hit: &SearchHit) -> TelemetrySource {
     source_of(&Resource::decode(&**resource).unwrap_or_default())
 }
 
-/// A span; `None` when it is none.
+/// Decodes a span, or returns `None` if the message is invalid.
 pub(crate) fn span(columns: &Columns, hit: &SearchHit, message: &[u8]) -> Option<Span> {
     let span = OtlpSpan::decode(message).ok()?;
     let TelemetrySource { app, service, instance } = source(columns, hit);
@@ -94,11 +94,12 @@ pub(crate) fn log(columns: &Columns, hit: &SearchHit, message: &[u8]) -> Option<
     })
 }
 
-/// A trace in one line, of which one span after another becomes known.
+/// Builds a [`TraceSummary`] one span at a time.
 pub(crate) struct TraceSummaryBuilder {
     start_us: u64,
     end_us: u64,
-    /// Whether it is a root, and when it began.
+    /// Root flag and start time of the span that names the trace: the earliest root, or else the
+    /// earliest span.
     naming_span: (bool, u64),
     service: String,
     operation: String,
@@ -139,7 +140,7 @@ impl TraceSummaryBuilder {
         }
     }
 
-    /// A row that was added has a span that another one has too.
+    /// Subtracts an added row that turned out to be a duplicate.
     pub(crate) fn remove_duplicate(&mut self, columns: &Columns, row: usize) {
         self.spans -= 1;
         self.errors -= usize::from(columns.keys[usize::from(columns.key[row])].level > 0);
@@ -161,11 +162,11 @@ impl TraceSummaryBuilder {
     }
 }
 
-/// Series of which one point after another becomes known.
+/// Groups metric points into [`Series`].
 #[derive(Default)]
 pub(crate) struct SeriesBuilder {
     series: Vec<Series>,
-    /// By what tells a series from others.
+    /// Maps a series' name, kind, source and attributes to its index in `series`.
     index_by_key: HashMap<String, usize>,
 }
 
@@ -286,7 +287,7 @@ impl SeriesBuilder {
     pub(crate) fn finish(mut self) -> Vec<Series> {
         for series in &mut self.series {
             series.points.sort_by_key(|point| point.at_us);
-            // A sender that had no answer sends again.
+            // A sender that got no response retries, which creates duplicates.
             series.points.dedup();
         }
         let order = |series: &Series| {

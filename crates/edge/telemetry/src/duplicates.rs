@@ -1,6 +1,7 @@
-//! Finds spans that are kept twice: a sender that had no answer sends again.
+//! Finds spans that were stored twice because their sender retried.
 //!
-//! Only messages have the ids of spans. So these are read only of rows that have the same trace, start and duration.
+//! Span ids are stored only in the messages, so messages are read only for rows with equal trace
+//! id, start time and duration.
 
 use std::collections::HashSet;
 
@@ -11,16 +12,17 @@ use crate::rows::Columns;
 use crate::search::{self, SearchHit};
 use crate::table::RowSource;
 
-/// So many rows of one answer are compared.
+/// Maximum number of rows compared per query.
 const ROWS_MAX: usize = 100_000;
 
 #[derive(Default)]
 pub(crate) struct DuplicateFinder {
-    /// With their durations.
+    /// Candidate rows with their durations.
     rows: Vec<(SearchHit, u64)>,
 }
 
-/// What tells a span from the others of its trace. Both sides of a call may have one id, as in Zipkin.
+/// Identifies a span within its trace. The kind is included because client and server may share a
+/// span id, as in Zipkin.
 #[derive(Clone, PartialEq, Message)]
 struct SpanIdentity {
     #[prost(bytes = "vec", tag = "2")]
@@ -36,7 +38,7 @@ impl DuplicateFinder {
         }
     }
 
-    /// Calls `each` with every row whose span another row has too, but for the first.
+    /// Calls `each` for every copy of a span except the first.
     pub(crate) fn find(
         mut self,
         sources: &[RowSource],

@@ -1,30 +1,31 @@
-//! What stands on the timeline.
+//! Timeline events.
 
 use serde::{Deserialize, Serialize};
 
-/// Something that happened on a node: a deployment, the end of an instance, another leader, an alarm.
+/// An event on a node, such as a deployment, an instance exit, a leader change or an alarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TimelineEvent"))]
 pub struct TimelineEvent {
-    /// When, in microseconds since 1970.
+    /// The event's time, in microseconds since 1970.
     pub at_us: u64,
-    /// The app that it is about.
+    /// The affected app.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
-    /// The service that it is about.
+    /// The affected service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// The instance that it is about.
+    /// The affected instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
-    /// What kind of thing, such as `deployed`, `exited` or `alarm`.
+    /// The event kind, such as `deployed`, `exited` or `alarm`.
     pub kind: String,
-    /// What happened, for people.
+    /// A human-readable description.
     pub text: String,
 }
 
 impl TimelineEvent {
-    /// Whether it is about a service. A deployment lists those that it has changed.
+    /// Returns whether the event concerns `service`. A deployment lists the changed services in its
+    /// text.
     #[must_use]
     pub fn is_about(&self, service: &str) -> bool {
         let changed = self.text.split_once("changed: ").filter(|_| self.kind == "deployed");

@@ -1,8 +1,8 @@
-//! The files of one signal: slices of time with blocks in them, and the open block.
+//! The files of one signal: time slices that hold blocks, and the `open` file.
 //!
-//! `<number of its first block>.slice` grows until it is a sixteenth of what may be kept, and is removed whole. The
-//! rows of a block that is not full yet stand in `open`, as small blocks with the number that it will have. When it
-//! is written, that number is in a slice, and what `open` has is no longer valid.
+//! `<first block number>.slice` grows to a sixteenth of the retention limit and is deleted as a
+//! whole. The rows of the unfinished block are saved in `open`, as small blocks that carry its
+//! future number. Once a slice has a block with that number, the contents of `open` are stale.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -13,15 +13,14 @@ use std::sync::Arc;
 use crate::block::{self, Block};
 use crate::rows::RowBuffer;
 
-/// How many slices the space is for.
+/// Number of slices that the retention limit is divided into.
 const SLICES: u64 = 16;
 
-/// How much of a signal is kept.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetentionLimits {
     pub(crate) bytes_max: u64,
     pub(crate) age_us_max: u64,
-    /// What is left to others on the disk.
+    /// Disk space to leave free.
     pub(crate) free_bytes_min: u64,
 }
 
@@ -30,7 +29,7 @@ struct SliceFile {
     file: Arc<File>,
     bytes: u64,
     blocks: usize,
-    /// When its first and its last block were written.
+    /// Write times of the first and the last block.
     first_us: u64,
     last_us: u64,
 }
@@ -40,21 +39,20 @@ pub(crate) struct SignalFiles {
     slices: VecDeque<SliceFile>,
     open: File,
     open_bytes: u64,
-    /// The number of the next block.
     next_block_number: u64,
     retention: RetentionLimits,
 }
 
-/// What was there.
+/// The data found on disk at startup.
 pub(crate) struct LoadedFiles {
     pub(crate) files: SignalFiles,
     pub(crate) blocks: Vec<Arc<Block>>,
-    /// Rows that had no whole block yet.
+    /// Rows recovered from the `open` file.
     pub(crate) rows: Vec<RowBuffer>,
 }
 
 impl SignalFiles {
-    /// Makes the directory if there is none.
+    /// Creates the directory and the `open` file if they are missing.
     pub(crate) fn prepare(directory: &Path) -> Result<(), TelemetryOpenError> {
         let failed = |source| TelemetryOpenError::Io { path: directory.to_owned(), source };
         fs::create_dir_all(directory).map_err(failed)?;
@@ -63,7 +61,7 @@ impl SignalFiles {
         opened.map(drop).map_err(|source| TelemetryOpenError::Io { path, source })
     }
 
-    /// Reads what is known of the blocks, and cuts off what was not written to its end.
+    /// Reads all block headers and truncates torn writes.
     pub(crate) fn load(directory: &Path, retention: RetentionLimits) -> io::Result<LoadedFiles> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(directory)? {
@@ -105,7 +103,7 @@ impl SignalFiles {
             blocks.push(Arc::new(block));
         }
         if slice.file.metadata()?.len() > slice.bytes {
-            tracing::info!(path = %slice.path.display(), "cut off what was not written to its end");
+            tracing::info!(path = %slice.path.display(), "truncated an incomplete telemetry block");
             slice.file.set_len(slice.bytes)?;
         }
         if slice.blocks == 0 {
@@ -115,7 +113,7 @@ impl SignalFiles {
         Ok(())
     }
 
-    /// What stands in `open` and in no slice.
+    /// Returns the rows in `open` that are not yet in a slice.
     fn load_open(&mut self) -> io::Result<Vec<RowBuffer>> {
         let file = Arc::new(self.open.try_clone()?);
         let mut offset = 0;
@@ -143,7 +141,7 @@ impl SignalFiles {
         Ok(batches)
     }
 
-    /// Whether the disk has so many bytes beside what is left to others.
+    /// Returns whether the disk has `bytes` free beyond the reserve.
     pub(crate) fn has_space(&self, bytes: u64) -> bool {
         let free_bytes_min = self.retention.free_bytes_min;
         free_bytes_min == 0
@@ -153,24 +151,25 @@ impl SignalFiles {
             )
     }
 
-    /// Writes a whole block, after which `open` is empty.
+    /// Appends a finished block to a slice and clears `open`.
     pub(crate) fn write(&mut self, rows: &RowBuffer, now_us: u64) -> io::Result<Block> {
         let bytes = block::encode(rows, self.next_block_number, now_us);
         let slice = self.current_slice(now_us)?;
         if let Err(error) = (&*slice.file).write_all(&bytes) {
-            // What follows a part of a block would not be found.
+            // Blocks after a partial block would be unreachable.
             slice.file.set_len(slice.bytes)?;
             return Err(error);
         }
         let block = block::open(&slice.file, slice.bytes)?;
-        let block = block.ok_or_else(|| io::Error::other("the file was changed by others"))?;
+        let block =
+            block.ok_or_else(|| io::Error::other("the file was modified by another process"))?;
         slice.add(&block);
         self.next_block_number += 1;
         self.clear_open()?;
         Ok(block)
     }
 
-    /// Adds rows of the block that is not full yet.
+    /// Appends rows of the unfinished block to `open`.
     pub(crate) fn save(&mut self, rows: &RowBuffer, now_us: u64) -> io::Result<()> {
         let bytes = block::encode(rows, self.next_block_number, now_us);
         if let Err(error) = self.open.write_all(&bytes) {
@@ -181,7 +180,7 @@ impl SignalFiles {
         Ok(())
     }
 
-    /// Forgets what was saved of the open block.
+    /// Truncates the `open` file.
     pub(crate) fn clear_open(&mut self) -> io::Result<()> {
         if self.open_bytes > 0 {
             self.open.set_len(0)?;
@@ -190,7 +189,8 @@ impl SignalFiles {
         Ok(())
     }
 
-    /// Removes slices that are too old or too much, and says how many blocks they had.
+    /// Deletes the oldest slices while a retention limit is exceeded. Returns the number of blocks
+    /// deleted.
     pub(crate) fn enforce_retention(&mut self, now_us: u64) -> usize {
         let mut blocks = 0;
         while let Some(oldest) = self.slices.front() {
@@ -201,7 +201,7 @@ impl SignalFiles {
                 break;
             }
             if let Err(error) = fs::remove_file(&oldest.path) {
-                tracing::warn!(path = %oldest.path.display(), %error, "old telemetry stays");
+                tracing::warn!(path = %oldest.path.display(), %error, "failed to delete old telemetry");
                 break;
             }
             blocks += oldest.blocks;
@@ -214,7 +214,7 @@ impl SignalFiles {
         self.slices.iter().map(|slice| slice.bytes).sum::<u64>() + self.open_bytes
     }
 
-    /// The slice that gets the next block.
+    /// Returns the slice for the next block, starting a new one if necessary.
     fn current_slice(&mut self, now_us: u64) -> io::Result<&mut SliceFile> {
         let (bytes_max, age_us_max) =
             (self.retention.bytes_max / SLICES, self.retention.age_us_max / SLICES);
@@ -235,7 +235,7 @@ impl SignalFiles {
             };
             self.slices.push_back(slice);
         }
-        Ok(self.slices.back_mut().expect("there is one now"))
+        Ok(self.slices.back_mut().expect("at least one slice exists"))
     }
 }
 
@@ -250,11 +250,10 @@ impl SliceFile {
     }
 }
 
-/// Why nothing can be kept.
+/// Failure to open the telemetry store.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryOpenError {
-    /// The directory can't be used.
-    #[error("telemetry cannot be kept in {path}")]
+    #[error("failed to open the telemetry store at {path}")]
     Io {
         path: PathBuf,
         #[source]

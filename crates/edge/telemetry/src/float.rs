@@ -1,4 +1,5 @@
-//! Numbers that JSON lacks are the texts `NaN`, `Infinity` and `-Infinity`, as in OTLP.
+//! Encodes non-finite floats in JSON as the strings `NaN`, `Infinity` and `-Infinity`, as OTLP
+//! does.
 
 use serde::de::Error;
 use serde_json::Value;
@@ -24,7 +25,7 @@ pub(crate) fn to_json(number: f64) -> Value {
 
 fn from_json<E: Error>(value: &Value) -> Result<f64, E> {
     let number = value.as_f64().or_else(|| value.as_str()?.parse().ok());
-    number.ok_or_else(|| E::custom(format!("{value} is no number")))
+    number.ok_or_else(|| E::custom(format!("{value} is not a number")))
 }
 
 /// For `#[serde(with)]`.

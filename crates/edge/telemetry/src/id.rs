@@ -6,9 +6,9 @@ use std::str::FromStr;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The text is not the id of a trace or span.
+/// The text is not a valid trace or span id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no id: {digits} hexadecimal digits, not all of them 0")]
+#[error("{text:?} is not a valid id: expected {digits} hexadecimal digits, not all of them 0")]
 pub struct ParseIdError {
     text: String,
     digits: usize,
@@ -23,7 +23,7 @@ macro_rules! id {
         pub struct $name(pub [u8; $bytes]);
 
         impl $name {
-            /// The id that `bytes` are, if they are one.
+            /// Returns `None` if `bytes` has the wrong length or is all zeros.
             #[must_use]
             pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
                 let id = bytes.try_into().ok()?;

@@ -1,4 +1,4 @@
-//! From OTLP's messages to rows.
+//! Converts OTLP messages to rows.
 
 use prost::Message;
 use synod_otlp_proto::logs::v1::ResourceLogs;
@@ -19,18 +19,18 @@ const SEVERITY_ERROR: u8 = 17;
 /// `STATUS_CODE_ERROR`.
 pub(crate) const STATUS_ERROR: i32 = 2;
 
-/// A metric may have so many bytes: one message has the points of all its attributes.
+/// Maximum size of a metric. One message holds the points of all its attribute sets.
 const METRIC_BYTES_MAX: usize = 1 << 20;
 
-/// The text of an event on the timeline is kept with so many bytes.
+/// Maximum length of a timeline event's text.
 const EVENT_BYTES_MAX: usize = 8 << 10;
 
-/// Makes rows and hands them on whenever there are enough for a block.
+/// Builds rows and passes them to `sink` whenever they fill a block.
 pub(crate) struct Ingester<F: FnMut(&RowBuffer)> {
     now_us: u64,
     rows: RowBuffer,
     sink: F,
-    /// What is no valid message.
+    /// Number of invalid messages.
     pub(crate) invalid: u64,
 }
 
@@ -55,7 +55,7 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
             self.invalid += 1;
             return;
         };
-        // The row has it.
+        // The trace column already stores the id.
         span.trace_id.clear();
         shorten(&mut span);
         sender.key.name.clone_from(&span.name);
@@ -64,7 +64,7 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
         sender.key.level = if is_error { SEVERITY_ERROR } else { 0 };
         sender.key.is_root = SpanId::from_bytes(&span.parent_span_id).is_none();
         if span.start_time_unix_nano == 0 {
-            // It would have lasted since 1970, and be the oldest of all.
+            // Otherwise the span would start in 1970 and be the oldest row.
             span.start_time_unix_nano = self.or_now(span.end_time_unix_nano);
         }
         let (start, end) = (span.start_time_unix_nano, span.end_time_unix_nano);
@@ -128,12 +128,13 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
         );
     }
 
-    /// A time in nanoseconds, or the present for one that is missing.
+    /// Returns `at_ns`, or the current time if it is unset.
     fn or_now(&self, at_ns: u64) -> u64 {
         if at_ns == 0 { self.now_us.saturating_mul(1000) } else { at_ns }
     }
 
-    /// A time to come is that of a clock that is wrong: such rows would stay the newest for long.
+    /// Adds a row. A future timestamp comes from a wrong clock and is clamped, or the row would
+    /// long remain the newest.
     fn add(
         &mut self,
         sender: &SenderContext,
@@ -144,8 +145,7 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
     ) {
         let key = self.rows.intern_key(&sender.key);
         let resource = self.rows.intern_resource(&sender.resource);
-        // A vector grows as it has to.
-        message.encode(&mut self.rows.bodies).expect("a vector has room");
+        message.encode(&mut self.rows.bodies).expect("encoding into a Vec cannot fail");
         let at_us = at_us.min(self.now_us);
         self.rows.push_columns(key, resource, RowData { at_us, duration_us, trace, body: &[] });
         if self.rows.is_full() {
@@ -153,7 +153,7 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
         }
     }
 
-    /// Hands on what there is.
+    /// Passes the buffered rows to the sink.
     pub(crate) fn flush(&mut self) {
         let rows = std::mem::take(&mut self.rows);
         if rows.len() > 0 {
@@ -162,7 +162,7 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
     }
 }
 
-/// Who sends what follows.
+/// The row key and encoded resource shared by one sender's messages.
 struct SenderContext {
     key: RowKey,
     resource: Vec<u8>,
@@ -178,8 +178,8 @@ impl SenderContext {
     }
 }
 
-/// What stands for a metric in the place of a trace: since when it has counted, if it goes on counting. So the last row
-/// of a counter that begins anew is known without its message.
+/// Returns the value of a metric row's trace column: the start time of a cumulative metric, or else
+/// zero. It lets a scan find the last row before a counter reset without reading messages.
 fn counter_start(metric: &Metric) -> [u8; 16] {
     let is_cumulative = |temporality| temporality == i32::from(AggregationTemporality::Cumulative);
     let start_ns = match &metric.data {
@@ -196,7 +196,7 @@ fn counter_start(metric: &Metric) -> [u8; 16] {
     u128::from(start_ns.unwrap_or_default()).to_le_bytes()
 }
 
-/// The time of the newest point, if there is any. Exemplars are not kept.
+/// Removes the exemplars, and returns the time of the newest point, if any.
 fn strip_exemplars(metric: &mut Metric) -> Option<u64> {
     macro_rules! newest {
         ($data:expr) => {

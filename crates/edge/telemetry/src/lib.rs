@@ -1,11 +1,13 @@
-//! What happened on a node: spans, logs and metrics that services send, and events of the node itself.
+//! A node's telemetry store: the spans, logs and metrics that services send, and the node's own
+//! timeline events.
 //!
-//! Messages come as OTLP has them ([`OtlpBatch`]) and are given back as plain values with times in
-//! microseconds ([`view`]). They are kept in files of the data directory, bounded by size and age, and
-//! nothing of them is ever replicated.
+//! Input is OTLP ([`OtlpBatch`]), and query results are plain values with times in microseconds
+//! ([`view`]). The data lives in files of the data directory, is bounded by size and age, and is
+//! never replicated.
 //!
-//! All signals are kept alike: `intake` makes rows of messages, a `table` has the newest in memory, the
-//! `writer` puts them into `files` as `block`s, and `search` finds them in both.
+//! All signals are stored the same way: `ingest` converts messages to rows, a `table` holds the
+//! newest rows in memory, the `writer` appends them to `files` as `block`s, and `search` reads both
+//! memory and disk.
 
 mod aggregate;
 mod attributes;

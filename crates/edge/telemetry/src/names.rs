@@ -1,7 +1,7 @@
-//! The names that spans and metrics have.
+//! Lists service, operation and metric names.
 //!
-//! Most blocks have the same ones, and their summaries have the hashes of these. So only a block with a hash that was
-//! not met yet is read.
+//! Most blocks share the same names, and block headers hold the names' hashes, so a block is read
+//! only if it has an unseen hash.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Instant;
@@ -12,10 +12,9 @@ use crate::rows::RowKey;
 use crate::search::SEARCH_TIMEOUT;
 use crate::table::RowSource;
 
-/// Programs that put ids into names have no end of them.
+/// Bounds the result, because programs that put ids into names produce unlimited names.
 const NAMES_MAX: usize = 5_000;
 
-/// Whose names are wanted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NameQuery<'a> {
     /// The metrics of an app.
@@ -24,7 +23,8 @@ pub(crate) enum NameQuery<'a> {
     Services,
 }
 
-/// Finds names, in their order. What only the oldest spans have is missing when there are too many.
+/// Returns the names, sorted. If there are too many, names that occur only in the oldest rows are
+/// omitted.
 pub(crate) fn find(sources: &[RowSource], query: NameQuery<'_>) -> Result<Vec<String>, QueryError> {
     let (mut names, mut seen) = (BTreeSet::new(), HashSet::new());
     let started = Instant::now();
@@ -59,7 +59,8 @@ impl NameQuery<'_> {
         name.map(String::as_str).filter(|name| !name.is_empty())
     }
 
-    /// The name's hash, which is 0 when the group has any; `None` when it has none that is wanted.
+    /// Returns the hash of the group's name, 0 for a wildcard, or `None` if the group does not
+    /// match the query.
     fn hash_in(self, group: &RowGroup) -> Option<u32> {
         match self {
             Self::Instruments(app) => {

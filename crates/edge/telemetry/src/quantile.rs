@@ -1,7 +1,7 @@
 //! Quantiles of histograms.
 
-/// The value below which a share of the measurements lie, as far as buckets with these upper bounds tell. Within a
-/// bucket they are taken to be spread evenly.
+/// Estimates the quantile `fraction` of a histogram with these bucket counts and upper bounds.
+/// Interpolates linearly within a bucket.
 #[must_use]
 pub fn quantile(fraction: f64, buckets: &[f64], bounds: &[f64]) -> Option<f64> {
     let total: f64 = buckets.iter().sum();

@@ -1,97 +1,86 @@
-//! What can be asked.
+//! Query types.
 //!
-//! Times are in microseconds since 1970; `since_us` is part of the range, `until_us` is not. Every answer is
-//! the newest `limit` of what matches. A page of traces or logs also has the rest of its last microsecond.
+//! Times are in microseconds since 1970; `since_us` is inclusive and `until_us` is exclusive. A
+//! query returns the newest `limit` matches. A page of traces or logs also includes the remaining
+//! matches from its last microsecond.
 
 use crate::TraceId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanStatus {
     Error,
-    /// Without one.
     Ok,
 }
 
-/// Which traces: those with a span that meets all conditions.
+/// Selects traces that have a span that meets all conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TraceQuery {
-    /// Of this app alone.
     pub app: Option<String>,
     pub service: Option<String>,
     pub operation: Option<String>,
     pub status: Option<SpanStatus>,
-    /// The span took at least so long.
+    /// Minimum span duration.
     pub duration_us_min: Option<u64>,
-    /// The span took at most so long.
+    /// Maximum span duration.
     pub duration_us_max: Option<u64>,
     /// Attributes of the span or its resource, by name and value.
     pub attributes: Vec<(String, String)>,
-    /// What stands anywhere in the span, in this case of letters.
+    /// Case-sensitive text to find anywhere in the span.
     pub text: Option<String>,
-    /// The span began no earlier.
+    /// Inclusive lower bound on the span's start time.
     pub since_us: Option<u64>,
-    /// The span began before.
+    /// Exclusive upper bound on the span's start time.
     pub until_us: Option<u64>,
-    /// At most so many; 0 for the default.
+    /// Maximum number of traces; 0 for the default.
     pub limit: usize,
 }
 
-/// Which log records of SDKs.
+/// Selects log records sent by SDKs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogQuery {
-    /// Of this app alone.
     pub app: Option<String>,
     pub service: Option<String>,
     pub trace: Option<TraceId>,
-    /// At least this severe, by OTLP's numbers: 9 is INFO, 13 WARN, 17 ERROR.
+    /// Minimum OTLP severity number: 9 is INFO, 13 WARN, 17 ERROR.
     pub severity_min: Option<u8>,
-    /// What stands anywhere in the record, in this case of letters.
+    /// Case-sensitive text to find anywhere in the record.
     pub text: Option<String>,
-    /// No earlier.
     pub since_us: Option<u64>,
-    /// Before.
     pub until_us: Option<u64>,
-    /// At most so many; 0 for the default.
+    /// Maximum number of records; 0 for the default.
     pub limit: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetricQuery {
-    /// Of this app alone.
     pub app: Option<String>,
     pub service: Option<String>,
     /// The metric's name.
     pub name: Option<String>,
-    /// No earlier.
     pub since_us: Option<u64>,
-    /// Before.
     pub until_us: Option<u64>,
-    /// Of each step of time only the newest points; 0 for all.
+    /// Keeps only the newest points in each interval of this length; 0 keeps all.
     pub step_us: u64,
-    /// At most so many points in all; 0 for the default.
+    /// Maximum total number of points; 0 for the default.
     pub limit: usize,
 }
 
-/// Which events of the timeline.
+/// Selects timeline events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventQuery {
-    /// Of this app, and those that are of none.
+    /// Also matches events without an app.
     pub app: Option<String>,
-    /// Of this service, and those that are of none.
+    /// Also matches events without a service.
     pub service: Option<String>,
     pub kind: Option<String>,
-    /// No earlier.
     pub since_us: Option<u64>,
-    /// Before.
     pub until_us: Option<u64>,
-    /// At most so many; 0 for the default.
+    /// Maximum number of events; 0 for the default.
     pub limit: usize,
 }
 
-/// Why a query has no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
-    /// The files can't be read.
-    #[error("telemetry cannot be read")]
+    #[error("failed to read telemetry")]
     Unreadable(#[from] std::io::Error),
 }

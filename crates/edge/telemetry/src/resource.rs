@@ -8,12 +8,13 @@ use crate::TelemetrySource;
 use crate::attributes::{NAME_BYTES_MAX, to_text, truncate_text};
 use crate::shorten::shorten;
 
-/// OpenTelemetry's names for who sends something.
+/// OpenTelemetry resource attributes that identify the sender.
 const APP: &str = "service.namespace";
 const SERVICE: &str = "service.name";
 const INSTANCE: &str = "service.instance.id";
 
-/// Who sent something: what is known of it, else what it says itself. Its resource says the same afterwards.
+/// Returns the sender and its resource. A known sender `from` overwrites the identity that the
+/// resource claims.
 pub(crate) fn resolve_source(
     from: Option<&TelemetrySource>,
     resource: Option<Resource>,

@@ -1,4 +1,4 @@
-//! What a search wants, and what is known of a block without reading it.
+//! Row filters, and the block summaries that let a search skip blocks.
 
 use std::collections::HashMap;
 use std::ops::{Range, RangeInclusive};
@@ -7,15 +7,15 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::rows::{Columns, RowKey};
 
-/// A block's summary has at most so many groups. What services name without end is put together.
+/// Maximum number of groups in a block header. Beyond it, groups are merged by replacing names with
+/// wildcards.
 const GROUPS_MAX: usize = 256;
 
-/// Conditions on rows.
 #[derive(Clone, Debug)]
 pub(crate) struct RowFilter<'a> {
     pub(crate) app: Option<&'a str>,
     pub(crate) service: Option<&'a str>,
-    /// Whether rows without an app or service are meant, too.
+    /// Whether rows without an app or service also match.
     pub(crate) include_unscoped: bool,
     pub(crate) name: Option<&'a str>,
     pub(crate) level: RangeInclusive<u8>,
@@ -57,7 +57,7 @@ impl RowFilter<'_> {
     }
 }
 
-/// Rows of a block that have hashes of names and a level in common. 0 stands for any name.
+/// Summarizes the rows of a block that share name hashes and a level. Hash 0 is a wildcard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RowGroup {
     pub(crate) app: u32,
@@ -67,7 +67,7 @@ pub(crate) struct RowGroup {
     pub(crate) longest_us: u64,
 }
 
-/// The groups of a block's rows.
+/// Summarizes a block's rows as groups.
 pub(crate) fn groups(columns: &Columns) -> Vec<RowGroup> {
     let mut longest = vec![0; columns.keys.len()];
     for (key, duration) in columns.key.iter().zip(&columns.duration_us) {
@@ -110,7 +110,7 @@ fn merged(groups: impl Iterator<Item = RowGroup>) -> Vec<RowGroup> {
     groups
 }
 
-/// Which groups can have what is wanted.
+/// A [`RowFilter`] with hashed names, for matching against [`RowGroup`]s.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupFilter {
     app: Option<u32>,

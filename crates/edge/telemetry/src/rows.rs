@@ -1,20 +1,22 @@
-//! Rows in memory: what is searched stands in columns, the messages behind each other.
+//! In-memory rows: searchable fields in columns, and the encoded messages concatenated.
 //!
-//! All signals have the same rows. A span's [`RowKey::name`] is its operation, a metric's its name, and an event's its
-//! kind. Its [`RowKey::level`] is the severity of a log record, and for a span with an error that of one.
+//! All signals use the same row layout. [`RowKey::name`] is a span's operation, a metric's name or
+//! an event's kind. [`RowKey::level`] is a log record's severity, or the error severity for a
+//! failed span.
 
 use std::collections::HashMap;
 use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A block is full with so many rows. Fewer cost more memory for summaries, more cost time when few are wanted.
+/// Maximum rows per block. Smaller blocks need more memory for headers; larger blocks slow down
+/// selective queries.
 pub(crate) const ROWS_MAX: usize = 4096;
 
-/// A block is full with so many bytes of messages.
+/// A block is also full once its messages reach this size.
 pub(crate) const BODY_BYTES_MAX: usize = 2 << 20;
 
-/// What many rows of a block have in common.
+/// The fields that many rows share, stored once per block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RowKey {
     pub(crate) app: String,
@@ -25,7 +27,7 @@ pub(crate) struct RowKey {
     pub(crate) is_root: bool,
 }
 
-/// A row, but for its key and its resource.
+/// A row without its key and resource.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RowData<'a> {
     pub(crate) at_us: u64,
@@ -41,7 +43,7 @@ pub(crate) struct Columns {
     pub(crate) trace: Vec<[u8; 16]>,
     pub(crate) key: Vec<u16>,
     pub(crate) resource: Vec<u16>,
-    /// Where each message ends.
+    /// End offset of each message.
     pub(crate) end: Vec<u32>,
     pub(crate) keys: Vec<RowKey>,
     /// The senders, as OTLP's `Resource`.
@@ -53,24 +55,24 @@ impl Columns {
         self.end.len()
     }
 
-    /// Where the message of a row stands.
+    /// Returns the byte range of a row's message.
     pub(crate) fn body_range(&self, row: usize) -> Range<usize> {
         let start = if row == 0 { 0 } else { self.end[row - 1] };
         start as usize..self.end[row] as usize
     }
 }
 
-/// Rows that are not on disk, or not only.
+/// Up to one block of rows in memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowBuffer {
     pub(crate) columns: Columns,
     pub(crate) bodies: Vec<u8>,
-    /// Keys and resources by their hash.
+    /// Indices of keys and resources, by hash.
     interned: HashMap<u64, u16>,
 }
 
 impl RowBuffer {
-    /// Rows to read from; one that is added has a key of its own.
+    /// Creates a buffer for reading. Rows added later do not reuse the existing keys.
     pub(crate) fn from_parts(columns: Columns, bodies: Vec<u8>) -> Self {
         Self { columns, bodies, interned: HashMap::new() }
     }
@@ -83,7 +85,7 @@ impl RowBuffer {
         self.len() >= ROWS_MAX || self.bodies.len() >= BODY_BYTES_MAX
     }
 
-    /// The number of a key, which is new to the rows or not. There may be more keys than rows only by one.
+    /// Returns the index of `key`, adding it if it is new. Keys may outnumber rows by at most one.
     pub(crate) fn intern_key(&mut self, key: &RowKey) -> u16 {
         let text = [&key.app, &key.service, &key.name].map(|text| xxh3_64(text.as_bytes()));
         let mut bytes = [0; 26];
@@ -103,9 +105,9 @@ impl RowBuffer {
         }
     }
 
-    /// The number of a resource.
+    /// Returns the index of `resource`, adding it if it is new.
     pub(crate) fn intern_resource(&mut self, resource: &[u8]) -> u16 {
-        // Another hash than that of a key: those are of 26 bytes.
+        // Inverted, to differ from key hashes in the shared map.
         let hash = !xxh3_64(resource);
         match self.interned.get(&hash).copied() {
             Some(index)
@@ -126,13 +128,13 @@ impl RowBuffer {
         }
     }
 
-    /// Adds a row of a key and a resource that these rows know.
+    /// Adds a row whose key and resource are already interned.
     pub(crate) fn push(&mut self, key: u16, resource: u16, row: RowData<'_>) {
         self.bodies.extend_from_slice(row.body);
         self.push_columns(key, resource, row);
     }
 
-    /// The same for a message that stands at the end of `bodies` already.
+    /// Like [`Self::push`], for a message that was already appended to `bodies`.
     pub(crate) fn push_columns(&mut self, key: u16, resource: u16, row: RowData<'_>) {
         let columns = &mut self.columns;
         columns.at_us.push(row.at_us);
@@ -140,10 +142,10 @@ impl RowBuffer {
         columns.trace.push(row.trace);
         columns.key.push(key);
         columns.resource.push(resource);
-        columns.end.push(u32::try_from(self.bodies.len()).expect("a block has some megabytes"));
+        columns.end.push(u32::try_from(self.bodies.len()).expect("block size fits in u32"));
     }
 
-    /// Adds rows of others until these are full, and says with which row it ended.
+    /// Copies `rows` from `other` until this buffer is full. Returns the first row not copied.
     pub(crate) fn extend_from(&mut self, other: &Self, rows: Range<usize>) -> usize {
         let other_columns = &other.columns;
         let mut keys = vec![None; other_columns.keys.len()];
@@ -173,7 +175,7 @@ impl RowBuffer {
     }
 }
 
-/// A place in one of the lists, each of which is at most one longer than a block has rows.
+/// Narrows a key or resource index. Those lists have at most `ROWS_MAX + 1` entries.
 fn to_u16(index: usize) -> u16 {
-    u16::try_from(index).expect("a block has some thousand rows")
+    u16::try_from(index).expect("index fits in u16")
 }

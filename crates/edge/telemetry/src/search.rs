@@ -1,8 +1,8 @@
-//! Finds rows, the newest first.
+//! Finds rows, newest first.
 //!
-//! Blocks are taken in the order of their newest row. One is read only when its summary says that it may have what
-//! is wanted, and the search ends when all that is left is older than what was found. What stands in messages alone
-//! is looked for in these, for so long.
+//! Blocks are visited in order of their newest row. A block is read only if its header may match,
+//! and the search stops once all remaining blocks are older than the results. Text and attribute
+//! conditions require reading messages, which is subject to a timeout.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -17,34 +17,33 @@ use crate::row_filter::{GroupFilter, RowFilter};
 use crate::rows::Columns;
 use crate::table::RowSource;
 
-/// How long a search may read messages.
+/// Time limit for reading messages in one search.
 pub(crate) const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SearchHit {
     pub(crate) at_us: u64,
     pub(crate) trace: [u8; 16],
-    /// Which of the sources has it, and where.
+    /// Index into the searched sources.
     pub(crate) source: usize,
     pub(crate) row: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SearchResult {
-    /// The newest first.
+    /// Newest first.
     pub(crate) hits: Vec<SearchHit>,
-    /// Whether there may be more.
+    /// Whether more rows may match.
     pub(crate) is_truncated: bool,
-    /// Set when time was up: nothing older was looked at.
+    /// Set if the search timed out. Older rows were not searched.
     pub(crate) searched_since_us: Option<u64>,
 }
 
-/// How many rows are enough.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SearchLimit {
     pub(crate) hits: usize,
-    /// So many more are found that are as old as the last of these. A page ends at a time, and the next one would
-    /// miss them.
+    /// Maximum number of extra hits with the same timestamp as the last hit. Pages are delimited by
+    /// time, so the next page would miss them.
     pub(crate) ties: usize,
     /// Whether only the newest row of each trace counts.
     pub(crate) by_trace: bool,
@@ -63,7 +62,7 @@ pub(crate) fn search(
         NewestHits { limit, hits: Vec::new(), pruned: 0, floor_us: 0, is_truncated: false };
     for (index, source) in sources.iter().enumerate() {
         if source.at_us_max() < newest.floor_us.max(filter.at_us.start) {
-            // All that follow are older still.
+            // The remaining sources are older still.
             break;
         }
         if !source.may_match(filter, &groups) {
@@ -122,9 +121,9 @@ pub(crate) fn search(
 struct NewestHits {
     limit: SearchLimit,
     hits: Vec<SearchHit>,
-    /// How many there were after the last pruning.
+    /// Number of hits after the last pruning.
     pruned: usize,
-    /// Older ones are not wanted any more.
+    /// Hits before this time are no longer needed.
     floor_us: u64,
     is_truncated: bool,
 }
@@ -138,7 +137,7 @@ impl NewestHits {
     }
 
     fn prune(&mut self) {
-        // The later of two equal ones came later.
+        // The sort is stable, so ties stay in the order they were found.
         self.hits.sort_by_key(|hit| std::cmp::Reverse(hit.at_us));
         if self.limit.by_trace {
             let mut seen = HashSet::new();
@@ -149,7 +148,8 @@ impl NewestHits {
             let end = self.hits.partition_point(|hit| hit.at_us >= last_us).min(hits + ties);
             self.is_truncated |= end < self.hits.len();
             self.hits.truncate(end);
-            // Until one was left out, an older one still tells that there are more.
+            // Raise the floor only after a hit was dropped. Until then, an older hit is needed to
+            // show that there are more.
             if self.is_truncated {
                 self.floor_us = last_us;
             }
@@ -163,7 +163,7 @@ impl NewestHits {
     }
 }
 
-/// What has to stand in messages, or with attributes in their sender's resource.
+/// Matches text in a message, and attributes in a message or its resource.
 struct ContentMatcher<'a> {
     text: Option<Finder<'a>>,
     attributes: &'a [(String, String)],
@@ -178,14 +178,14 @@ struct SpanAttributes {
     events: Vec<EventAttributes>,
 }
 
-/// The same of a span's event.
+/// The attributes of a span event.
 #[derive(Clone, PartialEq, Message)]
 struct EventAttributes {
     #[prost(message, repeated, tag = "3")]
     attributes: Vec<KeyValue>,
 }
 
-/// The same of a resource.
+/// The attributes of a resource.
 #[derive(Clone, PartialEq, Message)]
 struct ResourceAttributes {
     #[prost(message, repeated, tag = "1")]
@@ -199,7 +199,8 @@ impl<'a> ContentMatcher<'a> {
         is_any.then(|| Self { text: text.map(Finder::new), attributes: filter.attributes })
     }
 
-    /// The attributes that a resource does not have, so the message must.
+    /// Returns the indices of the required attributes that `resource` lacks, which the message must
+    /// therefore have.
     fn missing(&self, resource: &[u8]) -> Vec<usize> {
         let present = ResourceAttributes::decode(resource).unwrap_or_default().attributes;
         let is_missing = |index: &usize| !has_attribute(&present, &self.attributes[*index]);
@@ -224,7 +225,7 @@ fn has_attribute(attributes: &[KeyValue], (name, value): &(String, String)) -> b
     attributes.iter().any(|item| item.key == *name && to_text(item.value.as_ref()) == *value)
 }
 
-/// Columns from wherever they are.
+/// Columns read from disk or borrowed from memory.
 pub(crate) enum ColumnsRef<'a> {
     Disk(Columns),
     Memory(&'a Columns),
@@ -253,7 +254,7 @@ impl RowSource {
         }
     }
 
-    /// The columns, unless they are damaged.
+    /// Returns the columns, or `None` if they are corrupt.
     pub(crate) fn columns(&self) -> Result<Option<ColumnsRef<'_>>, QueryError> {
         match self {
             Self::Memory(rows) => Ok(Some(ColumnsRef::Memory(&rows.columns))),
@@ -262,7 +263,7 @@ impl RowSource {
                 if columns.is_none() {
                     tracing::warn!(
                         block = block.header.number,
-                        "telemetry is damaged, and left out"
+                        "skipping a corrupt telemetry block"
                     );
                 }
                 Ok(columns.map(ColumnsRef::Disk))
@@ -271,7 +272,7 @@ impl RowSource {
     }
 }
 
-/// The messages of a source, of which it reads a piece at a time.
+/// Reads a source's messages, one chunk at a time.
 pub(crate) struct MessageReader<'a> {
     source: &'a RowSource,
     columns: &'a Columns,
@@ -280,11 +281,11 @@ pub(crate) struct MessageReader<'a> {
 
 struct CachedChunk {
     index: usize,
-    /// Where it begins among all messages.
+    /// Offset of the chunk within the block's concatenated messages.
     start: usize,
-    /// Empty when it is damaged.
+    /// Empty if the chunk is corrupt.
     bytes: Vec<u8>,
-    /// Whether the text and the names of the attributes that are looked for stand in it at all.
+    /// Whether the search text, and each required attribute name, occurs anywhere in the chunk.
     occurrences: Option<(bool, Vec<bool>)>,
 }
 
@@ -293,7 +294,7 @@ impl<'a> MessageReader<'a> {
         Self { source, columns, chunk: None }
     }
 
-    /// The message of a row, unless it is damaged.
+    /// Returns a row's message, or `None` if it is corrupt.
     pub(crate) fn get(&mut self, row: usize) -> Result<Option<&[u8]>, QueryError> {
         let range = self.columns.body_range(row);
         if let RowSource::Memory(rows) = self.source {
@@ -304,7 +305,8 @@ impl<'a> MessageReader<'a> {
         Ok(range.and_then(|(start, end)| chunk.bytes.get(start..end)))
     }
 
-    /// Whether a row's message may have what is looked for: most pieces do not have it at all.
+    /// Returns whether a row's message may match, judging by its whole chunk. This rules out most
+    /// chunks.
     fn may_match(
         &mut self,
         row: usize,
@@ -327,7 +329,7 @@ impl<'a> MessageReader<'a> {
 
     fn load_chunk(&mut self, row: usize) -> Result<&mut CachedChunk, QueryError> {
         let RowSource::Disk(block) = self.source else {
-            unreachable!("rows in memory have no pieces")
+            unreachable!("rows in memory have no chunks")
         };
         let index = block.chunk_index(row);
         if self.chunk.as_ref().is_none_or(|chunk| chunk.index != index) {
@@ -340,11 +342,11 @@ impl<'a> MessageReader<'a> {
             let bytes = block.read_chunk(index)?.unwrap_or_default();
             self.chunk = Some(CachedChunk { index, start, bytes, occurrences: None });
         }
-        Ok(self.chunk.as_mut().expect("it was read above"))
+        Ok(self.chunk.as_mut().expect("chunk was loaded above"))
     }
 }
 
-/// Calls `each` with every hit, its key and the messages of its sender and itself, source by source.
+/// Calls `each` with the index, columns, hit and message of every hit, source by source.
 pub(crate) fn read(
     sources: &[RowSource],
     hits: &[SearchHit],
@@ -367,7 +369,7 @@ pub(crate) fn read(
     Ok(())
 }
 
-/// The oldest rows of a trace, in no order. Its root is among them, which the others hang from.
+/// Returns the oldest rows of a trace, unordered. Keeping the oldest retains the root span.
 pub(crate) fn first_of_trace(
     sources: &[RowSource],
     trace: [u8; 16],
@@ -391,7 +393,7 @@ pub(crate) fn first_of_trace(
     Ok(found)
 }
 
-/// The rows of traces, with which their summaries are made.
+/// Calls `each` for every row of the `wanted` traces.
 pub(crate) fn for_each_trace_row(
     sources: &[RowSource],
     wanted: &HashSet<[u8; 16]>,
@@ -411,7 +413,7 @@ pub(crate) fn for_each_trace_row(
         let columns = columns.get();
         let mut last = ([0; 16], false);
         for (row, trace) in columns.trace.iter().enumerate() {
-            // The spans of a trace often come together.
+            // The spans of a trace are often adjacent.
             if last.0 != *trace {
                 last = (*trace, wanted.contains(trace));
             }

@@ -1,8 +1,9 @@
-//! Makes messages fit that are too long.
+//! Shortens oversized messages.
 //!
-//! The longest texts are cut first, and no further than is needed. They lose their middle: a stack trace has its cause
-//! at the beginning in one language and at the end in another. Only when short texts are still too much do
-//! attributes, events and links go, also from the middle, and OTLP's counts of what was dropped say so.
+//! The longest strings are shortened first, and only as far as needed. They lose their middle,
+//! because a stack trace has its cause at the start in some languages and at the end in others. If
+//! that is not enough, attributes, events and links are dropped, also from the middle, and added to
+//! OTLP's dropped counts.
 
 use prost::Message;
 use synod_otlp_proto::common::v1::any_value::Value as Any;
@@ -13,26 +14,26 @@ use synod_otlp_proto::trace::v1::Span;
 
 use crate::attributes::{NAME_BYTES_MAX, to_text, truncate_text};
 
-/// A span or log record is kept with so many bytes.
+/// Maximum stored size of a span or log record.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// A resource is repeated in every block that has its rows.
 const RESOURCE_BYTES_MAX: usize = 16 << 10;
 
-/// No text is cut to less.
+/// Strings are never shortened below this length.
 const TEXT_BYTES_MIN: usize = 512;
 
-/// Room for what stands in the place of a text's middle.
+/// Space for the marker that replaces the middle of a string.
 const MARKER_BYTES_MAX: usize = 40;
 
-/// A message that can do with less.
+/// A message that can be shortened.
 pub(crate) trait Shorten: Message {
     const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
 
-    /// Bounds names and ids, and gives the texts that may be cut.
+    /// Bounds names and ids, and returns the strings that may be shortened.
     fn texts(&mut self) -> Vec<&mut String>;
 
-    /// Drops half of its longest list; `false` when all are empty.
+    /// Drops half of the longest list. Returns `false` if all lists are empty.
     fn halve_longest_list(&mut self) -> bool;
 }
 
@@ -50,7 +51,8 @@ pub(crate) fn shorten<M: Shorten>(message: &mut M) {
     }
 }
 
-/// How long texts may stay when they have to lose `excess` bytes together; `None` when they can't.
+/// Returns the largest per-string limit that saves `excess` bytes in total, or `None` if there is
+/// none.
 fn longest_that_fits(lengths: &[usize], excess: usize) -> Option<usize> {
     let is_enough = |bytes_max: usize| {
         lengths.iter().map(|length| length.saturating_sub(bytes_max)).sum::<usize>() >= excess
@@ -67,7 +69,7 @@ fn longest_that_fits(lengths: &[usize], excess: usize) -> Option<usize> {
     is_enough(fits).then_some(fits)
 }
 
-/// Leaves both ends of a text, and says between them how much is gone.
+/// Replaces the middle of `text` with a marker that gives the number of bytes removed.
 pub(crate) fn cut_middle(text: &mut String, bytes_max: usize) {
     if text.len() <= bytes_max {
         return;
@@ -154,7 +156,8 @@ fn attribute_texts(attributes: &mut [KeyValue]) -> impl Iterator<Item = &mut Str
     })
 }
 
-/// The text that a value is. A long list, map or string of bytes becomes the text that it is shown as.
+/// Returns the value's string, if any. A long list, map or byte string is first converted to its
+/// display text.
 fn as_text(value: &mut AnyValue) -> Option<&mut String> {
     if !matches!(value.value, Some(Any::StringValue(_))) && value.encoded_len() > TEXT_BYTES_MIN {
         value.value = Some(Any::StringValue(to_text(Some(&*value))));
@@ -171,7 +174,8 @@ fn clear_oversized_id(id: &mut Vec<u8>) {
     }
 }
 
-/// Drops the middle half of a list and counts it; `false` when the list is empty.
+/// Drops the middle half of `list` and adds the count to `dropped`. Returns `false` if the list is
+/// empty.
 fn halve<T>(list: &mut Vec<T>, dropped: &mut u32) -> bool {
     let (start, count) = (list.len() / 4, list.len().div_ceil(2));
     list.drain(start..start + count);

@@ -1,20 +1,20 @@
-//! What is taken, and from whom.
+//! The input and result types of ingestion.
 
 use synod_otlp_proto::logs::v1::ResourceLogs;
 use synod_otlp_proto::metrics::v1::ResourceMetrics;
 use synod_otlp_proto::trace::v1::ResourceSpans;
 
-/// Who sent something.
+/// The sender of a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TelemetrySource {
-    /// Its app; empty when it belongs to none.
+    /// Empty if the sender belongs to no app.
     pub app: String,
     pub service: String,
-    /// Its instance; empty when it is unknown.
+    /// Empty if unknown.
     pub instance: String,
 }
 
-/// Something to keep, as OTLP has it.
+/// The payload of an OTLP export request.
 #[derive(Clone, Debug)]
 pub enum OtlpBatch {
     Logs(Vec<ResourceLogs>),
@@ -22,12 +22,11 @@ pub enum OtlpBatch {
     Traces(Vec<ResourceSpans>),
 }
 
-/// How much of a batch was taken.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct IngestResult {
-    /// How many spans, log records or data points were dropped.
+    /// Number of dropped spans, log records or data points.
     pub rejected: u64,
-    /// Why, for whoever sent them.
+    /// The rejection reason, to return to the sender.
     pub reason: Option<String>,
 }

@@ -10,60 +10,60 @@ use parking_lot::Mutex;
 use crate::block::Block;
 use crate::rows::RowBuffer;
 
-/// Messages that may wait for the disk. When half of that does, only errors, warnings and slow spans are taken.
+/// Maximum bytes queued for the disk. Above half of this, only errors, warnings and slow spans are
+/// accepted.
 const QUEUED_BYTES_MAX: usize = 24 << 20;
 
-/// What a row costs beside its message.
+/// Memory overhead of a row, excluding its message.
 const ROW_BYTES: usize = 40;
 
-/// The severity from which on rows are kept longest.
+/// Rows of at least this severity are dropped last.
 const WARN: u8 = 13;
 
-/// A span is slow that takes so long.
+/// Minimum duration of a slow span.
 const SLOW_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(crate) struct SignalTable {
     state: Mutex<TableState>,
-    /// Rows that were dropped for want of room.
+    /// Number of rows dropped for lack of memory or disk space.
     pub(crate) dropped: AtomicU64,
 }
 
 #[derive(Default)]
 struct TableState {
-    /// Gets what comes.
+    /// The unfinished block, which receives new rows.
     open: RowBuffer,
-    /// Full ones that are to be written, the oldest first.
+    /// Blocks waiting to be written, oldest first.
     sealed: VecDeque<Arc<RowBuffer>>,
     queued_bytes: usize,
-    /// As they were written.
+    /// Blocks on disk, in write order.
     blocks: Vec<Arc<Block>>,
 }
 
-/// Rows wherever they are.
+/// A block of rows, on disk or in memory.
 #[derive(Clone)]
 pub(crate) enum RowSource {
     Disk(Arc<Block>),
     Memory(Arc<RowBuffer>),
 }
 
-/// What adding rows has led to.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AddResult {
     pub(crate) dropped: u64,
-    /// Whether a block is to be written.
+    /// Whether a block filled up and needs writing.
     pub(crate) is_full: bool,
 }
 
 impl SignalTable {
-    /// Adds rows, or drops them when too much waits for the disk.
+    /// Adds rows, or drops them if the write queue is too long.
     pub(crate) fn add(&self, rows: &RowBuffer) -> AddResult {
         let mut state = self.state.lock();
         let mut added = AddResult::default();
         let mut row = 0;
         while row < rows.len() {
             if state.queued_bytes >= QUEUED_BYTES_MAX / 2 {
-                // Rare enough to look at each row by itself.
+                // Overload is rare, so checking each row is affordable.
                 let columns = &rows.columns;
                 let key = &columns.keys[usize::from(columns.key[row])];
                 let is_important = key.level >= WARN || columns.duration_us[row] >= SLOW_US;
@@ -86,16 +86,16 @@ impl SignalTable {
         added
     }
 
-    /// The oldest rows that are to be written as a block.
+    /// Returns the oldest block that is waiting to be written.
     pub(crate) fn next_sealed(&self) -> Option<Arc<RowBuffer>> {
         self.state.lock().sealed.front().cloned()
     }
 
-    /// The oldest full rows are on disk now. Without a block they are lost, unless they were sealed early: then
-    /// they are open again.
+    /// Completes the write of the oldest sealed block. `None` means that the write failed: a full
+    /// block is dropped, and the rows of a block that was sealed early are added again.
     pub(crate) fn finish_write(&self, block: Option<Block>) {
         let mut state = self.state.lock();
-        let rows = state.sealed.pop_front().expect("the writer alone takes them away");
+        let rows = state.sealed.pop_front().expect("only the writer removes sealed blocks");
         state.queued_bytes -= bytes(&rows);
         match block {
             Some(block) => state.blocks.push(Arc::new(block)),
@@ -109,7 +109,8 @@ impl SignalTable {
         }
     }
 
-    /// The rows of the open block from one on, unless older ones are to be written first.
+    /// Returns the open block's rows starting at `from`, or `None` if sealed blocks must be written
+    /// first.
     pub(crate) fn open_rows(&self, from: usize) -> Option<RowBuffer> {
         let state = self.state.lock();
         if !state.sealed.is_empty() {
@@ -120,7 +121,7 @@ impl SignalTable {
         Some(rows)
     }
 
-    /// Lets the open block be written as it is.
+    /// Queues the open block for writing, even if it is not full.
     pub(crate) fn seal(&self) {
         let mut state = self.state.lock();
         if state.open.len() > 0 {
@@ -128,17 +129,16 @@ impl SignalTable {
         }
     }
 
-    /// Adds blocks that were there before all others.
+    /// Inserts the blocks loaded at startup before all others.
     pub(crate) fn prepend_blocks(&self, blocks: Vec<Arc<Block>>) {
         self.state.lock().blocks.splice(0..0, blocks);
     }
 
-    /// Forgets the oldest blocks.
     pub(crate) fn remove_oldest_blocks(&self, count: usize) {
         self.state.lock().blocks.drain(..count);
     }
 
-    /// All rows, those with the newest first.
+    /// Returns all blocks, ordered by their newest row, newest first.
     pub(crate) fn sources(&self) -> Vec<RowSource> {
         let state = self.state.lock();
         let mut sources: Vec<_> = state.blocks.iter().cloned().map(RowSource::Disk).collect();
@@ -151,7 +151,7 @@ impl SignalTable {
         sources
     }
 
-    /// The time of the oldest row.
+    /// Returns the time of the oldest row.
     pub(crate) fn oldest_us(&self) -> Option<u64> {
         let state = self.state.lock();
         let on_disk = state.blocks.iter().map(|block| block.header.at_us_min);

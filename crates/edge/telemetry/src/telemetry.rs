@@ -1,4 +1,4 @@
-//! The store as its users see it.
+//! The public interface of the telemetry store.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -26,22 +26,23 @@ use crate::{
     TraceId, TracePage, TraceQuery, aggregate,
 };
 
-/// How much is found when a query does not say, and at most.
+/// The default and the maximum number of results.
 const TRACE_LIMITS: (usize, usize) = (20, 500);
 const LOG_LIMITS: (usize, usize) = (200, 5_000);
 const METRIC_LIMITS: (usize, usize) = (2_000, 20_000);
 const EVENT_LIMITS: (usize, usize) = (200, 5_000);
 
-/// A page has so many more than its limit when they are of its last microsecond.
+/// Maximum number of rows beyond a page's limit that share its last microsecond.
 const TIES_MAX: usize = 5_000;
 
-/// A trace is given back with so many of its spans, the first ones.
+/// Maximum number of spans returned for a trace. The earliest are kept.
 const SPANS_MAX: usize = 10_000;
 
-/// The same of a trace among many.
+/// Maximum number of spans per trace in a sample.
 const SAMPLED_SPANS_MAX: usize = 200;
 
-/// What happened on a node. Clones are the same; what came is written when the last one goes.
+/// A handle to a node's telemetry store. Clones share the store, and dropping the last one flushes
+/// it.
 #[derive(Clone)]
 pub struct Telemetry {
     shared: Arc<TelemetryInner>,
@@ -61,14 +62,14 @@ struct SignalHandle {
     bytes: Arc<AtomicU64>,
 }
 
-/// How much is kept.
+/// Retention limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TelemetryOptions {
-    /// Bytes on disk.
+    /// Maximum size on disk.
     pub bytes_max: u64,
-    /// For how long.
     pub age_max: Duration,
-    /// What is left to others on the disk. The timeline takes from it: it is small, and tells that the disk is full.
+    /// Disk space to leave free. The timeline may use it, because it is small and must record that
+    /// the disk is full.
     pub free_bytes_min: u64,
 }
 
@@ -82,42 +83,40 @@ impl Default for TelemetryOptions {
     }
 }
 
-/// One of the things that are kept, each in its share of the space.
+/// A kind of telemetry. Each has its own share of the disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignalKind {
     /// The timeline.
     Events,
-    /// Log records of SDKs.
+    /// Log records sent by SDKs.
     Logs,
-    /// Metrics.
     Metrics,
-    /// Traces.
     Spans,
 }
 
-/// What is kept, and what is not.
+/// Storage statistics of the telemetry store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TelemetryKept"))]
 pub struct TelemetryUsage {
     /// Bytes on disk.
     pub bytes: u64,
-    /// The time of the oldest that is kept.
+    /// The time of the oldest stored record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_us: Option<u64>,
-    /// How much was dropped for want of room in memory or on disk since the start.
+    /// The number of records dropped since startup for lack of memory or disk space.
     pub dropped: u64,
 }
 
 impl Telemetry {
-    /// Opens what is kept in a directory, and makes that if there is none. What is there is read by the thread
-    /// that writes; queries wait for it.
+    /// Opens the store in `directory`, creating it if necessary. The writer thread loads existing
+    /// data, and queries wait until it has.
     ///
     /// # Errors
-    /// When the directory can't be written.
+    /// Fails if the directory is not writable.
     pub fn open(directory: &Path, options: TelemetryOptions) -> Result<Self, TelemetryOpenError> {
         let age_us_max = u64::try_from(options.age_max.as_micros()).unwrap_or(u64::MAX);
         let mut targets = Vec::new();
-        // Each signal has its share, so that many spans drive no event away.
+        // Each signal has its own share, so that a flood of spans cannot evict events.
         let mut signal = |name: &str,
                           sixteenths: u64,
                           free_bytes_min: u64|
@@ -159,8 +158,8 @@ impl Telemetry {
         })
     }
 
-    /// Keeps a batch. What `from` says replaces what the batch claims. It never waits for the disk: a thread
-    /// writes, at least once a second.
+    /// Stores a batch. `from` overrides the sender that the batch claims. Never blocks on the disk:
+    /// a background thread writes at least once a second.
     pub fn ingest(&self, from: Option<&TelemetrySource>, batch: OtlpBatch) -> IngestResult {
         let shared = &*self.shared;
         let table = match batch {
@@ -181,12 +180,15 @@ impl Telemetry {
         let reason = match (dropped, invalid) {
             (0, 0) => None,
             (0, _) => Some("ids or names are missing, or a metric is longer than 1 MiB"),
-            _ => Some("more comes than the disk takes; errors and slow spans are kept longest"),
+            _ => Some(
+                "telemetry arrives faster than it can be written; errors and slow spans are \
+                 dropped last",
+            ),
         };
         IngestResult { rejected: dropped + invalid, reason: reason.map(str::to_owned) }
     }
 
-    /// Puts something on the timeline.
+    /// Adds an event to the timeline.
     pub fn record_event(&self, event: TimelineEvent) {
         let mut ingester = Ingester::new(now_us(), |rows: &RowBuffer| {
             self.shared.add(&self.shared.events.table, rows);
@@ -195,15 +197,15 @@ impl Telemetry {
         ingester.flush();
     }
 
-    /// Waits until all that has come is written.
+    /// Blocks until everything ingested so far is written.
     pub fn flush(&self) {
         self.shared.control.flush();
     }
 
-    /// Finds traces. Blocks on the disk, as all that follow do.
+    /// Finds traces. Like all queries, this blocks on disk I/O.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn traces(&self, query: &TraceQuery) -> Result<TracePage, QueryError> {
         let filter = span_filter(query);
         let sources = self.sources(&self.shared.spans);
@@ -235,10 +237,10 @@ impl Telemetry {
         })
     }
 
-    /// A trace with its spans.
+    /// Returns a trace with its spans.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn trace(&self, id: TraceId) -> Result<Option<Trace>, QueryError> {
         let sources = self.sources(&self.shared.spans);
         let found = search::first_of_trace(&sources, id.0, SPANS_MAX)?;
@@ -250,10 +252,11 @@ impl Telemetry {
             .filter(|trace| !trace.spans.is_empty()))
     }
 
-    /// The traces that any of these queries finds, with their spans and in no order. Long ones are cut short.
+    /// Returns the traces that match any of `queries`, unordered and with their spans. Long traces
+    /// are truncated.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn sample(&self, queries: &[TraceQuery]) -> Result<Vec<Trace>, QueryError> {
         let sources = self.sources(&self.shared.spans);
         let mut wanted = HashSet::new();
@@ -278,11 +281,12 @@ impl Telemetry {
         Ok(spans.into_iter().map(trace).collect())
     }
 
-    /// Spans that a query finds by app, service, operation, status, duration and time: of each trace the longest, and
-    /// one for all that began within `step_us` and took about as long.
+    /// Returns the points of a scatter plot, filtered by app, service, operation, status, duration
+    /// and time. Each trace contributes its longest span, and one point represents all spans of
+    /// similar duration within `step_us`.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn scatter(
         &self,
         query: &TraceQuery,
@@ -291,11 +295,11 @@ impl Telemetry {
         aggregate::scatter(&self.sources(&self.shared.spans), &span_filter(query), step_us)
     }
 
-    /// How the spans went that a query finds by app, service, operation, status and time, by service and name. The time
-    /// beside them is set when there were too many to look at older ones.
+    /// Returns span statistics by service and name, filtered by app, service, operation, status and
+    /// time. If there were too many spans, also returns the time before which they were skipped.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn operation_stats(
         &self,
         query: &TraceQuery,
@@ -303,34 +307,34 @@ impl Telemetry {
         aggregate::operations(&self.sources(&self.shared.spans), &span_filter(query))
     }
 
-    /// The names of an app's metrics.
+    /// Returns the names of an app's metrics.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn instruments(&self, app: &str) -> Result<Vec<String>, QueryError> {
         names::find(&self.sources(&self.shared.metrics), NameQuery::Instruments(app))
     }
 
-    /// The services that have spans.
+    /// Returns the services that have spans.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn services(&self) -> Result<Vec<String>, QueryError> {
         names::find(&self.sources(&self.shared.spans), NameQuery::Services)
     }
 
-    /// What the spans of a service are called.
+    /// Returns the span names of a service.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn operations(&self, service: &str) -> Result<Vec<String>, QueryError> {
         names::find(&self.sources(&self.shared.spans), NameQuery::Operations(service))
     }
 
-    /// Finds log records of SDKs.
+    /// Finds log records sent by SDKs.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn logs(&self, query: &LogQuery) -> Result<LogPage, QueryError> {
         let filter = RowFilter {
             app: query.app.as_deref(),
@@ -358,7 +362,7 @@ impl Telemetry {
     /// Finds metrics.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn metrics(&self, query: &MetricQuery) -> Result<Vec<Series>, QueryError> {
         let filter = RowFilter {
             app: query.app.as_deref(),
@@ -381,10 +385,10 @@ impl Telemetry {
         Ok(builder.finish())
     }
 
-    /// What stands on the timeline, the oldest first.
+    /// Returns timeline events, oldest first.
     ///
     /// # Errors
-    /// When a file can't be read.
+    /// Fails if a file cannot be read.
     pub fn events(&self, query: &EventQuery) -> Result<Vec<TimelineEvent>, QueryError> {
         let filter = RowFilter {
             app: query.app.as_deref(),
@@ -406,7 +410,7 @@ impl Telemetry {
         Ok(events)
     }
 
-    /// What is kept, and what is not.
+    /// Returns storage statistics over all signals.
     #[must_use]
     pub fn usage(&self) -> TelemetryUsage {
         let signals = self.shared.signals();
@@ -417,7 +421,8 @@ impl Telemetry {
         }
     }
 
-    /// The same with the oldest of one share: events outlast spans by days.
+    /// Like [`Self::usage`], but `oldest_us` covers only one signal, because events outlast spans
+    /// by days.
     #[must_use]
     pub fn usage_with_oldest_of(&self, kind: SignalKind) -> TelemetryUsage {
         let signal = match kind {
@@ -436,7 +441,7 @@ impl Telemetry {
 }
 
 impl TelemetryInner {
-    /// Adds rows, and says how many were dropped.
+    /// Adds rows and returns the number dropped.
     fn add(&self, table: &SignalTable, rows: &RowBuffer) -> u64 {
         let added = table.add(rows);
         self.control.notify_rows(added.is_full);
@@ -452,7 +457,7 @@ impl Drop for TelemetryInner {
     fn drop(&mut self) {
         self.control.stop();
         if let Some(writer) = self.writer.take() {
-            // One that panicked has said so.
+            // A panic in the writer has already been printed.
             let _ = writer.join();
         }
     }
@@ -483,7 +488,7 @@ fn span_filter(query: &TraceQuery) -> RowFilter<'_> {
 
 fn assemble_trace(trace_id: TraceId, mut spans: Vec<Span>, is_cut: bool) -> Trace {
     spans.sort_by_key(|span| (span.start_us, span.parent_id.is_some()));
-    // A sender that had no answer sends again.
+    // A sender that got no response retries, which creates duplicates.
     let mut seen = HashSet::new();
     spans.retain(|span| seen.insert((span.span_id, span.kind.clone())));
     Trace { trace_id, spans, is_cut }

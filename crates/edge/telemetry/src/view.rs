@@ -1,57 +1,57 @@
-//! What is found, in plain words: times in microseconds, ids in hexadecimal, attributes as JSON.
+//! Query results, with times in microseconds, ids in hexadecimal and attributes as JSON.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::{SpanId, TraceId, float};
 
-/// Traces, the newest first.
+/// A page of traces, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TracePage {
     /// The traces.
     pub traces: Vec<TraceSummary>,
-    /// Set when there are more: older ones are found with this as `until_us`.
+    /// Set if there are older traces. Pass it as `until_us` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_until_us: Option<u64>,
-    /// When set, the search ended early for want of time: nothing older than this was looked at.
+    /// Set if the search timed out. Spans before this time were not searched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub searched_since_us: Option<u64>,
 }
 
-/// A trace in one line.
+/// A summary of a trace.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TraceSummary {
-    /// Its id.
+    /// The trace id.
     pub trace_id: TraceId,
-    /// When its first span began.
+    /// The start time of the first span.
     pub start_us: u64,
-    /// From there to the end of the last span.
+    /// The time from the start of the first span to the end of the last.
     pub duration_us: u64,
-    /// The service of its root, or of its first span while the root is missing.
+    /// The service of the root span, or of the first span if the root is missing.
     pub service: String,
     /// The operation of that span.
     pub operation: String,
-    /// Whether the root is there.
+    /// Whether the root span is present.
     pub has_root: bool,
-    /// How many spans it has.
+    /// The number of spans.
     pub spans: usize,
-    /// How many of them ended with an error.
+    /// The number of failed spans.
     pub errors: usize,
-    /// Whose spans they are.
+    /// The services that have spans in the trace.
     pub services: Vec<String>,
 }
 
-/// A whole trace.
+/// A trace with its spans.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Trace {
-    /// Its id.
+    /// The trace id.
     pub trace_id: TraceId,
-    /// Its spans in the order in which they began.
+    /// The spans, ordered by start time.
     pub spans: Vec<Span>,
-    /// Whether it has more spans than are given back.
+    /// Whether the list of spans is truncated.
     pub is_cut: bool,
 }
 
@@ -59,9 +59,9 @@ pub struct Trace {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Span {
-    /// Its id.
+    /// The span id.
     pub span_id: SpanId,
-    /// The span that it is a part of.
+    /// The id of the parent span.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent_id: Option<SpanId>,
     /// The app.
@@ -70,99 +70,92 @@ pub struct Span {
     pub service: String,
     /// The instance.
     pub instance: String,
-    /// What was done.
+    /// The operation name.
     pub name: String,
     /// `client`, `consumer`, `internal`, `producer`, `server` or `unknown`.
     pub kind: String,
-    /// When it began.
+    /// The start time.
     pub start_us: u64,
-    /// How long it took.
+    /// The duration.
     pub duration_us: u64,
-    /// Whether it ended with an error.
+    /// Whether the span ended with an error.
     pub is_error: bool,
-    /// What was said of its end.
+    /// The description of the span's status.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub status_message: String,
-    /// More about it.
+    /// The span's attributes.
     pub attributes: Map<String, Value>,
-    /// What happened meanwhile.
+    /// The events recorded during the span.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<SpanEvent>,
-    /// Spans that led to it beside its parent, such as those that sent the messages of a batch.
+    /// Causally related spans other than the parent, such as the producers of a batch's messages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<SpanLink>,
 }
 
 impl Span {
-    /// When it ended.
     #[must_use]
     pub fn end_us(&self) -> u64 {
         self.start_us.saturating_add(self.duration_us)
     }
 }
 
-/// A span among many, for a picture of them.
+/// A span as a point in a scatter plot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScatterPoint {
-    /// Its trace.
     pub trace_id: TraceId,
-    /// Its name.
     pub name: String,
-    /// When it began.
     pub start_us: u64,
-    /// How long it took.
     pub duration_us: u64,
-    /// Whether it, or another span of the trace that came with it, ended with an error.
+    /// Whether this span, or another span of its trace in the same block, failed.
     pub is_error: bool,
 }
 
-/// How the spans of one name went in a service.
+/// Statistics of a service's spans with one name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationStats {
-    /// The service.
     pub service: String,
-    /// The name of the spans.
     pub name: String,
-    /// How many of them ended with an error.
+    /// Number of failed spans.
     pub errors: usize,
-    /// How long each took, the shortest first.
+    /// Span durations in ascending order.
     pub durations_us: Vec<u64>,
 }
 
-/// A span that another one refers to, of any trace.
+/// A link to a span in any trace.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SpanLink {
-    /// Its trace.
+    /// The trace of the linked span.
     pub trace_id: TraceId,
-    /// Its id.
+    /// The id of the linked span.
     pub span_id: SpanId,
-    /// More about the link.
+    /// The link's attributes.
     pub attributes: Map<String, Value>,
 }
 
-/// Something that happened during a span.
+/// An event recorded during a span.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SpanEvent {
-    /// When.
+    /// The event's time.
     pub at_us: u64,
-    /// What.
+    /// The event's name.
     pub name: String,
-    /// More about it.
+    /// The event's attributes.
     pub attributes: Map<String, Value>,
 }
 
-/// Log records of SDKs, the oldest first.
+/// A page of log records sent by SDKs, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LogPage {
     /// The records.
     pub logs: Vec<Log>,
-    /// Set when there are more: older ones are found with this as `until_us`.
+    /// Set if there are older records. Pass it as `until_us` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_until_us: Option<u64>,
-    /// When set, the search ended early for want of time: nothing older than this was looked at.
+    /// Set if the search timed out. Records before this time were not searched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub searched_since_us: Option<u64>,
 }
@@ -171,7 +164,7 @@ pub struct LogPage {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LogRecord"))]
 pub struct Log {
-    /// When.
+    /// The record's time.
     pub at_us: u64,
     /// The app.
     pub app: String,
@@ -179,19 +172,19 @@ pub struct Log {
     pub service: String,
     /// The instance.
     pub instance: String,
-    /// How severe, by OTLP's numbers: 9 is INFO, 13 WARN, 17 ERROR, 0 unknown.
+    /// The OTLP severity number: 9 is INFO, 13 WARN, 17 ERROR, 0 unknown.
     pub severity: u8,
-    /// The same as its program has it.
+    /// The severity text, as the program sent it.
     pub level: String,
-    /// What it says.
+    /// The log message.
     pub text: String,
-    /// The trace that it belongs to.
+    /// The record's trace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_id: Option<TraceId>,
-    /// The span that it belongs to.
+    /// The record's span.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub span_id: Option<SpanId>,
-    /// More about it.
+    /// The record's attributes.
     pub attributes: Map<String, Value>,
 }
 
@@ -201,14 +194,14 @@ pub struct Log {
 pub struct Series {
     /// The metric's name.
     pub name: String,
-    /// What it counts in, in UCUM's words.
+    /// The unit, in UCUM notation.
     pub unit: String,
     /// `gauge`, `sum`, `histogram`, `exponential-histogram` or `summary`.
     pub kind: String,
-    /// Whether it is a sum that only grows.
+    /// Whether the metric is a sum that never decreases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_monotonic: bool,
-    /// Whether each point counts only what the points before it do not.
+    /// Whether each point counts only the change since the previous point.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_delta: bool,
     /// The app.
@@ -217,9 +210,9 @@ pub struct Series {
     pub service: String,
     /// The instance.
     pub instance: String,
-    /// What tells it from others of that name.
+    /// The attributes that distinguish this series from others with the same name.
     pub attributes: Map<String, Value>,
-    /// Its values, the oldest first.
+    /// The points, oldest first.
     pub points: Vec<Point>,
 }
 
@@ -227,23 +220,23 @@ pub struct Series {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Point {
-    /// When.
+    /// The time of the measurement.
     pub at_us: u64,
-    /// Since when it counts, if its sender says so.
+    /// The start of the aggregation interval, if the sender gave one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_us: Option<u64>,
     /// The value; for histograms and summaries the sum of all measurements.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "float::option")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<float::Number>"))]
     pub value: Option<f64>,
-    /// How many measurements a histogram or summary has.
+    /// The number of measurements in a histogram or summary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
-    /// The upper bounds of a histogram's buckets, but for the last, which has none.
+    /// The upper bounds of a histogram's buckets, except for the last bucket, which is unbounded.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "float::list")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<float::Number>"))]
     pub bounds: Vec<f64>,
-    /// How many measurements each bucket has.
+    /// The number of measurements in each bucket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<u64>,
 }

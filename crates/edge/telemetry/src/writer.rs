@@ -1,4 +1,5 @@
-//! The thread that writes: full blocks as they come, and every half second what the open ones have got.
+//! The writer thread. It writes full blocks at once, and saves the new rows of open blocks every
+//! half second.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,16 +15,17 @@ use crate::files::{LoadedFiles, RetentionLimits, SignalFiles};
 use crate::rows::RowBuffer;
 use crate::table::SignalTable;
 
-/// How long what came is in memory only. A killed process loses no more than that and the time to write it.
+/// Maximum time that rows stay only in memory. A killed process loses at most this interval plus
+/// the write time.
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How often old slices are looked for while nothing comes.
+/// Interval between retention checks while idle.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
 
-/// An open block is written after that time, full or not.
+/// An open block is written at this age, even if it is not full.
 const OPEN_BLOCK_AGE_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// What the writer and the others tell each other.
+/// Synchronizes the writer thread with the store's callers.
 #[derive(Default)]
 pub(crate) struct WriterControl {
     state: Mutex<WriterState>,
@@ -38,13 +40,12 @@ struct WriterState {
     is_stopping: bool,
     has_loaded: bool,
     has_exited: bool,
-    /// How often somebody asked for all to be written, and how many of these were answered.
     flushes_requested: u64,
     flushes_completed: u64,
 }
 
 impl WriterControl {
-    /// Something came.
+    /// Notifies the writer of new rows. `has_full` means that a block filled up.
     pub(crate) fn notify_rows(&self, has_full: bool) {
         let mut state = self.state.lock();
         let should_wake = !state.has_rows || has_full && !state.has_full;
@@ -55,13 +56,13 @@ impl WriterControl {
         }
     }
 
-    /// Waits until it is known what there was at the start.
+    /// Blocks until the writer has loaded the existing files.
     pub(crate) fn wait_until_loaded(&self) {
         let mut state = self.state.lock();
         self.wake_callers.wait_while(&mut state, |state| !state.has_loaded && !state.has_exited);
     }
 
-    /// Waits until all that has come is written.
+    /// Blocks until all rows added so far are written.
     pub(crate) fn flush(&self) {
         let mut state = self.state.lock();
         state.flushes_requested += 1;
@@ -76,7 +77,6 @@ impl WriterControl {
         self.wake_writer.notify_one();
     }
 
-    /// Waits for something to do.
     fn wait_for_work(&self, last_save: Instant) -> WritePass {
         let mut state = self.state.lock();
         loop {
@@ -113,18 +113,18 @@ struct WritePass {
     flush_ticket: u64,
 }
 
-/// A signal with its files.
+/// A signal's table and the directory that it is written to.
 pub(crate) struct WriteTarget {
     pub(crate) table: Arc<SignalTable>,
     pub(crate) directory: PathBuf,
     pub(crate) retention: RetentionLimits,
-    /// Told to whoever asks.
+    /// Size on disk, published for usage statistics.
     pub(crate) bytes: Arc<AtomicU64>,
 }
 
-/// Writes until it is to end.
+/// Runs the writer until it is stopped.
 pub(crate) fn run(targets: &[WriteTarget], control: &WriterControl) {
-    /// Nobody waits for a writer that is gone.
+    /// Wakes waiting callers when the writer exits, even by a panic.
     struct ExitGuard<'a>(&'a WriterControl);
     impl Drop for ExitGuard<'_> {
         fn drop(&mut self) {
@@ -153,7 +153,7 @@ pub(crate) fn run(targets: &[WriteTarget], control: &WriterControl) {
 struct SignalWriter<'a> {
     target: &'a WriteTarget,
     files: SignalFiles,
-    /// How many rows of the open block are saved, and since when there are any.
+    /// Number of the open block's rows that are already saved.
     saved_rows: usize,
     opened_at: Instant,
     warned_at: Option<Instant>,
@@ -165,7 +165,7 @@ impl<'a> SignalWriter<'a> {
         let LoadedFiles { files, blocks, rows } = match SignalFiles::load(directory, *retention) {
             Ok(found) => found,
             Err(error) => {
-                tracing::error!(directory = %directory.display(), %error, "telemetry is not kept");
+                tracing::error!(directory = %directory.display(), %error, "failed to load telemetry; new data will not be saved");
                 return None;
             }
         };
@@ -177,7 +177,7 @@ impl<'a> SignalWriter<'a> {
                 Ok(block) => blocks.push(Arc::new(block)),
                 Err(error) => {
                     writer.warn(&error);
-                    // They are saved again below, in the room that they had.
+                    // The rows are saved again below, in the space freed by clearing `open`.
                     table.add(&rows);
                 }
             }
@@ -202,7 +202,7 @@ impl<'a> SignalWriter<'a> {
                 let written = self.write_block(&rows);
                 if let Err(error) = &written {
                     self.warn(error);
-                    // What was saved of it would be taken for a part of the next one.
+                    // Otherwise this block's saved rows would be read as part of the next block.
                     let _ = self.files.clear_open();
                 }
                 table.finish_write(written.ok());
@@ -220,16 +220,17 @@ impl<'a> SignalWriter<'a> {
         target.bytes.store(self.files.bytes(), Relaxed);
     }
 
-    /// A block that is not full has its room in `open` already, so only a full one must leave the disk to others.
+    /// Writes a block. Only a full block must respect the disk reserve, because a partial block
+    /// already occupies space in `open`.
     fn write_block(&mut self, rows: &RowBuffer) -> io::Result<Block> {
         if rows.is_full() && !self.files.has_space(rows.bodies.len() as u64) {
-            let reason = "the rest of the disk is left to others";
+            let reason = "free disk space is below the reserve";
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
         self.files.write(rows, now_us())
     }
 
-    /// Saves what the open block has got, unless there are full ones again: those come first.
+    /// Saves the open block's new rows. Returns `false` if sealed blocks must be written first.
     fn save(&mut self) -> bool {
         let Some(rows) = self.target.table.open_rows(self.saved_rows) else { return false };
         if rows.len() == 0 {
@@ -249,7 +250,7 @@ impl<'a> SignalWriter<'a> {
         if self.warned_at.is_none_or(|warned| warned.elapsed() >= RETENTION_INTERVAL) {
             self.warned_at = Some(Instant::now());
             let directory = self.target.directory.display();
-            tracing::warn!(%directory, %error, "telemetry is lost: it cannot be written");
+            tracing::warn!(%directory, %error, "failed to write telemetry; data is lost");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Questions about all that happened in a time.
+//! Aggregate queries over a time range.
 
 use synod_otlp_proto::metrics::v1::metric::Data;
 use synod_otlp_proto::metrics::v1::{Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum};
@@ -6,7 +6,8 @@ use synod_telemetry::{MetricQuery, OtlpBatch, SpanStatus, Telemetry, TelemetrySo
 
 use crate::fixtures::{batch, failed, ingest, open, span, trace};
 
-/// More traces than a block has rows, each of a request and a query. The first is slow, and the second fails.
+/// Adds more traces than fit in a block, each with a request span and a query span. The first is
+/// slow, and the second fails.
 fn fill(telemetry: &Telemetry) {
     for number in 1..=5000 {
         let duration_us = if number == 1 { 9000 } else { 100 };

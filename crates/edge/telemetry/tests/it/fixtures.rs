@@ -1,4 +1,4 @@
-//! Spans as SDKs send them.
+//! Builders for OTLP test data.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TraceId};
 
-/// Kept for longer than any test or golden file is old.
+/// Opens a store whose retention exceeds the age of any golden file.
 pub(crate) fn open(directory: &Path) -> Telemetry {
     let options = TelemetryOptions {
         age_max: Duration::from_secs(u32::MAX.into()),
@@ -30,7 +30,7 @@ pub(crate) fn trace(number: u64) -> TraceId {
     TraceId(id)
 }
 
-/// A span that is the root of its trace when its number is 1.
+/// Builds a span. Span number 1 is the root of its trace.
 pub(crate) fn span(
     trace_number: u64,
     number: u64,
@@ -68,7 +68,7 @@ pub(crate) fn logs(log_records: Vec<LogRecord>) -> OtlpBatch {
     OtlpBatch::Logs(vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }])
 }
 
-/// Takes all of it.
+/// Ingests `batch` and asserts that nothing is rejected.
 #[track_caller]
 pub(crate) fn ingest(telemetry: &Telemetry, batch: OtlpBatch) {
     let result = telemetry.ingest(None, batch);

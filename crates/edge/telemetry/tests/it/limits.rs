@@ -1,4 +1,4 @@
-//! What services send is bounded, and so is what is kept.
+//! Limits on input size and retention.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn evicts_old_spans_but_keeps_events() {
     for round in 0..40 {
         let spans = (0..4096).map(|number| {
             let mut span = span(round * 4096 + number, 1, "GET /", 1_000_000 + round, 1);
-            // Nothing that is made small.
+            // Incompressible data.
             let noise = (0..10).map(|_| {
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 format!("{:08x}", state >> 32)
@@ -106,10 +106,10 @@ fn low_disk_keeps_events_and_saved_rows() {
     };
     let reopen = || Telemetry::open(directory.path(), options).unwrap();
     let telemetry = reopen();
-    // A whole block of spans finds no room, and what follows is saved.
+    // The full block of spans is dropped, and the span after it is saved.
     let spans = (1..=4097).map(|number| span(number, 1, "GET /", number, 1));
     ingest(&telemetry, batch("shop", "web", spans.collect()));
-    // Whole blocks of events do.
+    // Full blocks of events are still written.
     for at_us in 1..=30_000 {
         telemetry.record_event(TimelineEvent {
             at_us,

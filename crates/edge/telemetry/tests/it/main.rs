@@ -1,4 +1,4 @@
-//! Telemetry through its public API, on real files.
+//! Tests the telemetry store through its public API, on real files.
 
 mod aggregates;
 mod fixtures;

@@ -1,11 +1,11 @@
-//! Pages lead to everything, wherever blocks end and whatever has the same time.
+//! Paging across block boundaries and equal timestamps.
 
 use synod_otlp_proto::logs::v1::LogRecord;
 use synod_telemetry::{LogQuery, Telemetry, TraceQuery};
 
 use crate::fixtures::{batch, ingest, logs, open, span};
 
-/// A log record and a trace at each of these times.
+/// Adds a log record and a trace at each of `times_us`.
 fn fill(telemetry: &Telemetry, times_us: &[u64]) {
     let log = |at_us: &u64| LogRecord { time_unix_nano: at_us * 1000, ..LogRecord::default() };
     ingest(telemetry, logs(times_us.iter().map(log).collect()));
@@ -13,7 +13,6 @@ fn fill(telemetry: &Telemetry, times_us: &[u64]) {
     ingest(telemetry, batch("shop", "web", spans.collect()));
 }
 
-/// The lengths of all pages.
 fn page_lengths(page: impl Fn(Option<u64>) -> (usize, Option<u64>)) -> Vec<usize> {
     let (mut lengths, mut until_us) = (Vec::new(), None);
     loop {
@@ -54,7 +53,7 @@ fn paging_continues_past_block_boundary() {
 fn page_includes_timestamp_ties() {
     check(&[1, 1, 1, 2, 2, 2], 2, &[3, 3]);
     check(&[1, 2, 2, 2, 3], 2, &[4, 1]);
-    // In two blocks.
+    // The ties span two blocks.
     check(&[vec![1], vec![2; 4500]].concat(), 10, &[4500, 1]);
 }
 

@@ -1,4 +1,4 @@
-//! What is found.
+//! Queries for traces, logs, metrics and events.
 
 use synod_otlp_proto::common::v1::AnyValue;
 use synod_otlp_proto::common::v1::any_value::Value;
@@ -17,7 +17,7 @@ use crate::fixtures::{batch, failed, ingest, open, span, text, trace};
 
 const SERVICES: [&str; 3] = ["order", "stock", "web"];
 
-/// What a trace is searched by, of one span.
+/// The searchable fields of a span.
 #[derive(Clone, Copy, Debug)]
 struct ModelSpan {
     trace: u64,
@@ -28,7 +28,7 @@ struct ModelSpan {
     duration_us: u64,
 }
 
-/// The same numbers on every run.
+/// Returns the next number of a deterministic pseudo-random sequence.
 fn random(state: &mut u64) -> u64 {
     *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     *state >> 33
@@ -43,7 +43,7 @@ fn fill(telemetry: &Telemetry, count: u64) -> Vec<ModelSpan> {
             service: random(&mut state) as usize % 3,
             operation: random(&mut state) % 40,
             is_error: random(&mut state).is_multiple_of(50),
-            // Not quite in the order in which they come.
+            // Slightly out of arrival order.
             start_us: 1_000_000 + number * 10 + random(&mut state) % 5_000,
             duration_us: random(&mut state) % 1_000,
         };
@@ -65,7 +65,7 @@ fn fill(telemetry: &Telemetry, count: u64) -> Vec<ModelSpan> {
     model
 }
 
-/// The traces that a search by looking at every span finds.
+/// Computes the expected result by a linear scan.
 fn expected(model: &[ModelSpan], query: &TraceQuery) -> Vec<(u64, u64)> {
     let matches = |item: &&ModelSpan| {
         query.service.as_ref().is_none_or(|service| *service == SERVICES[item.service])
@@ -92,7 +92,7 @@ fn lists_services_and_operations() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     assert_eq!(telemetry.services().unwrap(), [""; 0]);
-    // In blocks on disk, which have more names than a summary tells apart.
+    // Fill blocks on disk with more names than a header has groups.
     let spans = (0..9_000).map(|item| span(item, 1, &format!("GET /{}", item % 300), item, 1));
     ingest(&telemetry, batch("shop", "crawler", spans.collect()));
     fill(&telemetry, 9_000);
@@ -142,7 +142,7 @@ fn search_matches_linear_scan() {
             for limit in [1, 20, 500] {
                 let query = TraceQuery { limit, app: some("shop"), ..query.clone() };
                 let found = telemetry.traces(&query).unwrap().traces;
-                // Of two that are as new any may be the last.
+                // Compare times, because the order of ties is unspecified.
                 let newest = |id: u64| {
                     expected(&model, &TraceQuery { limit: 100_000, ..query.clone() })
                         .iter()
@@ -196,7 +196,7 @@ fn summarizes_trace_across_services() {
     assert_eq!((item.start_us, item.duration_us, item.spans, item.errors), (1_000, 1_000, 2, 1));
     assert_eq!((&*item.service, &*item.operation, item.has_root), ("web", "GET /orders", true));
     assert_eq!(item.services, ["stock", "web"]);
-    // A sender that had no answer sends again.
+    // Simulate a retry by the sender.
     ingest(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /orders", 1_000, 1_000)]));
     let stored = telemetry.trace(trace(1)).unwrap().unwrap();
     let names: Vec<_> = stored.spans.iter().map(|span| (&*span.name, span.is_error)).collect();

@@ -1,7 +1,7 @@
-//! What a directory has after a restart, a kill and damage.
+//! Recovery after a restart, a kill or corruption.
 //!
-//! With `SYNOD_REWRITE` set the directory of the present format is made anew. Once a release has written the
-//! format, the directory stays as it is, and a new format gets another one beside it.
+//! Set `SYNOD_REWRITE` to regenerate the golden directory of the current format. Once a format is
+//! released, its directory is frozen, and a new format gets a new directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ fn span_count(directory: &Path, trace_number: u64) -> usize {
     open(directory).trace(trace(trace_number)).unwrap().map_or(0, |trace| trace.spans.len())
 }
 
-/// The files of the spans, the slices first.
+/// Returns the span files, slices first.
 fn files(directory: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> =
         fs::read_dir(directory.join("spans")).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -48,7 +48,7 @@ fn flushed_rows_survive_kill_without_duplicates() {
     assert_eq!(span_count(killed.path(), 1), 3);
     // The rows of the open block became a block of their own, and are not read twice.
     assert_eq!(span_count(killed.path(), 1), 3);
-    // A block that is written while its rows are still in the other file counts once, too.
+    // A written block whose rows are still in the `open` file is not duplicated either.
     let many = (1..=5000).map(|number| span(2, number, "GET /", number, 1)).collect();
     let before = fs::read(directory.path().join("spans/open")).unwrap();
     ingest(&telemetry, batch("shop", "web", many));
@@ -116,7 +116,7 @@ fn opens_all_formats() {
     let copied = tempfile::tempdir().unwrap();
     copy(&golden, copied.path());
     let telemetry = open(copied.path());
-    let stored = telemetry.trace(trace(7)).unwrap().expect("it is committed");
+    let stored = telemetry.trace(trace(7)).unwrap().expect("golden trace exists");
     let [span] = &*stored.spans else { panic!("{stored:?}") };
     assert_eq!((&*span.app, &*span.service, &*span.name), ("shop", "web", "GET /golden"));
     assert_eq!((span.start_us, span.duration_us, span.is_error), (1_000, 2_000, true));

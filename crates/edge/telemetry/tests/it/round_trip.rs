@@ -1,4 +1,4 @@
-//! What services send is shown as they meant it.
+//! Checks that queries faithfully return the ingested data.
 
 use serde_json::json;
 use synod_otlp_proto::common::v1::any_value::Value;
@@ -97,7 +97,7 @@ fn encodes_non_finite_floats_as_strings() {
     let metrics = vec![Metric { name: "time".into(), data: Some(data), ..Metric::default() }];
     let scope_metrics = vec![ScopeMetrics { metrics, ..ScopeMetrics::default() }];
     let sent = OtlpBatch::Metrics(vec![ResourceMetrics { scope_metrics, ..Default::default() }]);
-    // The second is the same point.
+    // The second batch is a duplicate.
     ingest(&telemetry, sent.clone());
     ingest(&telemetry, sent);
     let series = telemetry.metrics(&MetricQuery::default()).unwrap().remove(0);
