@@ -7,10 +7,10 @@ use synod_agent::SuppliedEnvironment;
 use synod_jobs::{ApplyParams, Sources};
 use synod_spec::App;
 
-/// A checked manifest, to be planned or applied.
+/// A manifest to plan or apply.
 ///
-/// The command line has checked the file. What others rely on without looking again is checked
-/// here once more, since anybody may send anything: names become keys and paths of files.
+/// The command line has validated the file, but the daemon cannot trust its clients. It validates
+/// again whatever later code relies on, such as names, which become keys and file paths.
 #[derive(Debug, Deserialize)]
 #[cfg_attr(
     feature = "schema",
@@ -34,15 +34,15 @@ pub struct ApplyBody {
     pub sources: BTreeMap<String, Sources>,
     #[serde(default)]
     pub orphan_after_ms: Option<u64>,
-    /// What the instances inherit; the daemon's own environment where it is missing.
+    /// The environment that instances inherit. Defaults to the daemon's own.
     #[serde(default)]
     #[serde(rename = "surroundings")]
     pub caller_env: Option<SuppliedEnvironment>,
-    /// Whether the manifest takes the place of another one that has the app's name, and whether the app may
-    /// move away from the node that has its data.
+    /// Allows replacing another manifest with the same app name, and moving the app away from the
+    /// node that has its data.
     #[serde(default)]
     pub force: bool,
-    /// Whether what was stopped or taken down stays so.
+    /// Keeps stopped services stopped, and an app that was taken down stays down.
     #[serde(default)]
     pub on_save: bool,
 }
@@ -61,14 +61,14 @@ pub struct ApplyRequest {
 /// URLs by service and port.
 pub type ServiceUrls = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The services that something was begun with.
+/// The services on which the operation was started.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AffectedServices {
     pub services: Vec<String>,
 }
 
-/// An app as it was applied, in the words of `plan` and `apply`.
+/// An app as it was applied, in the format that `plan` and `apply` accept.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AppliedManifest {
@@ -77,7 +77,7 @@ pub struct AppliedManifest {
     pub app: App,
 }
 
-/// What a restart may say of the files that services run from.
+/// Optional new builds and sources for the services to restart.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RestartBody {
@@ -95,7 +95,7 @@ pub struct RestartBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PendingWork {
-    /// Descriptions for people. The list is empty if nothing is pending.
+    /// Human-readable descriptions. The list is empty if nothing is pending.
     pub notes: Vec<String>,
 }
 

@@ -5,28 +5,29 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use synod_store::MemberInfo;
 
-/// The header of a backup from a member without a quorum. It says where that member's log ends: `term 2, index 215`.
+/// The header of a backup from a member without a quorum. Its value is the end of that member's
+/// log: `term 2, index 215`.
 pub const WITHOUT_QUORUM: &str = "synod-without-quorum";
 
-/// A member, as others know it.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Member"))]
 pub struct ClusterMember {
-    /// Its id, in hexadecimal.
+    /// The member's id, in hexadecimal.
     pub id: String,
-    /// Its name; empty until it was started for the first time.
+    /// The member's name. Empty until its first start.
     pub name: String,
-    /// Where other members reach it.
+    /// The URLs for connections from other members.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
+    /// The URLs for connections from clients.
     pub client_urls: Vec<String>,
-    /// Whether it has no vote.
+    /// Whether the member is a learner, which does not vote.
     pub is_learner: bool,
 }
 
 impl ClusterMember {
-    /// Its name, or what else tells people which one it is.
+    /// Returns the name, or else the first peer URL, or else the id.
     #[must_use]
     pub fn display_name(&self) -> &str {
         let first_url = self.peer_urls.first().unwrap_or(&self.id);
@@ -41,43 +42,46 @@ impl From<MemberInfo> for ClusterMember {
     }
 }
 
-/// How the member that was asked stands.
+/// The status of the responding member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberStatus {
-    /// The release that it runs.
+    /// The member's release.
     pub version: String,
-    /// `pbft` on a member of a PBFT store, whose word alone proves nothing. Absent under Raft.
+    /// `pbft` for a member of a PBFT store, where a single member's response cannot be trusted.
+    /// Absent under Raft.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consensus: Option<String>,
-    /// The cluster, in hexadecimal.
+    /// The cluster's id, in hexadecimal.
     pub cluster_id: String,
-    /// The member.
+    /// The member's id.
     pub id: String,
-    /// Whom it takes for the leader.
+    /// The leader, according to this member.
     pub leader: Option<String>,
-    /// Its term.
+    /// The member's current term.
     pub term: u64,
     /// The last log entry that it knows to be committed.
     pub committed: u64,
     /// The last log entry applied.
     pub applied: u64,
-    /// The digest of the state there: equal on all members that have applied the same.
+    /// The digest of the state at `applied`. It is equal on all members that have applied the same
+    /// entries.
     pub digest: String,
-    /// Whether it has no vote.
+    /// Whether the member is a learner, which does not vote.
     pub is_learner: bool,
-    /// The cluster's feature level: what its members may be asked for.
+    /// The cluster's feature level, which determines the available operations.
     pub feature_level: u32,
-    /// Its clock, in milliseconds since the Unix epoch.
+    /// The member's clock, in milliseconds since the Unix epoch.
     pub clock_ms: u64,
-    /// The members that it has no connection to. Only a member itself can tell.
+    /// The members that it has no connection to. Absent unless the responding process is itself a
+    /// member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<Vec<String>>,
     /// The members that it saw run twice within the last ten minutes, as on a cloned machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "twice")]
     pub duplicated: Vec<String>,
-    /// The newest slow writes that it was asked for, the oldest first.
+    /// The member's most recent slow writes, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slow_writes: Vec<SlowWriteTiming>,
 }
@@ -89,19 +93,19 @@ impl MemberStatus {
     }
 }
 
-/// A write to the store that took long.
+/// The timing of a slow write to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "SlowWrite"))]
 pub struct SlowWriteTiming {
-    /// When it was answered, in microseconds since the Unix epoch.
+    /// The completion time, in microseconds since the Unix epoch.
     pub ended_us: u64,
-    /// How long it waited for its turn, because the member or the disk was busy.
+    /// The time spent queued because the member or the disk was busy.
     #[serde(rename = "turn_us")]
     pub queued_us: u64,
-    /// How long for the disk.
+    /// The time spent waiting for the disk.
     pub disk_us: u64,
-    /// How long for other members.
+    /// The time spent waiting for other members.
     pub members_us: u64,
 }
 
@@ -127,7 +131,7 @@ pub struct MemberList {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct MemberParams {
-    /// Answered from the state of the member that is asked, also where there is no quorum.
+    /// Reads the responding member's local state, which works without a quorum.
     #[serde(default)]
     pub local: bool,
 }
@@ -137,7 +141,7 @@ pub struct MemberParams {
 #[serde(deny_unknown_fields)]
 pub struct MemberAddition {
     pub peer_urls: Vec<String>,
-    /// To stay without a vote.
+    /// Keeps the member a learner, without a vote.
     #[serde(default)]
     pub learner: bool,
 }
@@ -153,7 +157,7 @@ pub struct MemberUpdate {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LeaderTransfer {
-    /// To whom; without it the voter that is closest behind.
+    /// The new leader. Defaults to the most up-to-date voter.
     #[serde(default)]
     pub to: Option<String>,
 }
@@ -163,7 +167,7 @@ pub struct LeaderTransfer {
 #[cfg_attr(feature = "schema", schemars(rename = "Invitation"))]
 pub struct InvitationResponse {
     pub token: String,
-    /// How long it is good.
+    /// The token's lifetime.
     pub seconds: u64,
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Whom a link to the console is for.
+/// The user for whom a console link is issued.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(!deny_unknown_fields))]
 #[serde(deny_unknown_fields)]
@@ -24,10 +24,10 @@ pub enum ConsoleRole {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConsoleLink {
-    /// It works once.
+    /// A single-use URL.
     pub url: String,
     /// The console's port on 127.0.0.1.
     pub port: u16,
-    /// How long the link is valid.
+    /// The link's lifetime.
     pub seconds: u64,
 }

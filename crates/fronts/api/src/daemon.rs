@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How the daemon is. Whoever gets this answer has reached one that runs.
+/// Information about the running daemon.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Health"))]
 pub struct DaemonInfo {
     /// The daemon's version.
     pub version: String,
-    /// Its process id.
+    /// The daemon's process id.
     pub pid: u32,
     /// The node it runs instances on.
     pub node: String,
@@ -16,7 +16,7 @@ pub struct DaemonInfo {
     pub gateway_port: u16,
     /// The port of the admin API, if it has one.
     pub api_port: Option<u16>,
-    /// When it started, in milliseconds since the Unix epoch.
+    /// The start time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
 }
 
@@ -24,9 +24,9 @@ pub struct DaemonInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Rejected"))]
 pub struct RejectedObject {
-    /// Which.
+    /// The name of the object.
     pub object: String,
-    /// What is wrong with it.
+    /// The reason for the rejection.
     pub reason: String,
 }
 
@@ -56,7 +56,7 @@ pub struct VersionResponse {
     pub version: String,
 }
 
-/// When to end.
+/// The condition for a shutdown.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -66,7 +66,7 @@ pub struct ShutdownParams {
     pub if_idle: bool,
 }
 
-/// Whether the daemon ends.
+/// Whether the daemon is shutting down.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Shutdown"))]

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 pub struct EventParams {
     /// A position, `start` (the default) or `end`.
     pub after: Option<String>,
-    /// The most to return: 100 by default, at most 1000.
+    /// The page size: 100 by default, at most 1000.
     pub limit: Option<usize>,
     /// Any of these types, separated by commas: `order.*,stock.low`.
     pub r#type: Option<String>,
@@ -19,7 +19,7 @@ pub struct EventParams {
     pub tag: Option<String>,
     /// With `false`, `type` and `tag` are one value each, including any commas and spaces.
     pub split: Option<bool>,
-    /// How long to wait for the first event, with its unit: `30s`.
+    /// The time to wait for the first event, with its unit: `30s`.
     pub wait: Option<String>,
 }
 
@@ -29,11 +29,11 @@ pub struct EventParams {
 pub struct EventPage {
     #[cfg_attr(feature = "schema", schemars(with = "Vec<synod_events::Event>"))]
     pub events: Vec<RawEvent>,
-    /// How far the log was searched. Pass it as `after` for the next page.
+    /// The last position that was scanned. Pass it as `after` for the next page.
     pub position: u64,
 }
 
-/// A page of scheduled events, the next one first.
+/// A page of delayed events, earliest first.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Timers"))]
 pub struct TimerPage {
@@ -53,7 +53,7 @@ pub type RawEvent = BTreeMap<String, Box<RawValue>>;
 pub struct TimerParams {
     /// The `next` of the previous page.
     pub after: Option<String>,
-    /// The most to return: 100 by default, at most 1000.
+    /// The page size: 100 by default, at most 1000.
     pub limit: Option<usize>,
 }
 
@@ -73,10 +73,10 @@ pub struct CancelTimerParams {
 pub struct PublishResult {
     #[serde(flatten)]
     pub positions: EventPositions,
-    /// How many events the stream has now.
+    /// The stream's revision, which is the number of events appended to it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Whether all of them were there already.
+    /// Whether all events had already been published.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

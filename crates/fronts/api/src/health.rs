@@ -2,58 +2,59 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the members say of themselves.
+/// The health that each member reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Checkup"))]
 pub struct ClusterHealth {
-    /// Null where the store is elsewhere, and under PBFT.
+    /// Null for an external store, and under PBFT.
     pub members: Option<Vec<CheckedMember>>,
 }
 
-/// A member that was asked.
+/// The result of querying one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CheckedMember {
     pub id: String,
     pub is_up: bool,
-    /// Null if it is down, or runs a release that does not know the question.
+    /// Null if the member is down, or its release does not support health checks.
     #[serde(rename = "vitals")]
     pub health: Option<MemberHealthReport>,
 }
 
-/// A member's own word on how it stands.
+/// A member's self-reported health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Vitals"))]
 pub struct MemberHealthReport {
-    /// The release that it runs.
+    /// The member's release.
     pub version: String,
-    /// Whom it takes for the leader.
+    /// The leader, according to this member.
     pub leader: Option<String>,
     /// The last log entry applied.
     pub applied: u64,
-    /// The digest of the state there.
+    /// The digest of the state at `applied`.
     pub digest: String,
-    /// How far its clock is ahead of that of the member that was asked.
+    /// The offset of this member's clock from that of the responding member. Positive if it is
+    /// ahead.
     pub clock_offset_ms: i64,
     /// The members that it cannot connect to.
     pub missing: Vec<String>,
-    /// The members as which two processes have called lately.
+    /// The members whose identity two processes have recently used.
     #[serde(rename = "twice")]
     pub duplicated: Vec<String>,
     /// The voters that it waits for, because its directory is a copy.
     pub awaited: Vec<String>,
-    /// The members at whose addresses another cluster answers.
+    /// The members whose addresses now belong to another cluster.
     pub displaced: Vec<String>,
-    /// The hosts from which members of other clusters have called lately.
+    /// The hosts from which members of other clusters have recently connected.
     #[serde(rename = "outsiders")]
     pub foreign_hosts: Vec<String>,
-    /// Null where the file system does not tell.
+    /// Null if the file system does not report its size.
     pub disk: Option<DiskSpace>,
-    /// The certificates that it shows or trusts.
+    /// The certificates that it presents or trusts.
     pub certificates: Vec<CertificateExpiry>,
-    /// Whether it can sign certificates for new members; null where the cluster makes none.
+    /// Whether it can sign certificates for new members; null if the cluster issues none.
     pub has_authority: Option<bool>,
     /// The members that it refused because their directories are old copies or were emptied.
     #[serde(default)]
@@ -69,18 +70,18 @@ pub struct MemberHealthReport {
 pub struct DiskSpace {
     pub free_bytes: u64,
     pub size_bytes: u64,
-    /// What the next segment of the log and the next snapshot take.
+    /// The space needed for the next log segment and the next snapshot.
     pub needed_bytes: u64,
 }
 
-/// When a certificate stops being valid.
+/// The expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "CertificateEnd"))]
 pub struct CertificateExpiry {
-    /// What it is for, such as `client CA`.
+    /// The certificate's purpose, such as `client CA`.
     pub purpose: String,
-    /// In seconds since the Unix epoch.
+    /// The expiry time, in seconds since the Unix epoch.
     #[serde(rename = "ends")]
     pub expires_at: u64,
 }

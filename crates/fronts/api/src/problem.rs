@@ -15,7 +15,7 @@ pub struct ProblemDocument {
     pub detail: Option<String>,
     /// A stable name, such as `app-not-found`, or a code that `synod explain` knows.
     pub code: Option<String>,
-    /// Numbers that a program needs in order to continue, such as `position`.
+    /// Extension members: numbers that a client needs in order to continue, such as `position`.
     #[serde(flatten, skip_deserializing)]
     pub extensions: BTreeMap<&'static str, u64>,
 }

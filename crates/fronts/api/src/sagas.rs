@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SagaWaitParams {
-    /// How long to wait for the end, with its unit: `5s`.
+    /// The time to wait for the saga to finish, with its unit: `5s`.
     pub wait: Option<String>,
 }
 
@@ -21,7 +21,7 @@ pub struct SagaListParams {
     pub state: Option<String>,
     /// Only sagas of this name.
     pub saga: Option<String>,
-    /// The most to return: 50 by default, at most 1000.
+    /// The maximum number of sagas: 50 by default, at most 1000.
     pub limit: Option<usize>,
 }
 
@@ -50,7 +50,7 @@ impl fmt::Display for SagaDecision {
     }
 }
 
-/// What goes with a decision.
+/// The arguments of a decision.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -60,7 +60,7 @@ pub struct SagaDecisionDetails {
     pub response: Option<Box<RawValue>>,
     pub input: Option<Box<RawValue>>,
     pub reason: Option<String>,
-    /// Whether a retry asks where the present manifest says.
+    /// Whether a retry calls the targets of the current manifest.
     #[serde(default)]
     pub renew: bool,
 }

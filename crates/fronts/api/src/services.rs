@@ -11,7 +11,7 @@ pub struct ServiceParams {
     pub app: Option<String>,
     /// Only this service.
     pub service: Option<String>,
-    /// The last answer's index. Without it, or with 0, the answer comes at once.
+    /// The index of the previous response. If it is absent or 0, the request does not block.
     #[serde(default)]
     pub index: u64,
     /// The longest wait, with its unit: `30s`, `5m`.

@@ -16,7 +16,7 @@ pub struct DeadLetterParams {
     /// Only dead letters after this position.
     #[serde(default)]
     pub after: u64,
-    /// The most to return: 100 by default, at most 1000.
+    /// The page size: 100 by default, at most 1000.
     pub limit: Option<usize>,
 }
 
@@ -42,7 +42,7 @@ pub enum DeadLetterAction {
     Skip,
 }
 
-/// A position as a number, or as the text that events have.
+/// A position as a number, or as the string that events carry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(try_from = "PositionRepr")]
 #[cfg_attr(
@@ -59,7 +59,7 @@ impl TryFrom<PositionRepr> for EventPosition {
         match repr {
             PositionRepr::Number(position) => Ok(Self(position)),
             PositionRepr::Text(text) => {
-                text.parse().map(Self).map_err(|_| format!("{text:?} is no position of an event"))
+                text.parse().map(Self).map_err(|_| format!("invalid event position {text:?}"))
             }
         }
     }
@@ -85,7 +85,7 @@ pub struct SkipRequest {
     pub rebuild: bool,
 }
 
-/// Where a subscription goes on: one of the two.
+/// The point from which a subscription resumes. Set exactly one field.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Move"))]
 #[serde(deny_unknown_fields)]
@@ -93,12 +93,12 @@ pub struct SubscriptionMove {
     /// After this position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<PositionRepr>,
-    /// With the first event of this time, by RFC 3339, or later.
+    /// At the first event at or after this RFC 3339 time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
 }
 
-/// What became of events, by their positions.
+/// The positions of pulled events, by outcome.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -112,18 +112,18 @@ pub struct AckBody {
     pub refused: Vec<EventPosition>,
 }
 
-/// Those that were offered to others meanwhile.
+/// The acknowledged events whose lease was already lost.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LateAcks {
     pub late: Vec<u64>,
 }
 
-/// What became of a request.
+/// The result of an operation on a read model.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ProjectionChange {
-    /// Whether there was something to do.
+    /// Whether the request had an effect.
     pub done: bool,
     /// For a rebuild: retention has removed the events before this position, so the new rows will lack them.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -20,14 +20,15 @@ pub struct LogLineParams {
     pub text: Option<String>,
     /// Only lines with this trace id.
     pub trace: Option<String>,
-    /// Only the last so many lines.
+    /// Only this many lines from the end.
     pub tail: Option<usize>,
     /// Keeps the response open for new lines.
     #[serde(default)]
     pub follow: bool,
 }
 
-/// A result, with what telemetry keeps: `kept` tells dropped data from data that never existed.
+/// A query result with the state of telemetry storage: `kept` distinguishes dropped data from data
+/// that never existed.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}Result"))]
 pub struct TelemetryResult<T> {
@@ -61,7 +62,7 @@ pub struct TraceParams {
     pub since_us: Option<u64>,
     /// Up to this time, in microseconds since the Unix epoch.
     pub until_us: Option<u64>,
-    /// The most traces: 0 stands for 20, and the maximum is 500.
+    /// The maximum number of traces: 0 means 20, and the limit is 500.
     #[serde(default)]
     pub limit: usize,
 }
@@ -71,9 +72,9 @@ pub struct TraceParams {
 pub struct TraceDetails {
     #[serde(flatten)]
     pub trace: Trace,
-    /// What SDKs logged in it.
+    /// The trace's log records from SDKs.
     pub logs: Vec<Log>,
-    /// What instances printed with its id.
+    /// The output lines of instances that contain the trace's id.
     pub printed: Vec<LogLine>,
 }
 
@@ -95,7 +96,7 @@ pub struct LogRecordParams {
     pub since_us: Option<u64>,
     /// Up to this time, in microseconds since the Unix epoch.
     pub until_us: Option<u64>,
-    /// The most records: 0 stands for 200, and the maximum is 5000.
+    /// The maximum number of records: 0 means 200, and the limit is 5000.
     #[serde(default)]
     pub limit: usize,
 }
@@ -139,7 +140,7 @@ pub struct TimelineParams {
     pub since_us: Option<u64>,
     /// Up to this time, in microseconds since the Unix epoch.
     pub until_us: Option<u64>,
-    /// The most events; 0 stands for the default.
+    /// The maximum number of events; 0 means the default.
     #[serde(default)]
     pub limit: usize,
 }

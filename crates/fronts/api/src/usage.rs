@@ -2,22 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What services do, at one moment. Two of these tell what happened between.
+/// A snapshot of the services' counters. Subtract two snapshots to get rates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Usage"))]
 pub struct UsageSnapshot {
-    /// When the instances were looked at, in milliseconds since the Unix epoch.
+    /// The time at which the instances were sampled, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Up to when requests are counted. It stays as it is while there are none.
+    /// The time up to which requests are counted. It does not advance while there are no requests.
     pub counted_ms: u64,
     /// The bounds of each service's `latencies`, in microseconds.
     pub latency_bounds_us: Vec<u64>,
-    /// By app and name.
+    /// The services, ordered by app and name.
     pub services: Vec<ServiceUsage>,
 }
 
-/// What a service does. The counts begin anew with the daemon.
+/// The counters of a service. They reset when the daemon restarts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ServiceUsage {
@@ -25,28 +25,30 @@ pub struct ServiceUsage {
     pub app: String,
     /// The service.
     pub service: String,
-    /// Requests through its addresses that have an answer, or whose clients have left.
+    /// Requests to the service's addresses that got a response or whose client disconnected.
     pub requests: u64,
-    /// Those of them with a status of 500 or more, and those whose clients waited in vain.
+    /// Requests with a status of 500 or above, and requests whose client gave up waiting.
     pub errors: u64,
-    /// How many answers began within each bound and not within the one before, and then the rest.
+    /// A non-cumulative histogram of the time to the start of the response: one count per bound,
+    /// then the overflow.
     pub latencies: Vec<u64>,
-    /// Its instances, by slot.
+    /// The service's instances, ordered by slot.
     pub instances: Vec<InstanceUsageReport>,
 }
 
-/// What an instance takes.
+/// The resource usage of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "InstanceUse"))]
 pub struct InstanceUsageReport {
     /// The instance's id.
     pub instance: String,
-    /// Whether it takes requests.
+    /// Whether the instance is ready for requests.
     pub ready: bool,
-    /// How often its slot was started again because an instance had ended by itself.
+    /// The number of restarts in this slot after an instance exited on its own.
     pub restarts: u32,
-    /// CPU time so far, with all that it has started; unknown for one that does not run on this node.
+    /// The total CPU time, including child processes. Null if the instance is not running on this
+    /// node.
     pub cpu_us: Option<u64>,
     /// Resident memory.
     pub memory_bytes: Option<u64>,

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use synod_store::KeyRange;
 
-/// The watches of the member that was asked.
+/// The watches on the responding member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Watchers"))]
 pub struct WatchList {
-    /// By keyspace and first key. Missing where the store is elsewhere: only a member itself can tell.
+    /// The watched ranges, ordered by keyspace and first key. Null for an external store.
     pub watched: Option<Vec<WatchedRange>>,
 }
 
@@ -16,13 +16,13 @@ pub struct WatchList {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Watched"))]
 pub struct WatchedRange {
-    /// The id of their keyspace.
+    /// The id of the keyspace.
     pub keyspace: u64,
-    /// A key, a prefix with `*` behind it, or two bounds with `..` between them.
+    /// A key, a prefix followed by `*`, or two bounds with `..` between them.
     pub keys: String,
-    /// By how many watchers.
+    /// The number of watchers.
     pub watchers: usize,
-    /// How many of these have not read what they were sent.
+    /// The number of watchers that have not read the events sent to them.
     pub slow: usize,
 }
 
