@@ -1,4 +1,4 @@
-//! What apps keep in Synod: their events, and what goes with them.
+//! The routes for an app's events, streams, timers and keys.
 
 pub(crate) mod batcher;
 mod commit;
@@ -45,7 +45,7 @@ routes! {
         clear_events: delete "/events" => clear;
         /// Read one event
         show_event: get "/events/{position}" => read::event, json::<synod_events::CloudEvent>(200);
-        /// Wait for the event that answers an event
+        /// Wait for the reply to an event
         show_answer: get "/events/{position}/answer" => reply::get;
         /// Read the events of a stream
         read_stream: get "/streams/{stream}" => read::stream_events, json::<shapes::StreamEvents>(200);

@@ -1,4 +1,4 @@
-//! The front that an app's programs find at `$SYNOD_URL`.
+//! The front that apps reach at `$SYNOD_URL`.
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -24,7 +24,8 @@ const REQUEST_TASK: TaskKind = TaskKind::transient("api-request").graceful();
 /// Bytes that an HTTP/2 client may send ahead per connection.
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// What an app has in Synod, for its own programs. Web pages are kept out by the token, which none can know.
+/// Serves the app API to an app's own processes. It needs no guard against web pages, because they
+/// cannot know a token.
 #[derive(Clone)]
 pub struct AppFront {
     api: AppApi,
@@ -34,8 +35,8 @@ pub struct AppFront {
 }
 
 impl AppApi {
-    /// The part of the API that an app's programs may use, for those who have one of these tokens; and what else they
-    /// find `beside` it, where a request has its [`TelemetrySource`] as an extension.
+    /// Creates a front that serves the app API and `extra_routes` to the holders of `tokens`. Each
+    /// request carries its telemetry source as an extension.
     #[must_use]
     pub fn front(&self, tokens: TokenRegistry, extra_routes: Router) -> AppFront {
         let router = with_defaults(nested_routes("/v1", self).merge(extra_routes))
@@ -66,7 +67,7 @@ impl synod_serve::Front for AppFront {
     }
 }
 
-/// Notes whose request it is, or refuses it.
+/// Attaches the caller's identity to the request, or rejects the request.
 async fn authenticate(
     State((tokens, api)): State<(TokenRegistry, AppApi)>,
     mut request: Request,
@@ -89,14 +90,15 @@ async fn authenticate(
                 exists.then(|| TelemetrySource { app, ..TelemetrySource::default() })
             }
             None => {
-                // After a restart of the daemon the instances that run are taken up first.
+                // After a daemon restart, wait until the running instances have been adopted.
                 tokens.wait_recovered().await;
                 lookup(token)
             }
         };
     }
     let Some(source) = source else {
-        let detail = "no instance that runs here has this token: it ends with the instance or command that it was given to";
+        let detail = "invalid or expired token: a token is valid only on its node, while its instance or \
+             command is running";
         return Problem::new(ProblemKind::Unauthorized, detail).into_response();
     };
     let instance = Some(source.instance.clone()).filter(|instance| !instance.is_empty());

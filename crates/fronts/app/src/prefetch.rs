@@ -1,7 +1,8 @@
-//! Answers that are made before they are asked for.
+//! Prefetches pages of events.
 //!
-//! Whoever replays asks for a page, works on it, and asks for the next. So after a large full page the next one is
-//! read meanwhile. Events never change, so a full page is the same whenever it is made.
+//! A client that replays events requests one page after another. After a large full page, the next
+//! one is read while the client processes it. Events are immutable, so a full page never becomes
+//! stale.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -10,13 +11,13 @@ use synod_store::{KeyspaceId, Position};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::oneshot;
 
-/// Pages that are made or wait at once. Each has about 4 MiB at most; further readers go without.
+/// The maximum number of prefetched pages, of up to about 4 MiB each. Further readers get no
+/// prefetch.
 const PAGES_MAX: usize = 4;
 
-/// How long a page waits for its reader.
+/// The time after which an unclaimed page is dropped.
 const PAGE_TTL: Duration = Duration::from_secs(1);
 
-/// Which page is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PageKey {
     pub(crate) keyspace: KeyspaceId,
@@ -24,25 +25,26 @@ pub(crate) struct PageKey {
     pub(crate) limit: usize,
 }
 
-/// An answer with events.
+/// A page of events, encoded as a response body.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct EncodedPage {
     pub(crate) body: Vec<u8>,
-    /// Up to where was looked.
+    /// The last position that was scanned.
     pub(crate) position: Position,
     /// Whether no further event would fit.
     pub(crate) is_full: bool,
 }
 
-/// How to tell the task that has a page where to send it.
+/// Gives a prefetch task the channel on which to send its page.
 type PageClaim = oneshot::Sender<oneshot::Sender<EncodedPage>>;
 
-/// The pages that nobody has asked for yet.
+/// The prefetched pages that have not been claimed.
 #[derive(Default)]
 pub(crate) struct Prefetcher(Mutex<Vec<(PageKey, PageClaim)>>);
 
 impl Prefetcher {
-    /// Has `read` make the page at a place, if there is room.
+    /// Runs `read` in the background to produce the page for `key`, unless [`PAGES_MAX`] is
+    /// reached.
     pub(crate) fn start(
         &self,
         tasks: &Tasks,
@@ -57,7 +59,7 @@ impl Prefetcher {
         let (claim, claimed) = oneshot::channel();
         pages.push((key, claim));
         tasks.spawn(TaskKind::transient("events-ahead"), async move {
-            // One that is not full would lack what comes before it is asked for.
+            // A partial page would miss events that are published before it is claimed.
             if let Some(page) = read.await.filter(|page| page.is_full)
                 && let Ok(Ok(reader)) = tokio::time::timeout(PAGE_TTL, claimed).await
             {
@@ -66,7 +68,8 @@ impl Prefetcher {
         });
     }
 
-    /// The page at a place, if it was begun and turns out full. `is_valid` is asked meanwhile, only if it was begun.
+    /// Returns the page for `key` if it was prefetched, is full and `is_valid` holds. `is_valid` is
+    /// polled only if a prefetch exists.
     pub(crate) async fn take(
         &self,
         key: PageKey,

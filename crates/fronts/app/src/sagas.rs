@@ -1,4 +1,4 @@
-//! Sagas: begun, waited for, shown and decided about.
+//! The routes that start, show and resolve sagas.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ fn wait_duration(params: &SagaWaitParams) -> Result<Duration, Problem> {
     Ok(wait.unwrap_or_default().min(WAIT_MAX))
 }
 
-/// Begins a saga of the manifest. The body is its input.
+/// Starts a saga that the manifest defines. The body is its input.
 async fn start_named(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -74,18 +74,19 @@ async fn start_named(
     start(&api, &scope, DefinitionSource::Named(saga), parse_input(&body)?, &params, &headers).await
 }
 
-/// What a saga is given; nothing is null.
+/// Parses a saga's input. An empty body means null.
 fn parse_input(body: &[u8]) -> Result<Box<RawValue>, Problem> {
     if body.trim_ascii().is_empty() {
         return Ok(RawValue::NULL.to_owned());
     }
     serde_json::from_slice(body).map_err(|error| {
-        let detail = format!("the body is what the saga is given, as JSON: {error}");
+        let detail = format!("the body must be the saga's input as JSON: {error}");
         Problem::new(ProblemKind::MalformedBody, detail)
     })
 }
 
-/// Begins a saga that comes whole: an object with the keys of `[saga.NAME]`, `name` and `input`.
+/// Starts a saga that the body defines: an object with the keys of `[saga.NAME]`, `name` and
+/// `input`.
 async fn start_inline(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -100,7 +101,7 @@ async fn start_inline(
     }
     let malformed = |error: serde_json::Error| {
         let detail = format!(
-            r#"the body is a saga, as {{"name":"checkout","steps":[…],"input":…}}: {error}"#
+            r#"the body must be a saga, such as {{"name":"checkout","steps":[…],"input":…}}: {error}"#
         );
         Problem::new(ProblemKind::MalformedBody, detail)
     };
@@ -113,7 +114,7 @@ async fn start_inline(
     let name = name.unwrap_or_else(|| "saga".to_owned());
     if !is_valid_name(&name) {
         let detail =
-            format!("{name:?} is no saga name: use lower-case letters, digits and hyphens");
+            format!("invalid saga name {name:?}: use lower-case letters, digits and hyphens");
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
     }
     let input = input.unwrap_or_else(|| RawValue::NULL.to_owned());
@@ -129,7 +130,7 @@ async fn start(
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
     let (wait, key) = (wait_duration(params)?, idempotency_key(headers)?);
-    // Who can't wait begins nothing.
+    // Acquire the permit first, so that a request rejected as busy starts no saga.
     let _permit = wait_permit(api, scope, wait)?;
     let estimate = [Op::Put(Put::new(scope.keyspace, "", input.get()))];
     let admitted = api.keyspaces().admit(scope.keyspace, &estimate).await;
@@ -137,7 +138,8 @@ async fn start(
     let request = StartRequest { source: definition, key, input };
     let id = api.sagas().start(&scope.app, scope.keyspace, request).await?;
     saga_response(api, scope, &id, wait).await.map_err(|_| {
-        let detail = format!("saga {id} has begun, and how it stands can't be read now: ask later");
+        let detail =
+            format!("saga {id} has started, but its status could not be read: query it later");
         Problem::new(ProblemKind::OutcomeUnknown, detail)
     })
 }
@@ -161,7 +163,8 @@ async fn show(
     saga_response(&api, &scope, &saga, wait).await
 }
 
-/// How a saga stands, as soon as it has ended or `wait` is over: 200 when it has ended, else 202.
+/// Waits up to `wait` for a saga to finish and returns its state, with status 200 if it has
+/// finished and 202 otherwise.
 async fn saga_response(
     api: &AppApi,
     scope: &AppScope,
@@ -185,7 +188,6 @@ async fn saga_response(
     Ok(response)
 }
 
-/// How a saga can stand.
 const STATES: [&str; 5] = ["done", "given-up", "running", "stuck", "undone"];
 
 async fn list(
@@ -194,7 +196,7 @@ async fn list(
     QueryParams(SagaListParams { state, saga, limit }): QueryParams<SagaListParams>,
 ) -> Result<Json<SagaList>, Problem> {
     if let Some(state) = state.as_deref().filter(|state| !STATES.contains(state)) {
-        let detail = format!("a saga is never {state:?}, but {}", STATES.join(", "));
+        let detail = format!("invalid saga state {state:?}: expected one of {}", STATES.join(", "));
         return Err(Problem::new(ProblemKind::BadQuery, detail));
     }
     let limit = limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX);

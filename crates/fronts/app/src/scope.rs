@@ -1,4 +1,4 @@
-//! Which app a request is about.
+//! Determines the app to which a request applies.
 
 use axum::extract::{FromRequestParts, Path};
 use http::request::Parts;
@@ -10,19 +10,19 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::state::AppApi;
 
-/// The app that a request is about, as its token says, or its path, and the app's keyspace.
+/// The app of a request, from its token or path, and the app's keyspace.
 pub(crate) struct AppScope {
     pub(crate) app: String,
     pub(crate) keyspace: KeyspaceId,
-    /// Whether one of the app's programs asks, and no operator.
+    /// Whether the caller is one of the app's processes rather than an operator.
     has_app_token: bool,
 }
 
-/// The app that a request is about, as its token says.
+/// The caller that a request's token identifies.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenIdentity {
     pub(crate) app: String,
-    /// The id of the instance that asks, if it is one.
+    /// The id of the calling instance, if the caller is one.
     pub(crate) instance: Option<String>,
 }
 
@@ -30,20 +30,19 @@ pub(crate) struct TokenIdentity {
 impl synod_rest::openapi::OperationPart for AppScope {}
 
 impl AppScope {
-    /// Of a program of `app`.
+    /// Returns the scope of a request that has a token of `app`.
     pub(crate) async fn for_app_token(api: &AppApi, app: &str) -> Result<Self, Problem> {
         let keyspace = api.keyspaces().get_or_create(app).await?;
         Ok(Self { app: app.to_owned(), keyspace, has_app_token: true })
     }
 
-    /// Why the store did not do it, in words of the app.
+    /// Converts a store error into a problem, in terms of the app and its events.
     pub(crate) fn store_problem(&self, error: StoreError) -> Problem {
         match error {
             StoreError::Rejected(Refused::QuotaExceeded { used, quota, .. }) => {
                 let app = &self.app;
-                let detail = format!(
-                    "app {app} keeps {used} bytes in the store, of {quota} that it may: delete keys"
-                );
+                let detail =
+                    format!("app {app} uses {used} bytes of its quota of {quota}: delete keys");
                 Problem::new(ProblemKind::StoreFull, detail)
             }
             StoreError::Rejected(rejection) => {
@@ -65,13 +64,14 @@ impl AppScope {
                     }
                     Refused::TooManyOps { max } => {
                         let detail = format!(
-                            "one request may bring {max} events, and half as many for later; send several"
+                            "a request may contain at most {max} events, or half as many delayed \
+                             events; split it"
                         );
                         return Problem::new(ProblemKind::TooLarge, detail);
                     }
                     Refused::TooManyTags { max } => {
                         let detail =
-                            format!("an event may have {max} tags, and its subject is one of them");
+                            format!("an event may have at most {max} tags, including its subject");
                         return Problem::new(ProblemKind::InvalidEvent, detail);
                     }
                     Refused::DuplicateKey => {
@@ -79,7 +79,7 @@ impl AppScope {
                     }
                     _ => return StoreError::Rejected(rejection).into(),
                 };
-                // An app has events where the store has records.
+                // The store's records are called events in this API.
                 let detail = rejection.to_string().replace("record", "event");
                 Problem::new(kind, detail).with(name, number)
             }
@@ -87,19 +87,21 @@ impl AppScope {
         }
     }
 
-    /// Removes all that the app has published and kept. It must not run.
+    /// Deletes all events and keys of the app. Fails unless the app is down.
     pub(crate) async fn clear(&self, api: &AppApi) -> Result<(), Problem> {
         let app = &self.app;
         if self.has_app_token || api.jobs().version(app).await.is_ok() {
             let detail = format!(
-                "app {app} runs, and may need its events; take it down first. Nothing was removed"
+                "app {app} is running and may need its events; take it down first. Nothing was \
+                 removed"
             );
             return Err(Problem::new(ProblemKind::AppRunning, detail));
         }
         Ok(api.keyspaces().reset(app).await?)
     }
 
-    /// The right to wait. Operators have a few connections in common, and programs many.
+    /// Acquires a permit for a stream or blocking query. Only operators share the limit; an app's
+    /// own processes need no permit.
     pub(crate) fn wait_permit(
         &self,
         api: &AppApi,
@@ -123,7 +125,8 @@ impl FromRequestParts<AppApi> for AppScope {
         let path = Path::<AppPath>::from_request_parts(parts, api).await;
         let Path(AppPath { app }) = path.map_err(path_problem)?;
         check_name("app", &app, ProblemKind::AppNotFound)?;
-        // Else a mistyped name would get a keyspace. What an app had outlives it.
+        // Check that the app exists, or a mistyped name would create a keyspace. An app that is
+        // down still has its keyspace.
         if let Err(error) = api.jobs().version(&app).await {
             if !api.keyspaces().exists(&app).await? {
                 return Err(error.into());

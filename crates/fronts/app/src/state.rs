@@ -12,8 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::prefetch::Prefetcher;
 
-/// Blocking queries and streams that may be open at once. Each holds a watch or a thread and a few
-/// descriptors; people and their tools open a handful.
+/// The limit on concurrent blocking queries and streams. Each holds a watch or a thread and a few
+/// file descriptors, and operators need only a handful.
 pub const WAITS_MAX: usize = 128;
 
 /// The app API. Clones share their state.
@@ -57,13 +57,13 @@ impl AppApi {
         }
     }
 
-    /// How many streams and blocking queries are open.
+    /// Returns the number of open streams and blocking queries.
     #[must_use]
     pub fn open_waits(&self) -> usize {
         WAITS_MAX - self.shared.wait_permits.available_permits()
     }
 
-    /// The right to wait or stream, for as long as the permit is held.
+    /// Acquires the permit that a stream or blocking query must hold while it is open.
     pub fn wait_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
         Arc::clone(&self.shared.wait_permits).try_acquire_owned().map_err(|_| {
             let detail = format!("{WAITS_MAX} streams and blocking queries are open; close some");

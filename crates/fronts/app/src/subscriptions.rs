@@ -1,4 +1,4 @@
-//! Who is told of events: how it stands, what was not taken, where it goes on; and events that are pulled.
+//! The routes for subscriptions: status, dead letters, seeks and pulls.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ routes! {
     }
 }
 
-/// What the path names, and who asks.
+/// The path parameters of a request, with the caller's app and instance.
 pub(crate) struct SubscriptionPath {
     app: String,
     instance: Option<String>,
@@ -73,14 +73,16 @@ impl<S: Send + Sync> axum::extract::FromRequestParts<S> for SubscriptionPath {
             .map_err(|error| Problem::new(ProblemKind::EndpointNotFound, error.to_string()))?;
         let params = params.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         let params: BTreeMap<_, _> = params.collect();
-        // A token says more than a path.
+        // The token's app takes precedence over the path.
         let identity = parts.extensions.get::<TokenIdentity>();
         let app = match (identity, params.get("app")) {
             (Some(TokenIdentity { app, .. }), _) | (None, Some(app)) => app.clone(),
-            (None, None) => return Err(Problem::new(ProblemKind::AppNotFound, "no app is named")),
+            (None, None) => {
+                return Err(Problem::new(ProblemKind::AppNotFound, "the request names no app"));
+            }
         };
         if !is_valid_name(&app) {
-            let detail = format!("there is no app {app:?}: that is not a name");
+            let detail = format!("there is no app {app:?}: the name is invalid");
             return Err(Problem::new(ProblemKind::AppNotFound, detail));
         }
         let instance = identity.and_then(|identity| identity.instance.clone());
@@ -96,7 +98,7 @@ impl SubscriptionPath {
         Ok(api.jobs().app(&self.app).await?)
     }
 
-    /// The subscription as the manifest has it.
+    /// Looks up the subscription in the app's manifest.
     async fn subscription(&self, api: &AppApi) -> Result<Subscription, Problem> {
         let name = self.params.get("subscription").map(String::as_str).unwrap_or_default();
         let mut app = self.app(api).await?;
@@ -107,7 +109,8 @@ impl SubscriptionPath {
         })
     }
 
-    /// The name of a subscription that may have dead letters: these outlive it, and the app.
+    /// Returns the subscription's name, even if it was removed or the app is down, because dead
+    /// letters outlive both.
     async fn name_for_dead_letters(&self, api: &AppApi) -> Result<String, Problem> {
         let not_found = match self.subscription(api).await {
             Ok(spec) => return Ok(spec.name),
@@ -119,7 +122,7 @@ impl SubscriptionPath {
         if dead.is_empty() && !is_down { Err(not_found) } else { Ok(name.to_owned()) }
     }
 
-    /// The name of a subscription that gets events now.
+    /// Returns the subscription's name, if the running app still has it.
     async fn active_name(&self, api: &AppApi) -> Result<String, Problem> {
         let not_found = match self.subscription(api).await {
             Ok(spec) => return Ok(spec.name),
@@ -127,7 +130,8 @@ impl SubscriptionPath {
         };
         let name = self.name_for_dead_letters(api).await?;
         let detail = format!(
-            "subscription {name} gets no events now, so its dead letters stay: `synod up` with a manifest that has it"
+            "subscription {name} is not active, so its dead letters cannot be retried: run \
+             `synod up` with a manifest that defines it"
         );
         Err(Problem::new(not_found.kind, detail))
     }
@@ -135,10 +139,7 @@ impl SubscriptionPath {
     fn position(&self) -> Result<Position, Problem> {
         let text = self.params.get("position").map(String::as_str).unwrap_or_default();
         text.parse().map(Position::new).map_err(|_| {
-            Problem::new(
-                ProblemKind::EndpointNotFound,
-                format!("{text:?} is no position of an event"),
-            )
+            Problem::new(ProblemKind::EndpointNotFound, format!("invalid event position {text:?}"))
         })
     }
 }
@@ -230,13 +231,15 @@ async fn seek(
         }
         (None, Some(text)) => {
             let time: Timestamp = text.parse().map_err(|_| {
-                let detail = format!("{text:?} is no time such as 2026-12-24T18:00:00Z");
+                let detail = format!(
+                    "invalid time {text:?}: expected a timestamp such as 2026-12-24T18:00:00Z"
+                );
                 Problem::new(ProblemKind::InvalidBody, detail)
             })?;
             SeekTarget::Time(u64::try_from(time.as_millisecond()).unwrap_or_default())
         }
         (None, None) | (Some(_), Some(_)) => {
-            let detail = r#"say where it goes on, as {"position": 40}, {"position": "start"} or {"time": "2026-12-24T18:00:00Z"}"#;
+            let detail = r#"specify either a position or a time, such as {"position": 40}, {"position": "start"} or {"time": "2026-12-24T18:00:00Z"}"#;
             return Err(Problem::new(ProblemKind::InvalidBody, detail));
         }
     };
@@ -249,9 +252,9 @@ async fn seek(
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schema", schemars(rename = "Pull"))]
 struct PullBody {
-    /// The most events.
+    /// The maximum number of events.
     limit: Option<usize>,
-    /// How long to wait for the first one, with its unit: `30s`.
+    /// The time to wait for the first event, with its unit: `30s`.
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     wait: Option<Value>,
 }
@@ -266,7 +269,7 @@ async fn pull(
     let wait = body.wait.map(|wait| match wait {
         Value::String(text) => parse_wait(&text),
         other => {
-            let detail = format!(r#"`wait` is {other}, and must be a duration such as "30s""#);
+            let detail = format!(r#"`wait` is {other}, but must be a duration such as "30s""#);
             Err(Problem::new(ProblemKind::InvalidBody, detail))
         }
     });
@@ -277,14 +280,14 @@ async fn pull(
     let (subscriptions, instance) = (api.subscriptions(), path.instance.as_deref());
     let pulled = tokio::select! {
         pulled = subscriptions.pull(&path.app, &spec, limit, wait, instance) => pulled?,
-        // The next daemon is asked again, and goes on.
+        // The client pulls again, from the next daemon.
         () = api.tasks().cancelled() => Vec::new(),
     };
     Ok(json_response(encode_pulled(&pulled)))
 }
 
-/// `{"events":[...]}`, each with its `attempt`. The events are written as they are: a number may have more digits than
-/// we could read.
+/// Encodes `{"events":[...]}` and adds `attempt` to each event. Data is written verbatim, because
+/// parsing could lose digits of large numbers.
 fn encode_pulled(pulled: &[PulledEvent]) -> Vec<u8> {
     let mut body = br#"{"events":["#.to_vec();
     for (index, PulledEvent { event, attempt }) in pulled.iter().enumerate() {
@@ -345,7 +348,7 @@ mod tests {
             "]".repeat(200),
         );
         let event = |id| {
-            let event = CloudEvent::new(id, "/test", "job").expect("an event");
+            let event = CloudEvent::new(id, "/test", "job").expect("valid event");
             let event = event.with_data("application/json", data.as_bytes()).expect("JSON");
             PulledEvent { event: Arc::new(event), attempt: 2 }
         };

@@ -1,11 +1,12 @@
-//! Events that come at the same moment share a transaction.
+//! Group commit for events that are published concurrently.
 //!
-//! Most of what an event costs the store is its entry: proposing, replicating, remembering and answering it. So the
-//! first request that brings an event lets the others that are ready have their turn, and appends all of theirs with its
-//! own. A transaction is refused as a whole, as when one of its events is there already. Each request then tries alone,
-//! and learns why.
+//! Most of an event's cost is per log entry: proposal, replication, session tracking and response.
+//! So the first request yields to the other ready requests, and then appends all their events in
+//! one transaction. If the store rejects it, for example because one event already exists, each
+//! request retries alone to get its own result.
 //!
-//! All of them run on the one thread of programs, so nobody joins a group while it is closed.
+//! All requests run on the app API's single thread, so none can join a batch while it is being
+//! closed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,24 +18,27 @@ use synod_store::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// Events of a group, and bytes of each: the store takes so many at once, and others do not wait long behind them.
+/// Limits on the events per batch and the size of each, so that a batch fits into a transaction and
+/// delays other writes little.
 const EVENTS_MAX: usize = 128;
 const EVENT_BYTES_MAX: usize = 8 << 10;
 
-/// The group that is forming, of each app. Clones are the same.
+/// The open batch of each app. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct PublishBatcher(Arc<Mutex<BTreeMap<KeyspaceId, mpsc::Sender<BatchedAppend>>>>);
 
 struct BatchedAppend {
     append: Append,
-    /// Dropped when it has to try alone.
+    /// Dropped if the event must be retried alone.
     reply: oneshot::Sender<Result<Position, Error>>,
 }
 
 impl PublishBatcher {
-    /// Appends one new event, and answers its position; `None` when it has to be tried alone.
+    /// Appends one new event and returns its position, or `None` if the caller must append it
+    /// alone.
     ///
-    /// Cancel safety: the event may be stored all the same. The others of its group try alone.
+    /// Cancel safety: the event may still be stored. If this call leads the batch, the other events
+    /// are retried alone.
     pub(crate) async fn append(
         &self,
         store: &dyn Store,
@@ -51,7 +55,7 @@ impl PublishBatcher {
         receiver.await.ok().transpose()
     }
 
-    /// Joins the group that is forming, or else founds one and returns it.
+    /// Joins the open batch, or else starts a new one and returns it.
     fn join(&self, entry: BatchedAppend) -> Option<(BatchedAppend, mpsc::Receiver<BatchedAppend>)> {
         let keyspace = entry.append.keyspace;
         let mut open_batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -65,8 +69,8 @@ impl PublishBatcher {
     }
 }
 
-/// The members of a group. Of two events with one name the store would take the second for the first without a word, so
-/// that one tries alone.
+/// Closes a batch and returns its entries. An event that repeats a source and id is left to retry
+/// alone, because the store would silently treat it as a duplicate.
 fn close(first: BatchedAppend, mut others: mpsc::Receiver<BatchedAppend>) -> Vec<BatchedAppend> {
     others.close();
     let mut entries = Vec::with_capacity(1 + others.len());
@@ -90,7 +94,7 @@ async fn commit(store: &dyn Store, entries: Vec<BatchedAppend>) {
         Ok(committed) if committed.succeeded => {
             for (reply, response) in replies.into_iter().zip(committed.responses) {
                 if let OpResponse::Append { positions, .. } = response {
-                    // Its client may have hung up.
+                    // The client may have disconnected.
                     let _ = reply.send(Ok(positions[0]));
                 }
             }
@@ -100,7 +104,7 @@ async fn commit(store: &dyn Store, entries: Vec<BatchedAppend>) {
     }
 }
 
-/// Source and id of its event.
+/// Returns the event's source and id.
 fn dedup_key(append: &Append) -> Option<&Bytes> {
     append.records.first().and_then(|StreamRecord { dedup_key: once, .. }| once.as_ref())
 }
@@ -121,7 +125,7 @@ mod tests {
         )
     }
 
-    /// Where events are that come at the same moment.
+    /// Publishes events concurrently and returns their positions.
     async fn publish_concurrently(
         batcher: &PublishBatcher,
         store: &MemoryStore,
@@ -143,7 +147,7 @@ mod tests {
         assert_eq!(
             publish_concurrently(&batcher, &store, &["e"]).await,
             [Some(5)],
-            "nothing of it was stored"
+            "the rejected batch stored nothing"
         );
     }
 

@@ -1,11 +1,12 @@
-//! Several things at once, and once only.
+//! Commits the operations of a request atomically and idempotently.
 //!
-//! Events that are there already are refused at first, so that [`dedup`](super::dedup) can tell the same request, sent
-//! once more, from another event that has the same name by mistake. A new event costs nothing for that.
+//! The first attempt requires all events to be new. Only if it fails does [`dedup`](super::dedup)
+//! distinguish a retry from an id collision, so new events need no extra read.
 //!
-//! A request with an `Idempotency-Key` leaves a mark beside its events: a record that is no event, of which there can be
-//! one only. So the store refuses the same request as a whole, and the mark says where the events of the first one are:
-//! right before it. Messages that were taken are marked in the same way. Marks are remembered as long as events are.
+//! A request with an `Idempotency-Key` appends a marker directly after its events: a unique record
+//! that is not an event. The store therefore rejects a retry as a whole, and the marker's position
+//! locates the original events. Messages that a consumer has taken get markers too. Markers are
+//! retained as long as events.
 
 use http::HeaderMap;
 use synod_events::{
@@ -24,30 +25,30 @@ use super::fingerprint::RequestFingerprint;
 use crate::scope::AppScope;
 use crate::state::AppApi;
 
-/// No event is in this stream: it has the marks of requests and of messages.
+/// The stream that holds markers, and no events.
 pub(super) const MARKER_STREAM: &str = "\0marks";
-/// The beginnings of what makes a mark one of a kind. Sources have no zero byte.
+/// The prefixes of markers' deduplication keys. They cannot collide with an event's key, because
+/// sources contain no zero byte.
 pub(super) const REQUEST_PREFIX: &str = "\0request\0";
 const TAKEN_PREFIX: &str = "\0taken\0";
 const KEY_BYTES_MAX: usize = 255;
 
-/// What a request does, all of it or nothing.
+/// The operations of one request, which are committed atomically.
 #[derive(Default)]
 pub(crate) struct RequestTxn {
-    /// The request's key, if it has one.
     idempotency_key: Option<String>,
     pub(crate) compares: Vec<Compare>,
-    /// Events, and what must hold of the streams of the first ones.
+    /// The events to publish now, with any conditions on their streams.
     pub(super) appends: Vec<Append>,
-    /// Which events are kept for later, and so have no position yet.
+    /// For each event in request order, whether it is delayed and so has no position yet.
     is_delayed: Vec<bool>,
-    /// Those events, with the writes that keep them.
+    /// The delayed events, each with the writes of its index entry and timer.
     delayed: Vec<(Append, [Op; 2])>,
-    /// The latest event that one of them answers.
+    /// The highest position in any event's `answers` attribute.
     max_reply_target: u64,
-    /// Marks, and what must hold of streams that get no event.
+    /// Markers, and empty appends that only carry a condition.
     pub(super) markers: Vec<Append>,
-    /// What is written to keys.
+    /// Puts and deletes of keys.
     writes: Vec<Op>,
     /// Identifies the content of the request. Only computed if the request has a key.
     pub(super) fingerprint: RequestFingerprint,
@@ -55,28 +56,26 @@ pub(crate) struct RequestTxn {
 
 #[derive(Default)]
 pub(crate) struct CommitOutcome {
-    /// Where each event is, in their order; `None` for one that comes later.
+    /// The position of each event in request order, or `None` for a delayed event.
     pub(crate) positions: Vec<Option<u64>>,
-    /// How many events the stream of the last one had with it.
+    /// The stream revision of the last event.
     pub(crate) revision: Option<u64>,
-    /// Whether all of its events were there already.
+    /// Whether all events had already been published.
     pub(crate) is_duplicate: bool,
 }
 
-/// Why nothing was done.
 pub(crate) enum CommitError {
-    /// A comparison does not hold.
     CompareFailed,
     Problem(Problem),
 }
 
-/// The key that makes a request one of a kind.
+/// Returns the validated `Idempotency-Key` header, if there is one.
 pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     let Some(key) = headers.get("idempotency-key") else { return Ok(None) };
     match key.to_str() {
         Ok(key) if (1..=KEY_BYTES_MAX).contains(&key.len()) => Ok(Some(key.to_owned())),
         _ => {
-            let detail = format!("an Idempotency-Key has 1 to {KEY_BYTES_MAX} bytes of ASCII");
+            let detail = format!("an Idempotency-Key must be 1 to {KEY_BYTES_MAX} bytes of ASCII");
             Err(Problem::new(ProblemKind::BadQuery, detail))
         }
     }
@@ -91,12 +90,12 @@ pub(super) fn check_count(scope: &AppScope, count: usize) -> Result<(), Problem>
 }
 
 impl RequestTxn {
-    /// Nothing yet, for a request with these headers.
+    /// Creates an empty transaction with the idempotency key in `headers`.
     pub(crate) fn new(headers: &HeaderMap) -> Result<Self, Problem> {
         Ok(Self { idempotency_key: idempotency_key(headers)?, ..Self::default() })
     }
 
-    /// Appends an event, at once or when it says so.
+    /// Adds an event, which is delayed if it has `notbefore`.
     pub(crate) fn append(
         &mut self,
         scope: &AppScope,
@@ -105,12 +104,14 @@ impl RequestTxn {
     ) -> Result<(), Problem> {
         let due_ms = not_before_ms(event).map_err(|text| {
             let detail = format!(
-                "attribute `notbefore` is {text:?}, and must be a time, as `2026-01-31T08:30:00Z`"
+                "attribute `notbefore` is {text:?}, but must be an RFC 3339 timestamp such as \
+                 `2026-01-31T08:30:00Z`"
             );
             Problem::new(ProblemKind::InvalidEvent, detail)
         })?;
         if event.kind().ends_with('*') {
-            let detail = "attribute `type` ends with `*`, which stands for all types that begin so";
+            let detail =
+                "attribute `type` must not end with `*`, which is the wildcard in type patterns";
             return Err(Problem::new(ProblemKind::InvalidEvent, detail));
         }
         if let Some(text) = event.attribute("answers") {
@@ -126,7 +127,7 @@ impl RequestTxn {
             self.fingerprint.add_event(event, due_ms.is_some());
         }
         if let Some(due_ms) = due_ms {
-            // What would be refused then is refused now.
+            // Validate the append now, because no client can be notified when the timer fires.
             let append = Append::new(scope.keyspace, stream, vec![record]);
             let checked = Command::Txn(Txn::new(vec![Op::Append(append.clone())]))
                 .check(&RequestLimits::default());
@@ -139,7 +140,7 @@ impl RequestTxn {
             }
             return Ok(());
         }
-        // In the order in which they came, so that their positions have it, too.
+        // Merge only into the last append, so that positions follow the request's order.
         let last = self.appends.last_mut().filter(|last| *last.stream == *stream);
         if let (Some(last), AppendCondition::Any) = (last, &expect) {
             last.records.push(record);
@@ -150,7 +151,7 @@ impl RequestTxn {
         Ok(())
     }
 
-    /// Needs something to hold of a stream, or of all.
+    /// Adds a condition on a stream, or on all streams if `stream` is empty.
     pub(crate) fn add_condition(
         &mut self,
         scope: &AppScope,
@@ -169,7 +170,7 @@ impl RequestTxn {
         self.writes.push(op);
     }
 
-    /// Marks a message as taken by somebody, who must not have taken it before.
+    /// Marks a message as taken by `consumer`. The commit fails if it already was.
     pub(crate) fn mark_taken(&mut self, scope: &AppScope, consumer: &str, id: &str) {
         if self.idempotency_key.is_some() {
             self.fingerprint.add_taken(consumer, id);
@@ -178,7 +179,7 @@ impl RequestTxn {
         self.markers.push(marker_append(scope, format!("{TAKEN_PREFIX}{consumer}\0{id}"), record));
     }
 
-    /// Its one append, if it is one event that comes now and answers none.
+    /// Returns the append if the request is a single event that is neither delayed nor a reply.
     pub(super) fn into_single(mut self) -> Option<Append> {
         let is_single = self.is_delayed == [false] && self.max_reply_target == 0;
         self.appends.pop().filter(|_| is_single)
@@ -195,7 +196,7 @@ impl RequestTxn {
             + self.writes.len();
         check_count(scope, ops).map_err(CommitError::Problem)?;
         if let Some(key) = self.idempotency_key.take() {
-            // Right behind the events.
+            // The request's marker must directly follow its events.
             self.markers.insert(
                 0,
                 marker_append(
@@ -225,7 +226,7 @@ impl RequestTxn {
         let mut result = self.attempt(api, true).await;
         if result.as_ref().is_ok_and(|committed| !committed.succeeded) {
             dedup::check_no_timer_conflict(api, scope, &self.appends).await?;
-            // Somebody may have put off the same events at the same moment.
+            // A concurrent request may have scheduled the same events.
             if self.drop_duplicate_timers(api, scope).await? {
                 result = self.attempt(api, true).await;
             }
@@ -235,7 +236,7 @@ impl RequestTxn {
         {
             return Ok(self.outcome(committed));
         }
-        // What was done before must be known again although it changed what it needed.
+        // A retry must be recognized even if its first attempt invalidated its own conditions.
         let may_be_retry = match &result {
             Ok(_) | Err(StoreError::Rejected(Refused::RecordExists { .. })) => true,
             Err(StoreError::Rejected(_)) => !self.markers.is_empty(),
@@ -244,7 +245,7 @@ impl RequestTxn {
         let existing =
             if may_be_retry { dedup::find(api, scope, &self).await? } else { DuplicateCheck::None };
         let has_new_parts = |existing: &DuplicateCheck| match existing {
-            // Of keys nobody could say whether they were written.
+            // There is no way to know whether the keys were already written.
             _ if !self.writes.is_empty() => false,
             DuplicateCheck::AllEvents(_) => {
                 !self.delayed.is_empty() || self.markers.iter().any(is_marker)
@@ -273,7 +274,8 @@ impl RequestTxn {
         })
     }
 
-    /// Leaves out events for later that wait already: at their time nobody could be told any more. Whether there was one.
+    /// Drops delayed events that are already scheduled or published, and returns whether there were
+    /// any. Conflicts must be detected now, while the client can still be notified.
     async fn drop_duplicate_timers(
         &mut self,
         api: &AppApi,
@@ -287,7 +289,7 @@ impl RequestTxn {
         Ok(self.delayed.len() < count)
     }
 
-    /// Tries all of it. With `is_new`, no event may be there already.
+    /// Runs the transaction. With `require_new`, it fails if any event already exists.
     async fn attempt(&self, api: &AppApi, require_new: bool) -> Result<TxnResponse, StoreError> {
         let mut appends = self.appends.clone();
         let conditions: Vec<_> = match require_new {
@@ -300,7 +302,7 @@ impl RequestTxn {
         if then.is_empty() && self.compares.is_empty() {
             return Ok(TxnResponse { succeeded: true, ..TxnResponse::default() });
         }
-        // Of an event and another one of the same name that is to come, the second would be lost.
+        // A delayed event would be lost if another event took its source and id.
         let events = self.appends.iter().chain(self.delayed_appends());
         let names = events.flat_map(|Append { keyspace, records, .. }| {
             let names = records.iter().filter_map(|record| record.dedup_key.as_deref());
@@ -310,12 +312,10 @@ impl RequestTxn {
         api.store().txn(Txn { compares, then, otherwise: Vec::new() }).await
     }
 
-    /// The events for later.
     fn delayed_appends(&self) -> impl Iterator<Item = &Append> {
         self.delayed.iter().map(|(append, _)| append)
     }
 
-    /// The writes that keep them.
     fn timer_writes(&self) -> impl Iterator<Item = &Op> {
         self.delayed.iter().flat_map(|(_, writes)| writes)
     }
@@ -332,7 +332,7 @@ impl RequestTxn {
         CommitOutcome { positions, revision: last, is_duplicate: false }
     }
 
-    /// The positions of all events, from those of the ones that come now.
+    /// Expands the positions of the immediate events to all events, with `None` for delayed ones.
     fn all_positions(&self, immediate: Vec<Option<u64>>) -> Vec<Option<u64>> {
         let mut immediate = immediate.into_iter();
         let position =
@@ -342,25 +342,25 @@ impl RequestTxn {
 }
 
 fn invalid_reply_target(text: &str) -> Problem {
-    let detail = format!(
-        "attribute `answers` is {text:?}, and must be the position of the event that it answers"
-    );
+    let detail =
+        format!("attribute `answers` is {text:?}, but must be the position of an existing event");
     Problem::new(ProblemKind::InvalidEvent, detail)
 }
 
-/// Of a kind there is one mark only.
+/// Returns the append of a marker, which fails if `dedup_key` already exists.
 fn marker_append(scope: &AppScope, dedup_key: String, record: StreamRecord) -> Append {
     let records = vec![StreamRecord { dedup_key: Some(dedup_key.into()), ..record }];
     let (keyspace, stream) = (scope.keyspace, Bytes::from(MARKER_STREAM));
     Append { keyspace, stream, expect: AppendCondition::New, records }
 }
 
-/// Whether this is a mark, and no condition.
+/// Distinguishes a marker from a condition.
 pub(super) fn is_marker(append: &Append) -> bool {
     append.expect == AppendCondition::New
 }
 
-/// Refuses events that are there already. What else the append expected is returned as a condition of its own.
+/// Makes `append` fail if any of its events exists. Returns its previous condition as a separate,
+/// empty append.
 fn expect_new(append: &mut Append) -> Option<Append> {
     let expect = std::mem::replace(&mut append.expect, AppendCondition::New);
     if expect == AppendCondition::Any {

@@ -1,8 +1,9 @@
-//! Whether a request was done before, or names its events as others are named.
+//! Distinguishes retried requests from collisions of event ids.
 //!
-//! CloudEvents has every event told from all others by its `source` and `id`. So one that is there already with the same
-//! type, subject and data was sent again, which is harmless; with others, it is another event whose name is taken, as when
-//! a program counts its ids from 1 after each restart. That one is refused, since it would be lost.
+//! CloudEvents identifies an event by `source` and `id`. If the stored event with that identity has
+//! the same type, subject and data, the new one is a harmless retry. Otherwise the id was reused,
+//! for example by a program that counts from 1 after each restart. That event is rejected, because
+//! it would be lost.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,29 +22,26 @@ use super::lookup;
 use crate::scope::AppScope;
 use crate::state::AppApi;
 
-/// How much is read at once.
 const PAGE_BYTES: usize = 256 << 10;
 
-/// What is there already of a request.
+/// The part of a request that is already stored.
 pub(super) enum DuplicateCheck {
-    /// All of its events.
     AllEvents(StoredPositions),
     None,
-    /// Everything: it has the key of one that was done.
+    /// The whole request: one with the same idempotency key was committed.
     Request(StoredPositions),
-    /// Some of its events.
     SomeEvents,
 }
 
-/// Where the events of a request are.
+/// The positions of a request's stored events.
 pub(super) struct StoredPositions {
-    /// In their order; `None` of those that are not known any more.
+    /// The positions in request order, with `None` for events that can no longer be found.
     pub(super) positions: Vec<Option<u64>>,
-    /// How many events the stream of the last one had with it.
+    /// The stream revision of the last event.
     pub(super) revision: Option<u64>,
 }
 
-/// What is there already of a request that was refused.
+/// Determines how much of a request that the store rejected is already stored.
 pub(super) async fn find(
     api: &AppApi,
     scope: &AppScope,
@@ -56,7 +54,8 @@ pub(super) async fn find(
     let marker = match marked {
         Some((marker, position)) if !is_request_marker(marker) => {
             let detail = format!(
-                "the message was taken already, at position {position}, and nothing was done"
+                "the message was already marked as taken at position {position}; nothing was \
+                 written"
             );
             let problem = Problem::new(ProblemKind::MessageTaken, detail);
             return Err(CommitError::Problem(problem.with("position", position.get())));
@@ -67,7 +66,8 @@ pub(super) async fn find(
     if let Some(Some(marker)) = &marker
         && !commit.fingerprint.matches(&marker.record)
     {
-        let detail = "the Idempotency-Key was used for another request of this app: choose a new one for each";
+        let detail = "the Idempotency-Key was used for another request of this app: choose a new key for \
+             each request";
         return Err(CommitError::Problem(Problem::new(ProblemKind::KeyReused, detail)));
     }
     let stored = find_existing(api, scope, &flatten_appends(&commit.appends)).await?;
@@ -77,7 +77,8 @@ pub(super) async fn find(
     let all_stored = positions.iter().all(Option::is_some);
     Ok(match marker {
         Some(_) if all_stored => DuplicateCheck::Request(StoredPositions { positions, revision }),
-        // The events have other ids by now, as some clients make new ones for each attempt.
+        // The ids differ from the stored ones, because some clients generate new ids for each
+        // attempt.
         Some(Some(marker)) => DuplicateCheck::Request(
             positions_before_marker(api, scope, &marker, positions.len()).await?,
         ),
@@ -91,14 +92,13 @@ pub(super) async fn find(
     })
 }
 
-/// An event that is there already.
 struct ExistingEvent {
     position: Position,
-    /// Its place in its stream, unless it is kept no longer.
+    /// The event's stream revision, or `None` if retention has removed it.
     revision: Option<Revision>,
 }
 
-/// Which events are there already, in their order. Refuses those that are others of the same name.
+/// Looks up each event in the store. Fails if a different event has the same source and id.
 async fn find_existing(
     api: &AppApi,
     scope: &AppScope,
@@ -120,7 +120,8 @@ async fn find_existing(
     try_join_all(stored).await
 }
 
-/// Refuses a request in which two events have one name, unless they come now and are the same.
+/// Rejects a request in which two events share a source and id, unless they are equal and not
+/// delayed.
 pub(super) fn check_unique_ids<'a>(
     immediate: &'a [Append],
     delayed: impl Iterator<Item = &'a Append>,
@@ -142,7 +143,8 @@ pub(super) fn check_unique_ids<'a>(
     Ok(())
 }
 
-/// Which events for later are neither there nor to come already. Refuses others of the same names.
+/// Returns for each delayed event whether it is neither published nor scheduled. Fails if a
+/// different event has the same source and id.
 pub(super) async fn are_new<'a>(
     api: &AppApi,
     scope: &AppScope,
@@ -157,7 +159,7 @@ pub(super) async fn are_new<'a>(
         }
     });
     let has_timer: Vec<bool> = try_join_all(has_timer).await?;
-    // Looked for last, since one that was to come may have come meanwhile.
+    // Check published events last, because a timer may have fired in between.
     let stored = find_existing(api, scope, &events).await?;
     Ok(has_timer
         .iter()
@@ -166,7 +168,7 @@ pub(super) async fn are_new<'a>(
         .collect())
 }
 
-/// Refuses events when others of the same names are to come, which would be lost.
+/// Rejects events that have the source and id of a delayed event, which would otherwise be lost.
 pub(super) async fn check_no_timer_conflict(
     api: &AppApi,
     scope: &AppScope,
@@ -182,7 +184,7 @@ pub(super) async fn check_no_timer_conflict(
     try_join_all(checks).await.map(drop)
 }
 
-/// The event with a record's name that is to come.
+/// Returns the delayed event that has the record's source and id.
 async fn scheduled_event(
     api: &AppApi,
     scope: &AppScope,
@@ -197,17 +199,18 @@ async fn scheduled_event(
 
 fn timer_conflict(record: &StreamRecord) -> CommitError {
     let detail = format!(
-        "another event with {} is to come, and nothing was done: cancel it, or {UNIQUE_ID_HINT}",
+        "another event with {} is already scheduled, so nothing was written: cancel it, or \
+         {UNIQUE_ID_HINT}",
         describe_id(record)
     );
     CommitError::Problem(Problem::new(ProblemKind::EventIdTaken, detail))
 }
 
-const UNIQUE_ID_HINT: &str = "give each event an `id` of its own, such as a UUID";
+const UNIQUE_ID_HINT: &str = "give each event a unique `id`, such as a UUID";
 
 fn id_conflict(record: &StreamRecord, position: Position) -> CommitError {
     let detail = format!(
-        "another event has {} already, at position {position}, and nothing was done: \
+        "another event with {} already exists at position {position}, so nothing was written: \
          {UNIQUE_ID_HINT}",
         describe_id(record)
     );
@@ -216,14 +219,14 @@ fn id_conflict(record: &StreamRecord, position: Position) -> CommitError {
     )
 }
 
-/// An event's source and id, as people read them.
+/// Formats an event's source and id for a message.
 fn describe_id(record: &StreamRecord) -> String {
     let dedup_key = String::from_utf8_lossy(record.dedup_key.as_deref().unwrap_or_default());
     let (source, id) = dedup_key.split_once('\0').unwrap_or_default();
     format!("source {source:?} and id {id:?}")
 }
 
-/// Events with their streams.
+/// Returns each record with the name of its stream.
 fn flatten_appends<'a>(
     appends: impl IntoIterator<Item = &'a Append>,
 ) -> Vec<(&'a Bytes, &'a StreamRecord)> {
@@ -233,7 +236,7 @@ fn flatten_appends<'a>(
     events.collect()
 }
 
-/// Whether a stored event is the one that is sent.
+/// Returns whether `record` is a retry of the stored event.
 fn is_same(
     stream: &[u8],
     record: &StreamRecord,
@@ -245,8 +248,8 @@ fn is_same(
         && is_same_body(&record.body, &stored.body)
 }
 
-/// Whether two events have the same data. The first one may also be for later, as the other then was. What else is about
-/// an event, such as its time, may be made anew with each attempt.
+/// Returns whether two events have the same data and, if `sent` is delayed, the same `notbefore`.
+/// Other attributes, such as the time, may differ between attempts.
 fn is_same_body(sent: &[u8], stored: &[u8]) -> bool {
     if sent == stored {
         return true;
@@ -269,7 +272,7 @@ async fn find_positions(
     found.map_err(|error| CommitError::Problem(scope.store_problem(error)))
 }
 
-/// Whether a mark says that a request was done, and not that a message was taken.
+/// Returns whether a marker records an idempotency key rather than a taken message.
 fn is_request_marker(marker: &StreamRecord) -> bool {
     marker
         .dedup_key
@@ -277,7 +280,7 @@ fn is_request_marker(marker: &StreamRecord) -> bool {
         .is_some_and(|dedup_key| dedup_key.starts_with(REQUEST_PREFIX.as_bytes()))
 }
 
-/// The record at a position, unless it is kept no longer.
+/// Reads the record at `position`. Returns `None` if retention has removed it.
 async fn read_one(
     api: &AppApi,
     scope: &AppScope,
@@ -289,7 +292,7 @@ async fn read_one(
     }
 }
 
-/// Where the events of the request are that left this mark.
+/// Returns the positions of the events that were committed together with `marker`.
 async fn positions_before_marker(
     api: &AppApi,
     scope: &AppScope,
@@ -303,7 +306,7 @@ async fn positions_before_marker(
             Err(CommitError::Problem(problem)) if problem.kind == ProblemKind::EventsGone => break,
             page => page?,
         };
-        // Those of one transaction have one time.
+        // The records of one transaction share a timestamp.
         let events = page.records.iter().filter(|event| event.position < marker.position);
         for event in events.filter(|event| event.time == marker.time) {
             positions.push(Some(event.position.get()));
@@ -347,7 +350,7 @@ mod tests {
         check(r#","data":1"#, r#","data":2"#, false);
         check(r#","data":1"#, "", false);
         check(r#","data_base64":"AA==""#, r#","data_base64":"AQ==""#, false);
-        // One that is put off would never come.
+        // If it counted as a retry, the delayed event would never be published.
         check(r#","notbefore":"b""#, "", false);
         check(r#","notbefore":"b""#, r#","notbefore":"b","trace":"c""#, true);
         check("", r#","notbefore":"b""#, true);

@@ -1,8 +1,9 @@
-//! The short way of an event.
+//! The fast path for publishing single events.
 //!
-//! Programs publish their events one by one, as often as they can. An HTTP library and the routes behind it cost more for
-//! such a request than all the rest. So each connection begins here; with the first request that is another one, or that
-//! fails, it goes on in the usual way. An event that is published twice is there once, so nothing is done twice then.
+//! Apps often publish events one by one at a high rate, and the HTTP library and router would cost
+//! more than the rest of such a request. So every connection starts here, and falls back to the
+//! router at the first request that is of another kind or fails. Publishing is idempotent, so the
+//! router can safely repeat a failed request.
 
 use std::io::Write;
 use std::pin::{Pin, pin};
@@ -23,10 +24,10 @@ use crate::state::AppApi;
 
 const HEADERS_MAX: usize = 32;
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// What is read at a time, if that much is there.
+/// The buffer space that is reserved for each read.
 const READ_BYTES: usize = 8 << 10;
 
-/// Headers that change nothing here. Any other sends the request the usual way.
+/// Headers that the fast path may ignore. Any unknown header causes a fallback.
 const IGNORED_HEADERS: [&str; 8] = [
     "accept",
     "accept-encoding",
@@ -53,8 +54,8 @@ enum ParsedRequest<'a> {
     Publish(PublishHead<'a>),
 }
 
-/// Publishes what a program sends until it hangs up, or until the API's tasks are cancelled. Returns what was received
-/// and not answered when that needs the usual way.
+/// Serves publish requests until the client disconnects or the API's tasks are cancelled. Returns
+/// the unprocessed input if the connection must fall back to the router.
 pub(crate) async fn serve(
     io: &mut ConnectionIo,
     api: &AppApi,
@@ -89,7 +90,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Reads on. Returns false when nothing more comes, or is waited for.
+/// Reads more input. Returns false if the connection has closed, or is idle during shutdown.
 async fn fill(
     io: &mut ConnectionIo,
     received: &mut BytesMut,
@@ -104,7 +105,7 @@ async fn fill(
     }
 }
 
-/// The answer's body; `None` when the usual way has to say what is wrong.
+/// Returns the response body, or `None` on any error, which the router then reports.
 async fn publish(
     api: &AppApi,
     tokens: &TokenRegistry,
@@ -130,7 +131,7 @@ fn write_response(response: &mut Vec<u8>, body: &[u8], is_last: bool) {
         "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\ndate: {date}\r\n{close}\r\n",
         body.len()
     );
-    written.expect("memory takes it");
+    written.expect("writing to a Vec succeeds");
     response.extend_from_slice(body);
 }
 
@@ -175,7 +176,7 @@ fn publish_head<'a>(request: &Request<'_, 'a>, len: usize) -> Option<PublishHead
     is_event?.then_some(PublishHead { token: token?, len, body_len })
 }
 
-/// Digits only: a sign is none.
+/// Parses `Content-Length`. Unlike `str::parse`, this rejects a sign.
 fn parse_length(text: &[u8]) -> Option<usize> {
     let is_number = text.iter().all(u8::is_ascii_digit);
     std::str::from_utf8(text).ok().filter(|_| is_number)?.parse().ok()

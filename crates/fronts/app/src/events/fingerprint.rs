@@ -1,10 +1,11 @@
 //! The digest that distinguishes a retry from another request with the same `Idempotency-Key`.
 //!
-//! It covers the operations in their order. It omits conditions, ids, times and extension attributes, which clients
-//! may compute again for each attempt.
+//! It covers the operations in their order. It omits conditions, ids, times and extension
+//! attributes, which clients may compute again for each attempt.
 //!
-//! A request's mark holds two digests. Its body is the one of 0.2.0, which omits the values of keys and hashes JSON as
-//! bytes; a 0.2.0 daemon on the same store needs exactly that body. The current digest is the mark's only tag.
+//! A request's marker holds two digests. Its body is the one of 0.2.0, which omits the values of
+//! keys and hashes JSON as bytes; a 0.2.0 daemon on the same store needs exactly that body. The
+//! current digest is the marker's only tag.
 
 use synod_base::checksum;
 use synod_events::{CloudEvent, json_digest};
@@ -47,13 +48,13 @@ impl RequestFingerprint {
         }
     }
 
-    /// Returns the content of the request's mark.
+    /// Returns the content of the request's marker.
     pub(super) fn to_record(&self) -> StreamRecord {
         let body = self.legacy.to_le_bytes()[..].into();
         StreamRecord { body, tags: vec![self.tag()], ..StreamRecord::default() }
     }
 
-    /// Returns whether a stored mark belongs to the same request.
+    /// Returns whether a stored marker belongs to the same request.
     pub(super) fn matches(&self, marker: &StreamRecord) -> bool {
         match marker.tags.first() {
             Some(tag) => *tag == self.tag(),

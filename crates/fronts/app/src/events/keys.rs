@@ -1,4 +1,4 @@
-//! What an app's programs keep under names: JSON values.
+//! An app's key-value store of JSON values.
 
 use std::sync::Arc;
 
@@ -25,12 +25,11 @@ pub(crate) struct KeyPath {
     key: String,
 }
 
-/// Where a key of an app's programs is.
 pub(super) fn store_key(key: &str) -> String {
     format!("keys/{key}")
 }
 
-/// That a key has this revision; zero for one that is not there.
+/// Returns the condition that `key` is at `revision`, or absent for zero.
 pub(super) fn compare(scope: &AppScope, key: &str, revision: u64) -> Compare {
     let check = match revision {
         0 => KeyCheck::Absent,
@@ -62,12 +61,12 @@ pub(crate) async fn get(
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct KeyListParams {
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     #[serde(default)]
     prefix: String,
-    /// Only those after this one.
+    /// Only keys after this one.
     after: Option<String>,
-    /// The most to return: 100 by default, at most 1000.
+    /// The page size: 100 by default, at most 1000.
     limit: Option<usize>,
 }
 
@@ -77,7 +76,7 @@ pub(crate) struct KeyList {
     keys: Vec<String>,
 }
 
-/// The names of keys, in their order.
+/// Lists the names of keys in order.
 pub(crate) async fn list(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -85,7 +84,7 @@ pub(crate) async fn list(
 ) -> Result<Json<KeyList>, Problem> {
     let mut range = KeyRange::prefix(store_key(&prefix));
     if let (Some(after), KeyRange::Span(first, _)) = (after, &mut range) {
-        // The next name that there can be.
+        // Start at the smallest key greater than `after`.
         *first = (store_key(&after) + "\0").max(store_key(&prefix)).into();
     }
     let mut request = RangeRequest::new(scope.keyspace, range);
@@ -105,7 +104,7 @@ pub(crate) async fn put(
     RawBody(body): RawBody,
 ) -> Result<Response, Problem> {
     let value: &RawValue = serde_json::from_slice(&body).map_err(|error| {
-        let detail = format!("a key's value is JSON; a text is in quotes: {error}");
+        let detail = format!("the value must be JSON (put strings in quotes): {error}");
         Problem::new(ProblemKind::MalformedBody, detail)
     })?;
     let put = Put::new(scope.keyspace, store_key(&key), value.get());
@@ -138,7 +137,7 @@ async fn write(
     }
     let committed = api.store().txn(txn).await.map_err(|error| scope.store_problem(error))?;
     if !committed.succeeded {
-        let detail = format!("key {key:?} was changed meanwhile; read it and decide again");
+        let detail = format!("key {key:?} has changed; read it again and retry");
         return Err(Problem::new(ProblemKind::PreconditionFailed, detail));
     }
     let mut response = StatusCode::NO_CONTENT.into_response();
@@ -148,7 +147,7 @@ async fn write(
     Ok(response)
 }
 
-/// The revision that the key must have, if the request says so.
+/// Returns the revision that the request's precondition requires, if it has one.
 fn expected_revision(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let revision = match (headers.get(IF_MATCH), headers.get(IF_NONE_MATCH)) {
         (None, None) => return Ok(None),

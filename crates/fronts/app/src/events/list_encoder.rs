@@ -1,14 +1,13 @@
-//! Events as the body of an answer: `{"events":[...],MORE}`. What the store has is written as it is.
+//! Encodes a response of the form `{"events":[...],...}` without parsing the stored events.
 
 use std::sync::Arc;
 
 use synod_events::write_record_json;
 use synod_store::StoredRecord;
 
-/// What the store adds to an event at most, about.
+/// An estimate of the size of the attributes that the store adds to an event.
 const ADDED_BYTES: usize = 96;
 
-/// A body being written.
 pub(super) struct EventListEncoder(Vec<u8>);
 
 impl EventListEncoder {
@@ -16,7 +15,8 @@ impl EventListEncoder {
         Self(br#"{"events":["#.into())
     }
 
-    /// Adds events. Room is made at once for `more` like them, up to `bytes_max`.
+    /// Appends events. When the buffer grows, it also reserves space for `more` similar events, up
+    /// to `bytes_max`.
     pub(super) fn add(&mut self, events: &[Arc<StoredRecord>], more: usize, bytes_max: usize) {
         let body = &mut self.0;
         let bytes: usize = events.iter().map(|event| event.record.body.len() + ADDED_BYTES).sum();
@@ -30,7 +30,7 @@ impl EventListEncoder {
         }
     }
 
-    /// Ends it with further members of the object.
+    /// Closes the array, appends the object's remaining `members` and returns the body.
     pub(super) fn finish(self, members: &str) -> Vec<u8> {
         let mut body = self.0;
         body.pop_if(|last| *last == b',');

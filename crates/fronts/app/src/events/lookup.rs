@@ -1,7 +1,8 @@
-//! Finds the positions of records by their names.
+//! Finds the positions of records by their names, which are their deduplication keys.
 //!
-//! The store has no read for this, but transactions that change nothing reveal whether none or all of some names are
-//! stored. Only a range with both kinds is split, so a few known or a few new events take a few transactions.
+//! The store has no read for this, but transactions that change nothing reveal whether none or all
+//! of some names are stored. Only a range with both kinds is split, so a few known or a few new
+//! events take a few transactions.
 
 use std::ops::Range;
 
@@ -24,7 +25,7 @@ const IMPOSSIBLE: AppendCondition = AppendCondition::Revision(Revision::new(u64:
 /// Runs a transaction in the store.
 type TxnRunner<'a> = dyn Fn(Txn) -> BoxFuture<'a, Result<TxnResponse, Error>> + Sync + 'a;
 
-/// How many names of a range are stored.
+/// Whether all, none or some names of a range are stored.
 enum LookupResult {
     All(Vec<Position>),
     None,

@@ -1,4 +1,4 @@
-//! Events come in.
+//! The routes that publish events.
 
 use axum::extract::{Path, State};
 use http::header::CONTENT_ENCODING;
@@ -43,7 +43,7 @@ fn check_no_condition(uri: &Uri) -> Result<(), Problem> {
     Err(Problem::new(ProblemKind::BadQuery, detail))
 }
 
-/// Appends an event to its stream, with others of the moment if it can.
+/// Publishes a single event, in a batch with concurrent ones if possible.
 pub(super) async fn publish_one(
     api: &AppApi,
     batcher: &PublishBatcher,
@@ -68,14 +68,15 @@ pub(crate) struct StreamPath {
     pub(crate) stream: String,
 }
 
-/// What must hold, so that the events are appended.
+/// The condition of an append.
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AppendParams {
     /// The revision of the stream's last event; 0 for a new stream.
     revision: Option<u64>,
-    /// No such event came, as JSON: `{"any": [{"types": [], "tags": []}], "after": 40}`.
+    /// Requires that no matching event follows a position, as JSON:
+    /// `{"any": [{"types": [], "tags": []}], "after": 40}`.
     if_none: Option<String>,
 }
 
@@ -89,7 +90,7 @@ impl AppendParams {
                 Err(error) => Err(Problem::new(
                     ProblemKind::BadQuery,
                     format!(
-                        r#"if_none is {{"any":[{{"types":[],"tags":[]}}],"after":40}}: {error}"#
+                        r#"if_none must have the form {{"any":[{{"types":[],"tags":[]}}],"after":40}}: {error}"#
                     ),
                 )),
             },
@@ -115,7 +116,7 @@ pub(crate) async fn publish_to(
     for event in &mut events {
         if event.subject().is_some_and(|subject| subject != stream) {
             let detail = format!(
-                "attribute `subject` names another stream than {stream:?}, to which it is sent: leave it out"
+                "attribute `subject` differs from the target stream {stream:?}: leave it out"
             );
             return Err(Problem::new(ProblemKind::InvalidEvent, detail));
         }
@@ -156,7 +157,7 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::new(ProblemKind::UnsupportedMediaType, detail))
 }
 
-/// Appends events, the first of which needs something to hold.
+/// Appends events, with `expect` as the condition of the first.
 async fn append(
     api: &AppApi,
     scope: &AppScope,
@@ -171,7 +172,8 @@ async fn append(
         CommitError::Problem(problem) => problem,
         CommitError::CompareFailed => {
             let detail =
-                "an event of this `source` and `id` was to come until just now; send it again";
+                "a delayed event with this `source` and `id` was just published or cancelled; \
+                 retry the request";
             Problem::new(ProblemKind::ConcurrentChange, detail)
         }
     })

@@ -1,4 +1,4 @@
-//! Which events are meant.
+//! Filters and conditions on event types and tags.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use synod_events::TypeFilter;
 use synod_rest::{Problem, ProblemKind};
 use synod_store::{AppendCondition, Bytes, Position, RecordCriterion, RecordQuery, StoredRecord};
 
-/// The events of these types that have all these tags.
+/// Matches events that have one of `types` and all of `tags`.
 pub(crate) struct EventFilter {
     types: Option<TypeFilter>,
     tags: Vec<String>,
@@ -16,10 +16,10 @@ pub(crate) struct EventFilter {
 }
 
 impl EventFilter {
-    /// From lists with commas. Without any, all events are meant.
+    /// Parses comma-separated lists. An empty filter matches all events.
     ///
-    /// A type or subject can itself contain commas and outer spaces, so each list also matches as one value.
-    /// Otherwise a caller that checks whether a name is taken would miss it.
+    /// A type or subject can itself contain commas and outer spaces, so each list also matches as
+    /// one value. Otherwise a caller that checks whether a name is taken would miss it.
     pub(crate) fn new(types: Option<&str>, tags: Option<&str>) -> Self {
         let (mut patterns, whole_type) = split(types.unwrap_or_default());
         let (tags, whole_tag) = split(tags.unwrap_or_default());
@@ -27,7 +27,7 @@ impl EventFilter {
         Self { types: (!patterns.is_empty()).then(|| TypeFilter::new(&patterns)), tags, whole_tag }
     }
 
-    /// From at most one type and one tag.
+    /// Creates a filter from at most one type and one tag.
     pub(crate) fn unsplit(kind: Option<String>, tag: Option<String>) -> Self {
         Self {
             types: kind.map(|kind| TypeFilter::new(&[kind])),
@@ -42,7 +42,7 @@ impl EventFilter {
 
     pub(crate) fn matches(&self, StoredRecord { record, .. }: &StoredRecord) -> bool {
         let has_tag = |tag: &String| record.tags.iter().any(|item| **item == *tag.as_bytes());
-        // What has no type is a mark and no event.
+        // A record without a type is a marker, not an event.
         !record.kind.is_empty()
             && self.types.as_ref().is_none_or(|types| types.matches(&record.kind))
             && (self.tags.iter().all(has_tag) || self.whole_tag.as_ref().is_some_and(has_tag))
@@ -57,7 +57,7 @@ fn split(list: &str) -> (Vec<String>, Option<String>) {
     (items.into_iter().map(str::to_owned).collect(), whole)
 }
 
-/// That no event which one of these describes came after a position.
+/// The condition that no event after a position matches any of the criteria.
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -81,7 +81,8 @@ impl NoMatchCondition {
     pub(crate) fn into_expect(self) -> Result<AppendCondition, Problem> {
         let types = self.any.iter().flat_map(|item| &item.types);
         if let Some(pattern) = types.into_iter().find(|item| item.ends_with('*')) {
-            let detail = format!("{pattern:?} is no type: a condition names each type whole");
+            let detail =
+                format!("{pattern:?} is a pattern, but a condition requires exact event types");
             return Err(Problem::new(ProblemKind::BadQuery, detail));
         }
         let bytes = |texts: Vec<String>| texts.into_iter().map(Bytes::from).collect();

@@ -1,4 +1,4 @@
-//! Events are read: once, as they come, and those of one stream.
+//! The routes that read events: as pages, as server-sent events, and by stream.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,10 +29,9 @@ use crate::state::AppApi;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
-/// How often a quiet stream says that it is there.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The events after a position, as one answer or as they come.
+/// Returns the events after a position, as one page or as server-sent events.
 pub(crate) async fn events(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -44,7 +43,7 @@ pub(crate) async fn events(
             .to_str()
             .is_ok_and(|accepted| accepted.to_ascii_lowercase().contains("text/event-stream"))
     });
-    // A browser that connects again says how far it had come.
+    // A reconnecting browser sends the last position that it received.
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
     let after = last.filter(|id| is_stream && !id.is_empty()).or(params.after);
     let after = match after.as_deref() {
@@ -61,8 +60,10 @@ pub(crate) async fn events(
             let newest = last_position(api.store(), scope.keyspace).await;
             let newest = newest.map_err(|error| scope.store_problem(error))?;
             if after > newest {
-                // As after a backup was restored: what comes now would be passed over.
-                let detail = format!("position {text} lies ahead; the newest is {}", newest.get());
+                // This happens after a restore. Accepting the position would silently skip new
+                // events.
+                let detail =
+                    format!("position {text} does not exist yet; the newest is {}", newest.get());
                 let problem = Problem::new(ProblemKind::BadQuery, detail);
                 return Err(problem.with("position", newest.get()));
             }
@@ -76,11 +77,12 @@ pub(crate) async fn events(
     let permit = scope.wait_permit(&api)?;
     let mut reader = EventReader { api, scope, filter, after };
     if is_stream && params.limit.is_some() {
-        let detail = "a stream has no end, and so no `limit`: leave one of them out";
+        let detail = "`limit` is not supported with server-sent events: remove it, or do not request \
+             text/event-stream";
         return Err(Problem::new(ProblemKind::BadQuery, detail));
     }
     if is_stream {
-        // Errors should come as such.
+        // Read once before the response starts, so that an error gets its HTTP status.
         let first = reader.next(LIMIT_DEFAULT, Duration::ZERO).await?;
         return Ok(sse_response(reader, first, permit));
     }
@@ -90,7 +92,7 @@ pub(crate) async fn events(
     reader.into_body(limit, wait).await.map(json_response)
 }
 
-/// Events as they come, until the client has had enough or the daemon ends.
+/// Streams events until the client disconnects or the daemon shuts down.
 fn sse_response(
     reader: EventReader,
     first: Vec<Arc<StoredRecord>>,
@@ -102,7 +104,7 @@ fn sse_response(
             Some(first) => first,
             None => match reader.next(LIMIT_DEFAULT, KEEP_ALIVE_INTERVAL).await {
                 Ok(found) if !reader.api.tasks().is_cancelled() => found,
-                // It connects again, and goes on where it was.
+                // The client reconnects and resumes from its last id.
                 _ => return None,
             },
         };
@@ -111,7 +113,7 @@ fn sse_response(
             text.extend_from_slice(format!("id: {}\ndata: ", event.position.get()).as_bytes());
             let start = text.len();
             write_record_json(event, &mut text);
-            // Only blanks between JSON's parts can be line ends.
+            // In JSON, line breaks occur only as whitespace, so they can be replaced.
             text[start..]
                 .iter_mut()
                 .filter(|byte| matches!(**byte, b'\n' | b'\r'))
@@ -119,7 +121,7 @@ fn sse_response(
             text.extend_from_slice(b"\n\n");
         }
         if found.is_empty() {
-            // Without data it only says how far to look next time.
+            // A message without data only advances the client's resume position.
             text = format!("id: {}\n\n", reader.after.get()).into_bytes();
         }
         Some((Ok::<_, Infallible>(text), (reader, None, permit)))
@@ -136,7 +138,7 @@ pub(crate) struct EventPath {
     position: u64,
 }
 
-/// One event by its position.
+/// Returns the event at a position.
 pub(crate) async fn event(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -173,14 +175,14 @@ pub(crate) struct StreamParams {
     after: Option<u64>,
     /// With `backwards`: reads before this revision.
     before: Option<u64>,
-    /// The most to return: 100 by default, at most 1000.
+    /// The page size: 100 by default, at most 1000.
     limit: Option<usize>,
     /// Returns the newest event first.
     #[serde(default)]
     backwards: bool,
 }
 
-/// The events of one stream.
+/// Returns a page of one stream.
 pub(crate) async fn stream_events(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -220,7 +222,7 @@ pub(crate) async fn stream_events(
     let mut stream_revision = 0;
     while let Some(next) = pick.take() {
         let page = match read(next, PAGE_BYTES).await {
-            // Further back there is nothing.
+            // Retention has removed all older events.
             Err(problem) if params.backwards && problem.kind == ProblemKind::EventsGone => break,
             Err(problem) if problem.kind == ProblemKind::EventsGone => return Err(stream_gone()),
             page => page?,
@@ -243,15 +245,16 @@ pub(crate) async fn stream_events(
                 forwards(last)
             });
         } else if !is_end && !params.backwards {
-            // There may be more of it, which was not read.
+            // The stream may have more events after this page.
             scanned_to = found.last().map_or(Position::ZERO, |last| last.position);
         }
     }
     let newest = if params.backwards { found.first() } else { found.last() };
     let revision = newest.map_or(stream_revision, |newest| newest.revision.get());
     if let Some(after) = params.after.filter(|after| *after > revision) {
-        // As after a backup was restored: what comes now would be passed over.
-        let detail = format!("revision {after} lies ahead; the stream is at revision {revision}");
+        // This happens after a restore. Accepting the revision would silently skip new events.
+        let detail =
+            format!("revision {after} does not exist yet; the stream is at revision {revision}");
         return Err(Problem::new(ProblemKind::BadQuery, detail).with("revision", revision));
     }
     let before = found.first().map_or(revision, |first| first.revision.get() - 1);
@@ -264,8 +267,9 @@ pub(crate) async fn stream_events(
     Ok(json_response(list.finish(&format!(r#""revision":{revision},"position":{scanned_to}"#))))
 }
 
-/// Whoever adds up a stream from a revision on must not miss an event.
+/// Reports a gap, because a client that folds a stream into state must not miss an event.
 fn stream_gone() -> Problem {
-    let detail = "the next events of this stream are kept no longer; without `after` you get those that are left";
+    let detail = "retention has removed the next events of this stream; omit `after` to read the \
+         remaining ones";
     Problem::new(ProblemKind::EventsGone, detail)
 }

@@ -1,4 +1,4 @@
-//! Reading an app's events on from a position.
+//! Reads an app's events sequentially from a position.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use crate::prefetch::{EncodedPage, PageKey};
 use crate::scope::AppScope;
 use crate::state::AppApi;
 
-/// About how many bytes are read from the store at once, and how many an answer has.
+/// The approximate size limits of a store read and of a response.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
 pub(super) const RESPONSE_BYTES: usize = 4 << 20;
-/// Whoever has got so many bytes is taken to want more, which is read meanwhile.
+/// After this many bytes, the client probably wants more, so the next page is prefetched.
 const PREFETCH_BYTES_MIN: usize = 64 << 10;
-/// How much one request looks through for events that are few.
+/// The maximum number of pages that one request scans for matches.
 const PAGES_MAX: usize = 256;
 
-/// Reads on, and knows how far it has looked.
+/// A cursor over the events that match a filter.
 pub(super) struct EventReader {
     pub(super) api: AppApi,
     pub(super) scope: AppScope,
@@ -36,7 +36,7 @@ pub(super) struct EventReader {
 }
 
 impl EventReader {
-    /// The next events as the body of an answer.
+    /// Returns the next page as a response body.
     pub(super) async fn into_body(
         mut self,
         limit: usize,
@@ -70,7 +70,7 @@ impl EventReader {
         api.prefetcher().start(api.tasks(), key, read);
     }
 
-    /// The next answer, if it was read ahead and its events are still kept.
+    /// Returns the next page if it was prefetched and its events are still retained.
     async fn take_prefetched(&self, limit: usize) -> Option<EncodedPage> {
         if !self.filter.matches_all() {
             return None;
@@ -83,7 +83,7 @@ impl EventReader {
         self.api.prefetcher().take(self.page_key(limit), is_retained).await
     }
 
-    /// The next events, at most `limit`. Waits for the first one when there is none yet.
+    /// Returns up to `limit` events, waiting up to `wait` for the first.
     pub(super) async fn next(
         &mut self,
         limit: usize,
@@ -94,7 +94,8 @@ impl EventReader {
         Ok(found)
     }
 
-    /// Hands the same to `take` in parts, each with about how many may follow. Answers how many they were.
+    /// Like `next`, but passes the events to `on_batch` in batches, each with an estimate of how
+    /// many may follow. Returns the total count.
     async fn read(
         &mut self,
         limit: usize,
@@ -116,7 +117,8 @@ impl EventReader {
             let mut page =
                 pin!(maybe_done(self.api.store().records(request, Consistency::Linearizable)));
             if bytes >= PREFETCH_BYTES_MIN {
-                // The store's threads read on while this one works on what has come.
+                // Start the next read, so that the store's threads run it while this thread encodes
+                // the batch.
                 batch_requests(|| page.as_mut().now_or_never());
                 on_batch(std::mem::take(&mut batch), limit - count);
             }
@@ -124,8 +126,8 @@ impl EventReader {
                 () = page.as_mut() => {}
                 () = self.api.tasks().cancelled() => break,
             }
-            let page = match page.take_output().expect("it was waited for") {
-                // The start is where there is something.
+            let page = match page.take_output().expect("the read has completed") {
+                // A read from the start skips to the oldest retained event.
                 Err(StoreError::Rejected(Refused::RecordsDropped { oldest }))
                     if self.after == Position::ZERO && oldest > Position::new(1) =>
                 {

@@ -1,4 +1,4 @@
-//! Events that answer others.
+//! The route that waits for the reply to an event.
 
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub(crate) struct ReplyParams {
     wait: Option<String>,
 }
 
-/// The answer; null when none came in time.
+/// The reply event, or null if the wait timed out.
 #[derive(Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Answered"))]
@@ -33,7 +33,7 @@ pub(crate) struct ReplyResponse {
     reply: Option<Value>,
 }
 
-/// Waits for the event that answers the one at a position: its attribute `answers` says so.
+/// Waits for an event whose `answers` attribute is the position in the path.
 pub(crate) async fn get(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -45,7 +45,7 @@ pub(crate) async fn get(
     let found = tokio::select! {
         found = wait_for_reply(api.store(), scope.keyspace, Position::new(position), wait) => found,
         () = api.tasks().cancelled() => {
-            return Err(Problem::new(ProblemKind::Busy, "the daemon is ending"));
+            return Err(Problem::new(ProblemKind::Busy, "the daemon is shutting down"));
         }
     };
     let mut json = Vec::new();

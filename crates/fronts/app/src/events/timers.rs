@@ -1,4 +1,4 @@
-//! Events that are to come: who looks after them sees and cancels them.
+//! The routes that list and cancel delayed events.
 
 use axum::extract::State;
 use axum::response::Response;
@@ -13,7 +13,7 @@ use crate::state::AppApi;
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
-/// The events that are to come, the next one first.
+/// Lists delayed events, earliest first.
 pub(crate) async fn list(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -21,7 +21,8 @@ pub(crate) async fn list(
 ) -> Result<Response, Problem> {
     let after = after.as_deref().map(|text| {
         from_hex(text).ok_or_else(|| {
-            let detail = format!("after={text} is not what `next` of an answer said");
+            let detail =
+                format!("invalid cursor after={text}: pass the `next` of the previous page");
             Problem::new(ProblemKind::BadQuery, detail)
         })
     });
@@ -39,7 +40,7 @@ pub(crate) async fn list(
     Ok(json_response(body))
 }
 
-/// Cancels an event.
+/// Cancels a delayed event.
 pub(crate) async fn delete(
     State(api): State<AppApi>,
     scope: AppScope,
@@ -50,7 +51,8 @@ pub(crate) async fn delete(
         return Ok(StatusCode::NO_CONTENT);
     }
     let detail = format!(
-        "no event with source {source:?} and id {id:?} is to come; it may have come already"
+        "no event with source {source:?} and id {id:?} is scheduled; it may already have been \
+         published"
     );
     Err(Problem::new(ProblemKind::TimerNotFound, detail))
 }

@@ -1,4 +1,4 @@
-//! Several things at once.
+//! The route for transactions over events, timers and keys.
 
 use axum::extract::State;
 use http::HeaderMap;
@@ -23,7 +23,7 @@ pub(crate) struct TransactionBody {
     conditions: Vec<TransactionCondition>,
 }
 
-/// One thing to do.
+/// An operation of a transaction.
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TransactionOp"))]
 #[serde(rename_all = "lowercase")]
@@ -32,7 +32,7 @@ enum TransactionOp {
     Append(#[cfg_attr(feature = "schema", schemars(with = "CloudEvent"))] Box<RawValue>),
     Delete(DeleteKeyOp),
     Put(PutKeyOp),
-    /// Marks a message as taken; refuses all when it was already.
+    /// Marks a message as taken. The transaction fails if it already was.
     Taken(TakenMessage),
     /// Appends an event later.
     Timer(TimerOp),
@@ -72,7 +72,7 @@ struct TimerOp {
     event: Box<RawValue>,
 }
 
-/// What must hold.
+/// A precondition of a transaction.
 #[derive(Deserialize)]
 #[cfg_attr(
     feature = "schema",
@@ -81,11 +81,11 @@ struct TimerOp {
 )]
 #[serde(rename_all = "lowercase")]
 enum TransactionCondition {
-    /// A key has this revision, which is its ETag; zero for none.
+    /// A key has this revision, which is its ETag. Zero means that the key does not exist.
     Key(KeyCondition),
-    /// No such event came.
+    /// No matching event follows a position.
     None(NoMatchCondition),
-    /// A stream has so many events.
+    /// A stream has this revision.
     Stream(StreamCondition),
 }
 
@@ -107,7 +107,7 @@ struct StreamCondition {
     revision: u64,
 }
 
-/// Where the events are, in their order; null for those that come later.
+/// The positions of the events in request order, with null for delayed events.
 #[derive(Serialize)]
 #[cfg_attr(
     feature = "schema",
@@ -116,7 +116,7 @@ struct StreamCondition {
 )]
 pub(crate) struct TransactionResult {
     positions: Vec<Option<u64>>,
-    /// Whether all of them were there already.
+    /// Whether all events had already been published.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     duplicate: bool,
 }
@@ -172,8 +172,10 @@ pub(crate) async fn run(
             TransactionOp::Taken(TakenMessage { by, id }) => commit.mark_taken(&scope, &by, &id),
             TransactionOp::Timer(TimerOp { at, event }) => {
                 if parse_time_ms(&at).is_none() {
-                    let detail =
-                        format!("`at` is {at:?}, and must be a time, as `2026-01-31T08:30:00Z`");
+                    let detail = format!(
+                        "`at` is {at:?}, but must be an RFC 3339 timestamp such as \
+                             `2026-01-31T08:30:00Z`"
+                    );
                     return Err(Problem::new(ProblemKind::InvalidBody, detail));
                 }
                 let event = CloudEvent::from_json(event.get().as_bytes())?.with("notbefore", at)?;
@@ -188,8 +190,7 @@ pub(crate) async fn run(
         })),
         Err(CommitError::Problem(problem)) => Err(problem),
         Err(CommitError::CompareFailed) => {
-            let detail =
-                "a key that `if` names has another revision by now; read it and decide again";
+            let detail = "a key in `if` has a different revision; read it again and retry";
             Err(Problem::new(ProblemKind::ConcurrentChange, detail))
         }
     }
