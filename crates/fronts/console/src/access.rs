@@ -1,8 +1,8 @@
-//! Who is let in.
+//! Authenticates and authorizes console requests.
 //!
-//! A request names the console's host, with any port, so that a tunnel works. It brings the cookie of a session, or the
-//! token of a link, which becomes one and is redirected away. What changes something comes from a page of the console
-//! itself, and from an operator.
+//! A request must use the console's host name, with any port so that tunnels work. It must carry a
+//! session cookie or a sign-in token. A token is exchanged for a session and removed from the URL
+//! by a redirect. Mutating requests must be same-origin and come from an operator.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ use crate::link::PageUrl;
 
 const COOKIE: &str = "synod-session";
 
-/// What every answer has. Attributes may have styles, which place bars and marks; nothing else is inline.
+/// Set on every response. Inline `style` attributes are allowed, to position bars and marks; no
+/// other inline content is.
 const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -32,7 +33,7 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// Who asks.
+/// The session of an authenticated request.
 #[derive(Clone)]
 pub(crate) struct BrowserSession {
     pub(crate) user: ConsoleUser,
@@ -41,7 +42,8 @@ pub(crate) struct BrowserSession {
 }
 
 impl BrowserSession {
-    /// Whether it has neither ended nor been revoked: a stream outlasts its request.
+    /// Returns whether the session is neither expired nor revoked. Streams recheck this, because
+    /// they outlive the initial check.
     pub(crate) fn is_valid(&self) -> bool {
         self.grants.session(&self.secret).is_some()
     }
@@ -70,8 +72,9 @@ async fn authorize(
     let host = header_text(headers, header::HOST).unwrap_or_default().to_ascii_lowercase();
     let name = host.split(':').next().unwrap_or_default();
     if !constant_time_eq(name.as_bytes(), grants.host().as_bytes()) {
-        let text = "The console has a name of its own. `synod console` prints a link with it.";
-        return Err(PageError::new(StatusCode::MISDIRECTED_REQUEST, "Not at this address", text));
+        let text = "The console is served only under its own host name. Run `synod console` to get a \
+             link.";
+        return Err(PageError::new(StatusCode::MISDIRECTED_REQUEST, "Wrong host name", text));
     }
     if request.uri().path().starts_with("/assets/") {
         return Ok(next.run(request).await);
@@ -81,7 +84,7 @@ async fn authorize(
         Some(BrowserSession { user, secret: secret.to_owned(), grants: Arc::clone(grants) })
     });
     let url = PageUrl::from_uri(request.uri());
-    // A browser that only looks ahead would use the link up.
+    // A prefetch must not consume the single-use token.
     let is_navigation = request.method() == Method::GET && !headers.contains_key("sec-purpose");
     if let Some(token) = url.get("token").filter(|_| is_navigation) {
         return redeem(grants, token, session.is_some(), &url.clone().without("token"));
@@ -95,12 +98,14 @@ async fn authorize(
         ));
     };
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let forbidden = |text| Err(PageError::new(StatusCode::FORBIDDEN, "Nothing was done", text));
+        let forbidden = |text| Err(PageError::new(StatusCode::FORBIDDEN, "Request rejected", text));
         if header_text(headers, header::ORIGIN) != Some(&format!("http://{host}")) {
             return forbidden("The request did not come from a page of the console.");
         }
         if session.user.role != ConsoleRole::Operator {
-            return forbidden("This link only reads. `synod console` prints one for an operator.");
+            return forbidden(
+                "This session is read-only. Run `synod console` to get an operator link.",
+            );
         }
     }
     request.extensions_mut().insert(session);
@@ -113,7 +118,7 @@ fn redeem(
     is_signed_in: bool,
     target: &PageUrl,
 ) -> Result<Response, PageError> {
-    // With two slashes it would name another host.
+    // Two leading slashes would redirect to another host.
     let redirect =
         Redirect::to(&format!("/{}", target.to_string().trim_start_matches(['/', '\\'])));
     match grants.redeem(token)? {
@@ -126,12 +131,13 @@ fn redeem(
         None if is_signed_in => Ok(redirect.into_response()),
         None => {
             let text = "A link works once, within ten minutes. `synod console` prints a new one.";
-            Err(PageError::new(StatusCode::UNAUTHORIZED, "This link works no longer", text))
+            Err(PageError::new(StatusCode::UNAUTHORIZED, "This link is no longer valid", text))
         }
     }
 }
 
-/// The values of the cookies of a name. Pages of other hosts below `localhost` may have added some.
+/// Returns the values of all cookies called `name`. Other hosts under `localhost` may have set
+/// duplicates.
 fn cookies<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
     let lines = headers.get_all(header::COOKIE).iter();
     let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
@@ -140,7 +146,7 @@ fn cookies<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a s
     })
 }
 
-/// The colours that this browser has chosen; empty for those of its system.
+/// Returns the browser's chosen theme, or an empty string for the system default.
 pub(crate) fn theme(headers: &HeaderMap) -> &'static str {
     let chosen = cookies(headers, "theme").next();
     ["dark", "light"].into_iter().find(|theme| Some(*theme) == chosen).unwrap_or("")

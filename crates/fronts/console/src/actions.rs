@@ -1,4 +1,4 @@
-//! What buttons do. Each deed stands on the timeline with who did it.
+//! Handles the actions behind buttons, and records each on the timeline with the user's name.
 
 use axum::Extension;
 use axum::extract::{Path, State};
@@ -14,10 +14,10 @@ use crate::console::Console;
 use crate::error::PageError;
 use crate::link::PageUrl;
 
-/// The kind of the timeline's events.
+/// The timeline event kind of actions.
 pub(crate) const EVENT_KIND: &str = "action";
 
-/// Does it, and answers a sentence about it.
+/// Performs an action and responds with a confirmation sentence.
 pub(crate) async fn run(
     State(console): State<Console>,
     Extension(session): Extension<BrowserSession>,
@@ -25,7 +25,7 @@ pub(crate) async fn run(
     uri: Uri,
 ) -> (StatusCode, String) {
     let (url, at_us) = (PageUrl::from_uri(&uri), now_us());
-    // A browser that leaves does not part a deed from its line on the timeline.
+    // Spawned, so that a disconnect cannot cancel between the action and its timeline event.
     let task = tokio::spawn(async move {
         let description = perform(&console, &action, &url).await?;
         let text = format!("{} {description}", session.user.name);
@@ -46,7 +46,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Answers what was done, as it follows a name.
+/// Performs `action` and returns a past-tense description, such as "restarted web".
 async fn perform(console: &Console, action: &str, url: &PageUrl) -> Result<String, PageError> {
     let get =
         |name| url.get(name).ok_or_else(|| PageError::bad_request(format!("`{name}` is missing")));
@@ -63,7 +63,7 @@ async fn perform(console: &Console, action: &str, url: &PageUrl) -> Result<Strin
         "retry-letter" | "skip-event" | "skip-letter" => {
             let position = get("position")?
                 .parse()
-                .map_err(|_| PageError::bad_request("`position` is no number"))?;
+                .map_err(|_| PageError::bad_request("`position` is not a number"))?;
             let name = get("subscription")?;
             console
                 .keyspace(app)

@@ -1,4 +1,4 @@
-//! Styles and scripts, which are part of the program.
+//! Serves the styles and scripts embedded in the binary.
 
 use axum::extract::Path;
 use axum::response::{IntoResponse, Response};

@@ -1,8 +1,9 @@
-//! Who calls whom, and how it goes.
+//! Builds an app's call graph, with request statistics per edge.
 //!
-//! The gateway counts every request, and knows the route but not who asks at a service's own address. Those counts are
-//! shared among the callers as the newest spans are: failed ones as the failed spans, the others as the others. A span
-//! tells its caller by its parent, or by a path that a saga or a subscription of the manifest has.
+//! The gateway counts every request and knows its route, but not the caller of a service address.
+//! Those counts are divided among the callers in proportion to the newest spans, separately for
+//! failed and successful requests. A span's caller is identified by its parent, or by a path that
+//! belongs to a saga or subscription in the manifest.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -14,53 +15,52 @@ use crate::display::{DisplayUnit, Quantity};
 use crate::traffic::{AppTraffic, RequestSeries, RequestTotals, TrafficStats};
 use crate::window::TimeWindow;
 
-/// So many traces are looked at of each service, and as many failed ones.
+/// Number of successful traces, and of failed traces, sampled per service.
 const SAMPLE_SIZE: usize = 30;
 
-/// What stands on the map.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CallNode {
     Gateway,
     Saga(String),
     Events,
-    /// Callers that pass no trace on.
+    /// Callers that do not propagate trace context.
     Untraced,
     Service(String),
-    /// What spans name as a server, and is no service of the app.
+    /// A peer named in spans that is not one of the app's services.
     External(String),
 }
 
-/// An edge of the map.
 pub(crate) struct CallEdge {
     pub(crate) from: CallNode,
     pub(crate) to: CallNode,
-    /// `None` for what the manifest says and no request shows.
+    /// `None` for an edge that is declared in the manifest but has no observed requests.
     pub(crate) stats: Option<TrafficStats>,
-    /// Whether the figures are shares by a sample of spans.
+    /// Whether `stats` is estimated from sampled spans.
     pub(crate) is_estimated: bool,
-    /// The service whose spans show it.
+    /// The service whose spans show this edge.
     pub(crate) seen_in: String,
 }
 
-/// What the sample has of an edge.
+/// The sampled calls of one edge.
 #[derive(Default)]
 struct EdgeSample {
-    /// When the traces began of the calls that went well, and of those that failed.
+    /// Trace start times of the calls, as `[successful, failed]`.
     calls_us: [Vec<u64>; 2],
     durations_us: Vec<u64>,
 }
 
 #[derive(Default)]
 struct CallSample {
-    /// By whom they were for, and by caller.
+    /// Keyed by callee, then by caller.
     incoming: BTreeMap<String, BTreeMap<CallNode, EdgeSample>>,
-    /// Calls that no span answers, by who made them.
+    /// Client spans without children, keyed by caller, then by callee.
     outgoing: BTreeMap<String, BTreeMap<CallNode, EdgeSample>>,
-    /// When the traces began in which a service has a span that went well, and one that failed; the newest first.
+    /// Per service, the start times of traces with a `[successful, failed]` span of that service,
+    /// newest first.
     traces_us: HashMap<String, [Vec<u64>; 2]>,
 }
 
-/// What finds the traces that [`edges`] wants.
+/// Returns the queries that sample traces for [`edges`].
 pub(crate) fn queries(app: &App, window: TimeWindow) -> Vec<TraceQuery> {
     let query = |service: &String, status| TraceQuery {
         app: Some(app.name.clone()),
@@ -77,7 +77,7 @@ pub(crate) fn queries(app: &App, window: TimeWindow) -> Vec<TraceQuery> {
         .collect()
 }
 
-/// The edges. `addresses` has the service at each `host:port`.
+/// Builds the graph's edges. `addresses` maps each `host:port` to its service.
 pub(crate) fn edges(
     app: &App,
     addresses: &HashMap<String, String>,
@@ -107,7 +107,8 @@ pub(crate) fn edges(
         let callers = sample.incoming.remove(name).unwrap_or_default();
         let traces_us = sample.traces_us.remove(name).unwrap_or_default();
         if callers.len() > 1 {
-            // Older traces were found for the sake of other services, and would make their shares too large.
+            // Older traces were sampled for other services, and would inflate those callers'
+            // shares.
             let since_us =
                 traces_us.each_ref().map(|times| times.get(SAMPLE_SIZE - 1).copied().unwrap_or(0));
             let all = [0, 1].map(|outcome| {
@@ -128,7 +129,7 @@ pub(crate) fn edges(
         }
     }
     add_declared(app, &mut calls);
-    // What the gateway has counted comes before what a caller's spans tell of the same.
+    // Of duplicate edges, prefer the gateway's count to an estimate from the caller's spans.
     calls.sort_by_key(|call| {
         (call.from.clone(), call.to.clone(), call.to != CallNode::Service(call.seen_in.clone()))
     });
@@ -136,7 +137,8 @@ pub(crate) fn edges(
     calls
 }
 
-/// Adds who is to call whom by the manifest. `needs` tell less, and stand only where no caller is known.
+/// Adds the edges that the manifest declares. `needs` is weaker evidence, so it is used only where
+/// the caller is unknown.
 fn add_declared(app: &App, calls: &mut Vec<CallEdge>) {
     let mut declared: Vec<_> = listeners(app).map(|(from, to)| (from, &to.service)).collect();
     let is_long_running =
@@ -169,7 +171,7 @@ fn add_declared(app: &App, calls: &mut Vec<CallEdge>) {
     }
 }
 
-/// Where Synod itself calls, and for whom.
+/// Returns the endpoints that Synod calls for sagas and subscriptions, each with its calling node.
 fn listeners(app: &App) -> impl Iterator<Item = (CallNode, &Listener)> {
     let saga_targets = app.sagas.values().flat_map(|saga| {
         let listeners = saga.steps.iter().flat_map(|step| {
@@ -215,14 +217,16 @@ impl CallSample {
     }
 }
 
-/// Whether a server's span is the one that a program made of the request for which the gateway made `parent`.
+/// Returns whether `span` is an SDK's server span for the same request as the gateway's span
+/// `parent`.
 fn is_same_request(parent: &Span, span: &Span) -> bool {
     let path = |span: &Span| details::first_attribute(&span.attributes, &["url.path"]);
     (&parent.app, &parent.service, &*parent.kind) == (&span.app, &span.service, "server")
         && path(span).is_none_or(|own| Some(own) == path(parent))
 }
 
-/// Who asked at a service's own address. Nobody for a request by a route, or when the parent is missing.
+/// Returns the caller of a service address, or `None` if the request came through a route or its
+/// parent span is missing.
 fn caller(app: &App, span: &Span, parent: Option<&Span>) -> Option<CallNode> {
     if span.attributes.contains_key("synod.route") {
         return None;
@@ -241,7 +245,7 @@ fn caller(app: &App, span: &Span, parent: Option<&Span>) -> Option<CallNode> {
     declared.map(|(node, _)| node).or(span.parent_id.is_none().then_some(CallNode::Untraced))
 }
 
-/// Whom a client's span asks.
+/// Returns the target of a client span.
 fn callee(span: &Span, addresses: &HashMap<String, String>) -> Option<CallNode> {
     let attribute = |names: &[&str]| details::first_attribute(&span.attributes, names);
     let from_url = || {
@@ -269,7 +273,7 @@ impl EdgeSample {
         self.durations_us.push(span.duration_us);
     }
 
-    /// How many calls went well and failed in the traces that began at these times or later.
+    /// Counts the `[successful, failed]` calls in traces that started at or after `since_us`.
     fn count_since(&self, since_us: [u64; 2]) -> [f64; 2] {
         [0, 1].map(|outcome| {
             self.calls_us[outcome].iter().filter(|at_us| **at_us >= since_us[outcome]).count()
@@ -277,7 +281,8 @@ impl EdgeSample {
         })
     }
 
-    /// Its part of what the gateway has counted, of which the sample has `all` since these times.
+    /// Returns this edge's share of the gateway's counts. `all` is the sampled total over all
+    /// callers since `since_us`.
     fn share(
         self,
         traffic: &AppTraffic,
@@ -296,7 +301,8 @@ impl EdgeSample {
                 }
             })
         };
-        // A rare caller may have no share of the newest traces, and has made at least the calls that were seen.
+        // A rare caller may be absent from the newest traces, but it made at least the observed
+        // calls.
         let (now, observed) =
             (part(&series.current), self.count_since([traffic.current_period().start; 2]));
         self.into_stats(
@@ -306,7 +312,7 @@ impl EdgeSample {
         )
     }
 
-    /// Calls that nobody has counted, as often as they are in the newest traces of their caller.
+    /// Estimates calls that bypass the gateway from their frequency in the caller's newest traces.
     fn estimate(self, traffic: &AppTraffic, traces_us: &[Vec<u64>; 2]) -> TrafficStats {
         let now = traffic.current_period();
         let counts = [0, 1].map(|outcome| {
@@ -355,7 +361,8 @@ mod tests {
 
     const NOW_US: u64 = 6000 * SECOND_US;
 
-    /// A trace of so many seconds ago whose spans are each a part of the one before: service, kind and attributes.
+    /// Builds a trace from `ago` seconds ago. Each `(service, kind, attributes)` is a child span of
+    /// the previous one.
     fn trace(ago: u64, is_error: bool, spans: &[(&str, &str, Value)]) -> Trace {
         let spans = spans.iter().enumerate().map(|(index, (service, outcome, attributes))| {
             json!({
@@ -400,7 +407,7 @@ mod tests {
             r#"Untraced Service("web") 1/s 0%"#,
             r#"Service("cart") Service("web") 2/s 0%"#,
             r#"Service("web") Service("web") 1/s 100%"#,
-            r#"Service("worker") Outside("db:5432") 0.5/s 100%"#,
+            r#"Service("worker") External("db:5432") 0.5/s 100%"#,
         ];
         assert_eq!(Vec::from_iter(actual), expect);
     }

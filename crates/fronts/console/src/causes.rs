@@ -1,5 +1,5 @@
-//! What `synod why` says. It reads the logs of every service, so its answers are remembered for a while, and no page
-//! waits long for one.
+//! Runs the diagnosis of `synod why`. It reads the logs of every service, so results are cached and
+//! pages wait only briefly.
 
 use synod_correlate::{as_lines, severity};
 use synod_diagnosis::{Cause, Reason};
@@ -12,7 +12,7 @@ use crate::console::Console;
 use crate::diagnosis_cache::{DiagnosisResult, DiagnosisRun};
 use crate::window::MINUTE_US;
 
-/// Those of all apps, for the page of one. They are looked for anew when `standing` is not what it was.
+/// Diagnoses all apps, for a page of `app`. A changed `fingerprint` invalidates the cached result.
 pub(crate) async fn diagnose_all(
     console: &Console,
     app: &str,
@@ -45,8 +45,8 @@ fn search(
     })
 }
 
-/// The last error that the service to blame has printed or logged lately, unless the cause has it. Most programs do not
-/// say for which request it was.
+/// Returns the failing service's last recent error message, unless `cause` already has it. Most
+/// programs do not tag errors with their request.
 async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     let (app, service) = (cause.app.clone()?, cause.service.clone()?);
     let since_us = now_us() - 2 * MINUTE_US;
@@ -70,7 +70,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     let mut last = logged.last().and_then(|log| as_lines(log).into_iter().next());
     let mut lines = console.logs.query(printed).ok()?;
     while let Some(line) = lines.next().await.ok()? {
-        // The frames of a stack tell no level themselves.
+        // Stack frames have no level of their own.
         if line.detected_level() == Some(LogLevel::Error)
             && last.as_ref().is_none_or(|last| last.at_us <= line.at_us)
         {
@@ -80,7 +80,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     let mut texts = cause.reasons.iter().map(|reason| &reason.text).chain([&cause.problem]);
     let last = last.filter(|last| !texts.any(|text| text.contains(last.text.trim())))?;
     Some(Reason {
-        text: format!("its last error: {}", truncate(&last.text, 300)),
+        text: format!("last error: {}", truncate(&last.text, 300)),
         at_ms: Some(last.at_us / 1000),
         command,
     })

@@ -1,4 +1,4 @@
-//! Lines over time, with marks where something changed.
+//! Time series charts with event markers.
 
 use std::fmt::Write;
 
@@ -9,30 +9,30 @@ use crate::display::{DisplayUnit, LocalTime, Quantity};
 use crate::link::PageUrl;
 use crate::window::{MINUTE_US, TimeWindow};
 
-/// A chart. It is drawn in a square of 100 by 100, which the page stretches.
+/// A chart, drawn in a 100 by 100 view box that the page stretches.
 #[derive(Template)]
 #[template(path = "chart.html")]
 pub(crate) struct Chart {
     title: String,
-    /// The value that stands beside the title, and the name of its colour.
+    /// The value shown beside the title, and its CSS color class.
     headline: Option<(Quantity, &'static str)>,
     window: TimeWindow,
     unit: DisplayUnit,
     lines: Vec<ChartLine>,
     marks: Vec<EventMarker>,
-    /// The values at its lower and upper edge.
+    /// The lower and upper bound of the y axis.
     scale: (f64, f64),
 }
 
 pub(crate) struct ChartLine {
     pub(crate) name: String,
-    /// The name of its colour.
+    /// CSS color class.
     pub(crate) tone: &'static str,
-    /// One for each step of the window.
+    /// One value per step of the window.
     pub(crate) values: Vec<Option<f64>>,
 }
 
-/// Something that happened.
+/// Marks a timeline event on a chart.
 #[derive(Clone)]
 pub(crate) struct EventMarker {
     pub(crate) at: LocalTime,
@@ -76,7 +76,7 @@ impl Chart {
         path(self.window, &line.values, self.scale, true)
     }
 
-    /// The values at the grid's lines, from the top.
+    /// Returns the values at the grid lines, from the top.
     fn y_ticks(&self) -> [Quantity; 3] {
         let (low, high) = self.scale;
         [high, (low + high) / 2.0, low].map(|value| Quantity(Some(value), self.unit))
@@ -94,7 +94,7 @@ impl Chart {
         self.lines.iter().all(|line| line.finite_values().next().is_none())
     }
 
-    /// What the pointer reads: the times of the steps, and each line's values as text.
+    /// Returns the tooltip data as JSON: the step times and each line's formatted values.
     fn tooltip_data(&self) -> String {
         let window = self.window;
         let at = |step| window.first_step_us() + step as u64 * window.step_us();
@@ -126,7 +126,7 @@ impl ChartLine {
     }
 }
 
-/// The lines of requests and of failures, small enough for a row of a table.
+/// Returns the SVG paths of the request and failure sparklines.
 pub(crate) fn sparklines(
     window: TimeWindow,
     requests: &[Option<f64>],
@@ -137,7 +137,7 @@ pub(crate) fn sparklines(
     [requests, &failed].map(|values| path(window, values, (0.0, max.max(f64::MIN_POSITIVE)), false))
 }
 
-/// The beginning, the middle and the end of a window.
+/// Formats the start, middle and end of `window`.
 pub(crate) fn time_ticks(window: TimeWindow) -> [String; 3] {
     let time_format = match window.length_us() / MINUTE_US {
         ..10 => "%H:%M:%S",
@@ -152,7 +152,7 @@ pub(crate) fn time_ticks(window: TimeWindow) -> [String; 3] {
     })
 }
 
-/// The data of an SVG path. It has gaps where values are missing.
+/// Returns SVG path data, with gaps where values are missing.
 fn path(
     window: TimeWindow,
     values: &[Option<f64>],
@@ -170,8 +170,10 @@ fn path(
         let run: Vec<_> = run.iter().flatten().collect();
         let (Some((left, _)), Some((right, _))) = (run.first(), run.last()) else { continue };
         path.push('M');
-        run.iter().for_each(|(x, y)| write!(path, "{x:.1} {y:.0} ").expect("a string has room"));
-        // A line of no length is drawn as a dot.
+        run.iter().for_each(|(x, y)| {
+            write!(path, "{x:.1} {y:.0} ").expect("writing to a String cannot fail")
+        });
+        // `h0` makes a single point render as a dot.
         path += &if is_filled {
             format!("L{right:.1} {0:.0}H{left:.1}Z", y(0.0))
         } else {
@@ -181,7 +183,7 @@ fn path(
     path
 }
 
-/// The next value that is round in its unit, and whose half is too.
+/// Rounds up to an axis bound that is round in its unit, and whose half is round too.
 fn round_up(value: f64, unit: DisplayUnit) -> f64 {
     if value <= 0.0 {
         return if unit == DisplayUnit::Micros { 1000.0 } else { 1.0 };

@@ -1,4 +1,4 @@
-//! The console as a value: what it speaks to.
+//! The console's shared state and dependencies.
 
 use std::io;
 use std::ops::Deref;
@@ -22,11 +22,11 @@ use crate::error::PageError;
 use crate::grants::GrantStore;
 use crate::versions::VersionHistory;
 
-/// What `synod why` says of everything, or of one trace.
+/// Runs the diagnosis of `synod why`, for all apps or for one trace.
 pub type DiagnoseFn =
     Arc<dyn Fn(Option<TraceId>) -> BoxFuture<'static, Result<Vec<Cause>, String>> + Send + Sync>;
 
-/// Asks the members of the store that can be asked how they stand.
+/// Fetches the status of the reachable store members.
 pub type MemberReportsFn = Arc<dyn Fn() -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
 
 pub struct ConsoleDeps {
@@ -35,56 +35,50 @@ pub struct ConsoleDeps {
     /// The node that the daemon runs instances on.
     pub node: String,
     pub store: Arc<dyn Store>,
-    /// The members behind it.
+    /// The store's membership.
     pub cluster: Arc<dyn Cluster>,
-    /// How they stand.
     pub member_reports: MemberReportsFn,
-    /// Who is told of events.
     pub subscriptions: Subscriptions,
-    /// What several services do together.
     pub sagas: Sagas,
     /// Spans, logs, metrics and the timeline.
     pub telemetry: Telemetry,
-    /// What the data plane tells.
+    /// The state that the data plane reports.
     pub data_plane: Arc<DataPlaneView>,
     pub gateway_port: u16,
-    /// What instances take of the machine.
+    /// Resource usage of instances.
     pub usages: UsageReader,
-    /// What callers have left for the instances of their apps.
+    /// The environments that instances inherit from `synod up`.
     pub caller_envs: EnvironmentStore,
-    /// Finds causes.
     pub diagnose: DiagnoseFn,
 }
 
-/// How a member of the store says that it stands.
+/// The status that a store member reports.
 #[derive(Clone, Debug)]
 pub struct MemberReport {
     pub id: String,
-    /// Whom it takes for the leader.
+    /// The leader, as this member sees it.
     pub leader: Option<String>,
     pub term: u64,
-    /// The last entry that it knows to be committed.
+    /// The member's commit index.
     pub committed: u64,
-    /// The last entry that it has applied.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// What is watched there, if it tells.
+    /// The member's watches, if it reports them.
     pub watched: Option<Vec<WatchReport>>,
 }
 
 /// Keys that are watched on a member.
 #[derive(Clone, Debug)]
 pub struct WatchReport {
-    /// The id of their keyspace.
     pub keyspace: u64,
-    /// Which, as people write it.
+    /// The key range, formatted for display.
     pub keys: String,
-    /// By how many watchers.
     pub watchers: usize,
-    /// How many of these do not read what they are sent.
+    /// Number of watchers that are not reading their events.
     pub slow: usize,
 }
 
-/// The console. Clones are the same one.
+/// A handle to the console. Clones share their state.
 #[derive(Clone)]
 pub struct Console(pub(crate) Arc<ConsoleState>);
 
@@ -100,10 +94,10 @@ pub struct ConsoleState {
 }
 
 impl Console {
-    /// Opens the console's files, and keeps the versions of apps until `tasks` are cancelled.
+    /// Opens the console's files, and records app versions until `tasks` are cancelled.
     ///
     /// # Errors
-    /// When its directory can't be used.
+    /// Fails if the console's directory cannot be created or written.
     pub fn open(deps: ConsoleDeps, tasks: Tasks) -> io::Result<Self> {
         let directory = deps.data_dir.join("console");
         let grants = Arc::new(GrantStore::open(&directory)?);
@@ -124,7 +118,7 @@ impl Console {
         })))
     }
 
-    /// Asks telemetry, on a thread that may wait for the disk.
+    /// Runs a telemetry query on a blocking thread.
     pub(crate) async fn query_telemetry<T: Send + 'static>(
         &self,
         run: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
@@ -136,7 +130,7 @@ impl Console {
         Ok(tokio::task::spawn_blocking(query).await??)
     }
 
-    /// The keyspace of an app, if it has one. Looking makes none.
+    /// Returns the app's keyspace, if it has one. Never creates it.
     pub(crate) async fn keyspace(&self, app: &str) -> Result<Option<KeyspaceId>, PageError> {
         let keyspaces = self.deps.subscriptions.keyspaces();
         if !self.deps.store.capabilities().streams || !keyspaces.exists(app).await? {

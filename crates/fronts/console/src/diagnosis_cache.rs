@@ -1,4 +1,4 @@
-//! Caches the results of `synod why`, and runs at most one search per subject.
+//! Caches the results of `synod why`, and runs at most one diagnosis per subject.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -7,16 +7,16 @@ use parking_lot::Mutex;
 use synod_diagnosis::Cause;
 use tokio::sync::watch;
 
-/// For so long an answer holds while nothing changes.
+/// A result is reused for this long if the fingerprint is unchanged.
 const FRESH_TTL: Duration = Duration::from_secs(30);
-/// For so long it is shown while the next one is looked for.
+/// A result up to this age is shown while the next diagnosis runs.
 const STALE_TTL: Duration = Duration::from_secs(120);
-/// Causes that take longer come with the page's next update.
+/// A slower result appears with the page's next update.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(600);
 
 pub(crate) type DiagnosisResult = Result<Vec<Cause>, String>;
 
-/// The last search of each subject.
+/// The latest run for each subject.
 #[derive(Default)]
 pub(crate) struct DiagnosisCache(Mutex<HashMap<String, DiagnosisRun>>);
 
@@ -25,12 +25,12 @@ pub(crate) struct DiagnosisRun {
     started: Instant,
     fingerprint: String,
     result: watch::Receiver<Option<DiagnosisResult>>,
-    /// What the search before it found.
+    /// The causes that the previous run found.
     previous: Option<Vec<Cause>>,
 }
 
 impl DiagnosisCache {
-    /// Returns the subject's search if it is running or still valid. Otherwise spawns `find`.
+    /// Returns the subject's run if it is in progress or still fresh. Otherwise spawns `diagnose`.
     pub(crate) fn get_or_start(
         &self,
         subject: String,
@@ -42,7 +42,7 @@ impl DiagnosisCache {
         let mut previous = None;
         if let Some(last) = runs.get(&subject) {
             match &*last.result.borrow() {
-                // It is waited for, so that a service which fails on and on does not heap searches up.
+                // Share the run in progress, so that a crash-looping service does not pile up runs.
                 None => return last.clone(),
                 Some(Ok(_))
                     if last.fingerprint == fingerprint && last.started.elapsed() < FRESH_TTL =>
@@ -63,12 +63,12 @@ impl DiagnosisCache {
 impl DiagnosisRun {
     pub(crate) async fn wait(mut self) -> DiagnosisResult {
         match tokio::time::timeout(WAIT_TIMEOUT, self.result.wait_for(Option::is_some)).await {
-            Ok(Ok(result)) => result.clone().expect("it was waited for"),
-            // That nothing was wrong is not said again while something may be.
+            Ok(Ok(result)) => result.clone().expect("result is set"),
+            // Never repeat a stale "no problems" result, because there may be one now.
             _ => self
                 .previous
                 .filter(|causes| !causes.is_empty())
-                .ok_or_else(|| "Synod is still looking.".to_owned()),
+                .ok_or_else(|| "The diagnosis is still running.".to_owned()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Numbers, times and words as people read them.
+//! Formats numbers, times and statuses for display.
 
 use std::fmt::{self, Display};
 use std::sync::LazyLock;
@@ -10,7 +10,6 @@ use synod_sys::clock::now_us;
 
 use crate::window::SECOND_US;
 
-/// What a number counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DisplayUnit {
     Bytes,
@@ -18,11 +17,11 @@ pub(crate) enum DisplayUnit {
     Micros,
     Number,
     PerSecond,
-    /// Of one.
+    /// A fraction of 1, shown as a percentage.
     Ratio,
 }
 
-/// A number with its unit, to three digits. One that is not known is a dash.
+/// A number with its unit, shown to three significant digits. An unknown value is shown as a dash.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Quantity(pub(crate) Option<f64>, pub(crate) DisplayUnit);
 
@@ -90,7 +89,7 @@ fn digits(value: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// A whole number, with commas.
+/// An integer, shown with thousands separators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Count(pub(crate) u64);
 
@@ -153,7 +152,7 @@ impl Display for LocalTime {
     }
 }
 
-/// How something stands, in the word that the command line has for it.
+/// A status, spelled as on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StatusLabel(pub(crate) String);
 
@@ -162,19 +161,19 @@ impl StatusLabel {
         Self(label.to_string())
     }
 
-    /// The colour's name.
+    /// Returns the CSS color class.
     pub(crate) fn tone(&self) -> &'static str {
         match &*self.0 {
-            "away" | "dead letters" | "degraded" | "exited" | "failed" | "failing" | "held"
-            | "refused" | "silent" | "stuck" | "unknown" | "unready" => "bad",
+            "unreachable" | "dead letters" | "degraded" | "exited" | "failed" | "failing"
+            | "held" | "refused" | "silent" | "stuck" | "unknown" | "unready" => "bad",
             "backup" | "current" | "done" | "follower" | "leader" | "primary" | "ready" => "good",
             "behind" | "changing view" | "draining" | "given-up" | "no voter" | "pending"
-            | "running" | "starting" | "stopping" | "undoing" | "updating" | "waits" => "busy",
+            | "running" | "starting" | "stopping" | "undoing" | "updating" | "waiting" => "busy",
             _ => "idle",
         }
     }
 
-    /// What is wrong sorts first.
+    /// Returns a sort key that puts failures first.
     pub(crate) fn rank(&self) -> usize {
         ["bad", "busy"].iter().position(|tone| *tone == self.tone()).unwrap_or(2)
     }

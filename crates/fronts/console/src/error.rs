@@ -1,4 +1,4 @@
-//! Why there is no page.
+//! Error pages.
 
 use std::error::Error;
 use std::fmt::Write;
@@ -9,7 +9,7 @@ use http::StatusCode;
 
 use crate::prose::Prose;
 
-/// What went wrong, for the person who asked.
+/// An error to show to the user.
 #[derive(Clone, Debug, Template)]
 #[template(path = "outside.html")]
 pub(crate) struct PageError {
@@ -24,7 +24,7 @@ impl PageError {
     }
 
     pub(crate) fn bad_request(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "That can't be shown", text)
+        Self::new(StatusCode::BAD_REQUEST, "Invalid request", text)
     }
 
     pub(crate) fn not_found(text: impl Into<String>) -> Self {
@@ -38,7 +38,7 @@ impl<E: Error> From<E> for PageError {
         for cause in std::iter::successors(error.source(), |cause| (*cause).source()) {
             let _ = write!(text, ": {cause}");
         }
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "That can't be read now", text)
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "Failed to load this page", text)
     }
 }
 

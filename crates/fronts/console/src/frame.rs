@@ -1,4 +1,4 @@
-//! What all pages have around them: who looks, at which app and time, and where else they can go.
+//! The context that all pages share: the user, the selected app and time window, and navigation.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -19,21 +19,20 @@ use crate::link::PageUrl;
 use crate::section::{MenuSection, SECTIONS};
 use crate::window::{RANGES, TimeWindow};
 
-/// A store that takes longer is said to be away. Logs, traces and the store's own page do without it.
+/// A slower store is reported as unavailable. The logs, traces and store pages work without it.
 pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A rendered page, or why there is none.
 pub(crate) type PageResult = Result<Html<String>, PageError>;
 
 #[derive(Clone)]
 pub(crate) struct PageFrame {
-    /// The app that is looked at; empty when there is none.
+    /// The selected app; empty if there is none.
     pub(crate) app: String,
     /// The apps that are up.
     pub(crate) running: Vec<AppOverview>,
-    /// Those and the apps that have left logs.
+    /// The running apps, and stopped apps that still have logs.
     pub(crate) apps: BTreeSet<String>,
-    /// Why it is not known what runs.
+    /// Set if the running apps could not be read from the store.
     pub(crate) store_error: Option<String>,
     pub(crate) window: TimeWindow,
     pub(crate) user: ConsoleUser,
@@ -52,7 +51,7 @@ struct ErrorPage<'a> {
 }
 
 impl PageFrame {
-    /// The frame of a request, and what is wrong with its address.
+    /// Builds the frame for a request. Also returns an error if the URL's parameters are invalid.
     pub(crate) async fn from_request(
         console: &Console,
         request: &Parts,
@@ -62,12 +61,12 @@ impl PageFrame {
             match tokio::time::timeout(STORE_TIMEOUT, console.jobs.apps()).await {
                 Ok(Ok(running)) => (running, None),
                 Ok(Err(error)) => (Vec::new(), Some(error.to_string())),
-                Err(_) => (Vec::new(), Some("it has not answered within a second".to_owned())),
+                Err(_) => (Vec::new(), Some("timed out after one second".to_owned())),
             };
         let logged = console.logs.services().unwrap_or_default().into_keys();
         let apps: BTreeSet<_> =
             running.iter().map(|overview| overview.app.clone()).chain(logged).collect();
-        // Names become paths, so only known ones pass.
+        // App names become paths, so only known apps are accepted.
         let requested = url.get("app");
         let unknown = requested.filter(|app| !apps.contains(*app));
         let error =
@@ -80,7 +79,8 @@ impl PageFrame {
         let (window, error) = match TimeWindow::from_url(&url, now_us()) {
             Ok(window) => (window, error),
             Err(invalid) => (
-                TimeWindow::from_url(&PageUrl::default(), now_us()).expect("the usual one"),
+                TimeWindow::from_url(&PageUrl::default(), now_us())
+                    .expect("the default window is valid"),
                 Some(invalid),
             ),
         };
@@ -100,12 +100,11 @@ impl PageFrame {
         (frame, error)
     }
 
-    /// A parameter of the address.
+    /// Returns a query parameter.
     pub(crate) fn param(&self, name: &str) -> Option<&str> {
         self.url.get(name)
     }
 
-    /// The same, empty when it is missing.
     pub(crate) fn param_or_empty(&self, name: &str) -> &str {
         self.param(name).unwrap_or_default()
     }
@@ -115,7 +114,8 @@ impl PageFrame {
     }
 
     pub(crate) fn number_param(&self, name: &str) -> Result<Option<u64>, PageError> {
-        let invalid = |text| PageError::bad_request(format!("`{name}={text}` is no whole number."));
+        let invalid =
+            |text| PageError::bad_request(format!("`{name}={text}` is not a whole number."));
         self.param(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
     }
 
@@ -131,13 +131,13 @@ impl PageFrame {
         self.url.path() == path
     }
 
-    /// Another page about the same app and time.
+    /// Returns a link to `path` that keeps the app and time window.
     pub(crate) fn link(&self, path: &str) -> PageUrl {
         let link = PageUrl::new(path).with("app", &self.app);
         link.with("range", self.param_or_empty("range")).with("until", self.param_or_empty("until"))
     }
 
-    /// What a button asks for.
+    /// Returns the URL that a button posts to.
     pub(crate) fn action(&self, name: &str) -> PageUrl {
         PageUrl::new(&format!("/do/{name}")).with("app", &self.app)
     }
@@ -146,16 +146,18 @@ impl PageFrame {
         self.user.role == ConsoleRole::Operator
     }
 
-    /// How the app that is looked at stands, unless it is down.
+    /// Returns the selected app's status, unless the app is down.
     pub(crate) fn overview(&self) -> Option<&AppOverview> {
         self.running.iter().find(|overview| overview.app == self.app)
     }
 
-    /// Refuses a page that is about an app which is up.
+    /// Fails with an explanatory page unless the selected app is running.
     pub(crate) fn require_running_app(&self) -> Result<(), PageError> {
         let text = match (&self.store_error, self.overview()) {
             (_, Some(_)) => return Ok(()),
-            (Some(reason), _) => format!("The store is away: {reason}. Its own page says more."),
+            (Some(reason), _) => {
+                format!("The store is unavailable: {reason}. See the Store page for details.")
+            }
             _ if self.app.is_empty() => {
                 "`synod up app.toml` starts one, and it appears here.".to_owned()
             }
@@ -164,11 +166,8 @@ impl PageFrame {
                 self.app
             ),
         };
-        let title = if self.store_error.is_some() {
-            "It is not known what runs"
-        } else {
-            "No app runs here"
-        };
+        let title =
+            if self.store_error.is_some() { "App status unknown" } else { "No app is running" };
         Err(PageError::new(http::StatusCode::OK, title, text))
     }
 
@@ -189,7 +188,7 @@ impl PageFrame {
         SECTIONS.iter().find(is_current).unwrap_or(&SECTIONS[0])
     }
 
-    /// How many services of an app are not well.
+    /// Returns the number of unhealthy services in `app`.
     pub(crate) fn failing(&self, app: &str) -> usize {
         self.running.iter().find(|overview| overview.app == app).map_or(0, failing)
     }
@@ -198,7 +197,7 @@ impl PageFrame {
         self.store_error.is_some() || self.running.iter().any(|overview| overview.app == app)
     }
 
-    /// The lengths of time that can be chosen, and whether each is.
+    /// Returns the selectable time ranges, each with whether it is selected.
     pub(crate) fn ranges(&self) -> Vec<(&'static str, bool)> {
         RANGES.map(|range| (range, self.param("range").unwrap_or(RANGES[0]) == range)).into()
     }

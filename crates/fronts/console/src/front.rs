@@ -1,4 +1,4 @@
-//! The console on connections, and the part of the admin API that lets people in.
+//! Serves the console's connections, and the admin API routes that create and revoke sign-in links.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use crate::console::Console;
 use crate::grants::GrantStore;
 use crate::{access, actions, assets, live, log_stream, pages};
 
-/// Characters of a holder's name.
+/// Maximum characters in a user name.
 const NAME_MAX: usize = 64;
 
-/// How long a browser may take to send a request head.
+/// Time limit for receiving a request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The console for whoever connects.
+/// The console's HTTP front.
 #[derive(Clone)]
 pub struct ConsoleFront {
     router: Router,
@@ -33,7 +33,7 @@ pub struct ConsoleFront {
 }
 
 impl ConsoleFront {
-    /// Serves the routes and the assets to the browsers that `grants` let in.
+    /// Serves `routes` and the assets behind the access check.
     pub(crate) fn guarded(routes: Router, grants: &Arc<GrantStore>, tasks: &Tasks) -> Self {
         let router = routes
             .route("/assets/{name}", get(assets::serve))
@@ -43,7 +43,7 @@ impl ConsoleFront {
 }
 
 impl Console {
-    /// What serves browsers.
+    /// Returns the front that serves browsers.
     #[must_use]
     pub fn front(&self) -> ConsoleFront {
         let pages = pages::router().with_state(self.clone());
@@ -58,7 +58,7 @@ impl Console {
         ConsoleFront::guarded(router, &self.grants, &self.tasks)
     }
 
-    /// Routes for the admin API, with links to the console on this port.
+    /// Returns the admin API routes. Their sign-in links point to `port`.
     pub fn api(&self, port: u16) -> Router {
         let invite = move |console, body| invite(console, port, body);
         Router::new().route("/v1/console", post(invite).delete(revoke)).with_state(self.clone())
@@ -83,7 +83,7 @@ impl synod_serve::Front for ConsoleFront {
 async fn invite(State(console): State<Console>, port: u16, body: String) -> Response {
     let user = match serde_json::from_str::<ConsoleUser>(&body) {
         Ok(user) if (1..=NAME_MAX).contains(&user.name.chars().count()) => user,
-        Ok(_) => return invalid_body(&format!("a name has 1 to {NAME_MAX} characters")),
+        Ok(_) => return invalid_body(&format!("the name must have 1 to {NAME_MAX} characters")),
         Err(error) => return invalid_body(&error.to_string()),
     };
     match console.grants.invite(&user, port) {
@@ -104,7 +104,7 @@ fn invalid_body(detail: &str) -> Response {
 }
 
 fn write_failed(error: &std::io::Error) -> Response {
-    let detail = format!("the console's directory can't be written: {error}");
+    let detail = format!("failed to write to the console's directory: {error}");
     problem(StatusCode::INTERNAL_SERVER_ERROR, "internal", &detail)
 }
 

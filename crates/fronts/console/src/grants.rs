@@ -1,7 +1,9 @@
-//! The console's name, and who may use it: links that work once, and the sessions that they become.
+//! Stores the console's host name, its single-use sign-in links, and the sessions that links are
+//! exchanged for.
 //!
-//! Each is a file that is named by the digest of its secret. So they outlive the daemon, a link is used up by removing
-//! its file, and the directory tells no secret but the name.
+//! Each link or session is a file named after the digest of its secret. Grants therefore survive a
+//! daemon restart, deleting the file consumes a link, and the directory reveals no secret except
+//! the host name.
 
 use std::fs;
 use std::io;
@@ -12,9 +14,7 @@ use synod_api::{ConsoleLink, ConsoleUser};
 use synod_sys::file::{Durability, replace};
 use synod_sys::random;
 
-/// How long a link works.
 const LINK_TTL: Duration = Duration::from_secs(10 * 60);
-/// How long a browser stays signed in.
 pub(crate) const SESSION_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 
 pub(crate) struct GrantStore {
@@ -23,7 +23,7 @@ pub(crate) struct GrantStore {
     sessions: GrantDir,
 }
 
-/// Grants of one kind.
+/// A directory of grants of one kind.
 struct GrantDir {
     directory: PathBuf,
     ttl: Duration,
@@ -40,8 +40,8 @@ impl GrantStore {
         Ok(Self { host: load_or_create_host(&directory.join("host"))?, links, sessions })
     }
 
-    /// The name under which the console answers. Cookies are not kept apart by ports, so a program that knew it could
-    /// have a browser bring them.
+    /// Returns the console's host name. It is secret: cookies are not isolated by port, so a local
+    /// program that knew the name could make a browser send them.
     pub(crate) fn host(&self) -> &str {
         &self.host
     }
@@ -51,10 +51,11 @@ impl GrantStore {
         Ok(ConsoleLink { url, port, seconds: LINK_TTL.as_secs() })
     }
 
-    /// Uses a link up, and answers the secret of the session that it becomes. `None` when it is no link, or no more.
+    /// Consumes a link and returns the new session's secret, or `None` if the token is unknown,
+    /// expired or already used.
     pub(crate) fn redeem(&self, token: &str) -> io::Result<Option<String>> {
         let Some(user) = self.links.get(token) else { return Ok(None) };
-        // Of two who come at once, one removes it.
+        // Of concurrent attempts, only one succeeds in deleting the file.
         match fs::remove_file(self.links.path(token)) {
             Ok(()) => self.sessions.create(&user).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -66,7 +67,7 @@ impl GrantStore {
         self.sessions.get(secret)
     }
 
-    /// Ends all links and sessions.
+    /// Revokes all links and sessions.
     pub(crate) fn revoke(&self) -> io::Result<()> {
         self.links.remove_if(|_| true)?;
         self.sessions.remove_if(|_| true)
@@ -74,7 +75,7 @@ impl GrantStore {
 }
 
 impl GrantDir {
-    /// Answers the new secret.
+    /// Creates a grant and returns its secret.
     fn create(&self, user: &ConsoleUser) -> io::Result<String> {
         self.remove_if(|path| self.is_expired(path))?;
         let secret = random::hex(16)?;
@@ -100,7 +101,7 @@ impl GrantDir {
 
     fn is_expired(&self, path: &Path) -> bool {
         let written = fs::metadata(path).and_then(|file| file.modified());
-        // Its time lies ahead when the clock was set back.
+        // The modification time is in the future if the clock was set back.
         let age = |at: std::time::SystemTime| at.elapsed().unwrap_or_else(|ahead| ahead.duration());
         written.is_ok_and(|at| age(at) > self.ttl)
     }
@@ -110,12 +111,12 @@ impl GrantDir {
     }
 }
 
-/// What tells a text from others and does not tell the text.
+/// Returns the first 16 bytes of the text's SHA-256, in hexadecimal.
 pub(crate) fn digest(text: &str) -> String {
     synod_base::hex(&synod_crypto::sha256(text.as_bytes())[..16])
 }
 
-/// The name in this file, or a new one.
+/// Reads the host name from `path`, or generates and saves a random one.
 fn load_or_create_host(path: &Path) -> io::Result<String> {
     const LETTERS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
     let is_valid = |name: &str| name.starts_with("synod-") && name.ends_with(".localhost");

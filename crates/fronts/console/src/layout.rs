@@ -1,13 +1,13 @@
-//! Places a graph in columns from left to right, in the manner of Sugiyama.
+//! Lays out a graph in columns from left to right, after Sugiyama's method.
 //!
-//! Nodes stand in every second column. An edge has a place of its own in each column that it crosses, and its label
-//! stands in the last of them. So no line runs through a node, and no label covers another.
+//! Nodes occupy every second column. An edge gets its own slot in each column that it crosses, and
+//! its label takes the last slot. So no line runs through a node, and labels never overlap.
 
 use std::fmt::Write;
 
 pub(crate) const NODE: Size = Size { width: 164.0, height: 52.0 };
 pub(crate) const LABEL: Size = Size { width: 104.0, height: 36.0 };
-/// Between columns, where lines bend, and between what stands in one.
+/// Spacing between columns, where lines bend, and between the slots of a column.
 const GAP: Size = Size { width: 54.0, height: 14.0 };
 const SWEEPS: usize = 12;
 
@@ -17,25 +17,25 @@ pub(crate) struct Size {
     pub(crate) height: f64,
 }
 
-/// Upper left corners and lines, in the order of the nodes and edges.
+/// Top-left corners and paths, in the order of the input nodes and edges.
 pub(crate) struct GraphLayout {
     pub(crate) size: Size,
     pub(crate) nodes: Vec<(f64, f64)>,
     pub(crate) labels: Vec<(f64, f64)>,
-    /// The data of SVG paths, from callers to whom they call.
+    /// SVG path data, from caller to callee.
     pub(crate) paths: Vec<String>,
 }
 
-/// A node, a label, or a line where it crosses a column.
+/// The space for a node, a label or a crossing line within a column.
 struct ColumnSlot {
     column: usize,
     height: f64,
-    /// Of its middle.
+    /// Vertical center.
     y: f64,
     neighbours: Vec<usize>,
 }
 
-/// Lays out so many nodes. No edge may lead from a node to itself.
+/// Lays out a graph of `nodes` nodes. Self-loops are not allowed.
 pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
     let ranks = ranks(nodes, edges);
     let slot = |column, height| ColumnSlot { column, height, y: 0.0, neighbours: Vec::new() };
@@ -69,7 +69,7 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
     }
 }
 
-/// Each node is behind all that call it, but for the edge that closes a circle.
+/// Ranks each node after all its callers, except along an edge that closes a cycle.
 fn ranks(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
     let (mut seen, mut order) = (vec![false; nodes], Vec::new());
     let is_called = |node| edges.iter().any(|(_, to)| *to == node);
@@ -97,7 +97,7 @@ fn visit(node: usize, edges: &[(usize, usize)], seen: &mut [bool], order: &mut V
     }
 }
 
-/// Moves each place towards its neighbours, column by column, forth and back.
+/// Moves each slot toward its neighbours, in alternating sweeps over the columns.
 fn arrange(slots: &mut [ColumnSlot]) -> Size {
     let count = slots.iter().map(|slot| slot.column + 1).max().unwrap_or(1);
     let slots_in = |column| (0..slots.len()).filter(|slot| slots[*slot].column == column).collect();
@@ -106,7 +106,7 @@ fn arrange(slots: &mut [ColumnSlot]) -> Size {
         for step in 0..count {
             let column = if sweep % 2 == 0 { step } else { count - 1 - step };
             let target_y = |slot: &ColumnSlot| {
-                // At first, only what lies to the left has a place.
+                // In the first sweep, only the columns to the left have positions.
                 let others = slot.neighbours.iter().map(|other| &slots[*other]);
                 let ys: Vec<_> = others
                     .filter(|other| sweep > 0 || other.column < column)
@@ -126,10 +126,11 @@ fn arrange(slots: &mut [ColumnSlot]) -> Size {
     Size { width: column_x(count - 1) + NODE.width + 2.0, height }
 }
 
-/// Puts places in this order as near to their wishes as they get without touching: those that would touch move as one.
+/// Positions slots in the given order, as close to their targets as possible without overlap. Slots
+/// that would overlap move as a group.
 fn stack(slots: &mut [ColumnSlot], targets: &[(f64, usize)]) {
     let (mut offsets, mut end) = (Vec::new(), 0.0);
-    // The sum of what its members wish less their offsets, and how many they are.
+    // Per group: the sum of `target_y - offset` over its slots, and the slot count.
     let mut groups: Vec<(f64, usize)> = Vec::new();
     for (target_y, slot) in targets {
         let offset = end + slots[*slot].height / 2.0;

@@ -1,12 +1,13 @@
-//! The console: pages that show what apps do, and why.
+//! The web console, which shows the state of apps and the causes of their problems.
 //!
-//! A page is a template, a function that asks the services below, and a route; `pages.rs` lists them. The server
-//! renders all of it. `live.rs` renders an open page again when it may have changed, and the browser brings its
-//! document up to date. So no page has code of its own to be live, and a console that nobody looks at does nothing.
+//! A page consists of a template, a handler that queries the lower layers, and a route in
+//! `pages.rs`. All rendering happens on the server. `live.rs` re-renders an open page when it may
+//! have changed, and the browser patches its document. Pages therefore need no code of their own
+//! for live updates, and the console is idle while no page is open.
 //!
-//! `access.rs` says who is let in. docs/console.md is the user's page, and says how a page is added.
+//! `access.rs` authenticates requests. docs/console.md is the user guide.
 //!
-//! No daemon runs on a PBFT store, so `quorum.rs` serves that store's page by itself.
+//! A PBFT store has no daemon, so `quorum.rs` serves its page separately.
 
 mod access;
 mod actions;

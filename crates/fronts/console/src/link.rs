@@ -1,10 +1,10 @@
-//! Addresses within the console. All that a view shows stands in its address.
+//! URLs within the console. A view's whole state is in its URL.
 
 use std::fmt::{self, Display};
 
 use http::Uri;
 
-/// A path and its parameters. An empty parameter is none, as forms send them.
+/// A path and its query parameters. Empty parameters, which forms send, count as absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PageUrl {
     path: String,
@@ -42,7 +42,6 @@ impl PageUrl {
         self
     }
 
-    /// The same parameters at another path.
     pub(crate) fn with_path(self, path: &str) -> Self {
         Self { path: path.to_owned(), ..self }
     }

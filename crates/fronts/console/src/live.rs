@@ -1,4 +1,4 @@
-//! Keeps an open page current: renders it again, and sends it when it differs.
+//! Keeps an open page current by re-rendering it and sending it when it has changed.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -26,13 +26,13 @@ use crate::frame::STORE_TIMEOUT;
 use crate::link::PageUrl;
 use crate::window::TimeWindow;
 
-/// A page waits so many times as long as it took to render, which keeps it below a hundredth of a core.
+/// The refresh interval as a multiple of the render time. This keeps a page below 1% of a core.
 const INTERVAL_FACTOR: u32 = 150;
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 const LONG_WINDOW_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// When an instance changes, the page follows after this time, in which more may change.
+/// Delay between an instance change and the refresh, to batch further changes.
 const DEBOUNCE: Duration = Duration::from_millis(400);
 
 struct LivePage {
@@ -45,7 +45,8 @@ struct LivePage {
     last_html: String,
 }
 
-/// The page at the address in `of`, again and again. It follows at once when an instance in `store` changes.
+/// Streams renderings of the page whose URL is in the `of` parameter. An instance change in `store`
+/// triggers an early refresh.
 pub(crate) async fn stream(
     store: Option<Arc<dyn Store>>,
     pages: Router,
@@ -55,8 +56,8 @@ pub(crate) async fn stream(
     let page_uri =
         PageUrl::from_uri(&request.uri).get("of").and_then(|page_uri| page_uri.parse::<Uri>().ok());
     request.uri =
-        page_uri.ok_or_else(|| PageError::bad_request("`of` is the address of a page."))?;
-    // A chart of days gets a new step seldom.
+        page_uri.ok_or_else(|| PageError::bad_request("`of` must be the URL of a page."))?;
+    // A chart that spans days rarely gains a step.
     let window = TimeWindow::from_url(&PageUrl::from_uri(&request.uri), now_us());
     let interval_max = Duration::from_micros(window.map_or(0, TimeWindow::step_us))
         .clamp(INTERVAL_MAX, LONG_WINDOW_INTERVAL_MAX);
@@ -77,7 +78,7 @@ pub(crate) async fn stream(
 }
 
 impl LivePage {
-    /// The next page that differs; `None` when the session has ended.
+    /// Returns the next rendering that differs from the last, or `None` once the session has ended.
     async fn next(&mut self) -> Option<String> {
         loop {
             self.wait().await;
@@ -101,19 +102,21 @@ impl LivePage {
             self.instance_watch = opened.ok().and_then(Result::ok);
         }
         if timeout(self.interval, changed(&mut self.instance_watch)).await.is_ok() {
-            // What has changed meanwhile is on the next page too.
+            // Drain further changes, which the next rendering includes anyway.
             let _ = timeout(DEBOUNCE, async {
                 loop {
                     changed(&mut self.instance_watch).await;
                 }
             })
             .await;
-            // Instances may change without end. A rest of ten renderings keeps the page to a tenth of a core then.
+            // Instances may change constantly. Sleeping for ten render times then keeps the page at
+            // about 10% of a core.
             sleep(self.interval / INTERVAL_FACTOR * 10).await;
         }
     }
 
-    /// The page, and whether its time went into waiting for something that is away.
+    /// Returns the HTML, and whether the render time was spent waiting for an unavailable
+    /// dependency.
     async fn render(&self) -> Option<(String, bool)> {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = self.request.uri.clone();
@@ -122,12 +125,12 @@ impl LivePage {
         let Ok(response) = TowerToHyperService::new(self.pages.clone()).call(request).await;
         let has_waited = response.headers().contains_key(RETRY_AFTER);
         let page = to_bytes(response.into_body(), usize::MAX).await.ok()?;
-        // A parser of HTML does the same, and an event can't have them.
+        // Server-sent events cannot carry `\r`, and HTML parsers normalize it the same way.
         Some((String::from_utf8_lossy(&page).replace("\r\n", "\n").replace('\r', "\n"), has_waited))
     }
 }
 
-/// Completes when a watch has events. One that has ended is taken away.
+/// Completes when the watch has events. Clears `watch` if it fails.
 async fn changed(watch: &mut Option<Watch>) {
     while let Some(open) = watch {
         match open.next().await {

@@ -1,8 +1,10 @@
-//! The lines of the page of logs: what was printed, and between it what SDKs logged and nobody printed.
+//! Streams the lines of the logs page: printed lines, merged with SDK records that were not also
+//! printed.
 //!
-//! There may be a hundred thousand, so they are not rendered. Each is a row of fields between tabs, of which the
-//! browser draws those in sight. The event `begin` starts a list, `rows` add to it, and `ready` has it shown. A `note` says
-//! what is missing, and `trouble` why no more comes.
+//! There may be 100,000 lines, so the server does not render them. Each is a row of tab-separated
+//! fields, and the browser draws the visible ones. The server-sent event `begin` starts a list,
+//! `rows` appends to it, and `ready` displays it. `note` reports omitted lines, and `trouble` gives
+//! the reason that the stream ended.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::convert::Infallible;
@@ -30,32 +32,34 @@ use crate::error::PageError;
 use crate::frame::PageFrame;
 use crate::window::SECOND_US;
 
-/// So many lines are shown.
+/// Maximum number of lines shown.
 const LINES_MAX: usize = 100_000;
-/// So many fill the screen while the others are read.
+/// Number of lines sent first, to fill the screen while the rest is read.
 const FIRST_LINES: usize = 200;
-/// Characters of a line; a download has all.
+/// Maximum characters shown per line. Downloads are not truncated.
 const TEXT_MAX: usize = 4000;
 const ROWS_PER_EVENT: usize = 2000;
-/// New lines are read together for so long.
+/// New lines are batched for this long.
 const BATCH_INTERVAL: Duration = Duration::from_millis(250);
-/// Records of SDKs are looked for so often, among those of the last half minute.
+/// Interval between polls for SDK records. Each poll covers the last `RECORD_LOOKBACK_US`.
 const RECORD_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const RECORDS_MAX: usize = 5000;
 const RECORD_LOOKBACK_US: u64 = 30 * SECOND_US;
-/// So many of the newest printed lines are remembered, to know their records again.
+/// Number of recent printed lines kept to detect duplicate SDK records.
 const RECENT_LINES_MAX: usize = 5000;
 
-/// The lines that the address of a page asks for.
+/// Builds the log query from the page's parameters.
 pub(crate) fn query(frame: &PageFrame) -> Result<LogQuery, PageError> {
     let level = frame.param("level").map(|value| {
         LogLevel::parse(value).ok_or_else(|| {
-            PageError::bad_request(format!("`{value}` is no level, such as `warn`."))
+            PageError::bad_request(format!(
+                "`{value}` is not a valid level. Use a level such as `warn`."
+            ))
         })
     });
     let trace = frame.param("trace").map(|value| {
         trace_id(value)
-            .ok_or_else(|| PageError::bad_request(format!("`{value}` is not the id of a trace.")))
+            .ok_or_else(|| PageError::bad_request(format!("`{value}` is not a valid trace id.")))
     });
     let since_ms = frame
         .number_param("since")?
@@ -90,7 +94,7 @@ pub(crate) async fn stream(
     request: Request,
 ) -> Result<Response, PageError> {
     let (query, session) = parse_request(&console, request).await?;
-    // A browser that does not read holds the reader back.
+    // The bounded channel applies backpressure if the browser stops reading.
     let (sender, mut events) = mpsc::channel(4);
     let tasks = console.tasks.clone();
     tasks.spawn(TaskKind::transient("console-logs"), async move {
@@ -109,7 +113,7 @@ pub(crate) async fn stream(
     Ok(Sse::new(events).keep_alive(KeepAlive::default()).into_response())
 }
 
-/// All printed lines that are kept and meet the conditions, as a file.
+/// Serves all stored printed lines that match the query, as a file.
 pub(crate) async fn download(
     State(console): State<Console>,
     request: Request,
@@ -145,26 +149,26 @@ struct LogFeed {
     query: LogQuery,
     session: BrowserSession,
     sender: mpsc::Sender<Event>,
-    /// The records that the last look found, by time, instance and text.
+    /// The time, instance and text of the records from the last poll.
     seen: HashSet<(u64, String, String)>,
 }
 
-/// What was read up to the present.
+/// Tracks the lines that were already sent.
 #[derive(Default)]
 struct LogBacklog {
-    /// When each instance printed its last line.
+    /// The time of each instance's last line.
     last_line_us: HashMap<String, u64>,
     recent: VecDeque<LogLine>,
-    /// Whether it ends before the present.
+    /// Whether the line limit was reached before the end of the log.
     is_truncated: bool,
 }
 
 impl LogFeed {
     async fn run(&mut self) -> Result<(), PageError> {
         let start_us = now_us();
-        // Its reader works while the first lines are sent.
+        // Start the full query now, so that it reads while the first lines are sent.
         let all = self.console.logs.query(self.query.clone())?;
-        // With conditions, the last few take as long to find as all.
+        // With a filter, finding the last few lines takes as long as finding all.
         if self.query.tail.is_some() && self.query.filter == LogFilter::default() {
             let tail = Some(FIRST_LINES);
             self.send_backlog(
@@ -215,7 +219,7 @@ impl LogFeed {
         Ok(())
     }
 
-    /// Sends a whole list.
+    /// Sends existing lines as one list, from `begin` to `ready`.
     async fn send_backlog(
         &mut self,
         mut lines: LogLines,
@@ -226,12 +230,12 @@ impl LogFeed {
         if let Some(oldest) = records.first().filter(|_| records.len() >= RECORDS_MAX) {
             self.send(
                 "note",
-                format!("What SDKs logged is shown from {} on.", LocalTime(oldest.at_us)),
+                format!("SDK log records before {} are not shown.", LocalTime(oldest.at_us)),
             )
             .await;
         }
         self.send("begin", "list").await;
-        // Without records between them, rows need not wait for the rest.
+        // With no records to merge, rows can be sent as they are read.
         let (is_merged, mut count) = (!records.is_empty(), 0);
         let (mut backlog, mut rows) = (LogBacklog::default(), Vec::new());
         while !backlog.is_truncated
@@ -265,7 +269,7 @@ impl LogFeed {
         Ok(backlog)
     }
 
-    /// The records since a time that the last look did not find, the oldest first.
+    /// Returns the records since `since_us` that the last poll did not return, oldest first.
     async fn poll_records(&mut self, since_us: u64) -> Result<Vec<Log>, PageError> {
         let LogQuery { app, services, instance, since_ms, filter, .. } = &self.query;
         let query = RecordQuery {
@@ -282,7 +286,8 @@ impl LogFeed {
             .console
             .query_telemetry(move |telemetry| {
                 let mut logs = telemetry.logs(&query)?.logs;
-                // Telemetry finds a text only in its own case of letters. Any other is looked for among the newest.
+                // Telemetry search is case-sensitive, so also search the newest records
+                // case-insensitively.
                 if let Some(text) = query.text.clone() {
                     let (mut others, lower) = (
                         telemetry.logs(&RecordQuery { text: None, ..query })?.logs,
@@ -313,7 +318,7 @@ impl LogFeed {
     }
 
     async fn send(&self, event: &str, data: impl AsRef<str>) {
-        // When nobody listens, the feed is ended from outside.
+        // If the browser has disconnected, `stream` cancels the feed.
         let _ = self.sender.send(Event::default().event(event).data(data)).await;
     }
 }
@@ -331,7 +336,8 @@ fn key(log: &Log) -> (u64, String, String) {
     (log.at_us, log.instance.clone(), log.text.clone())
 }
 
-/// Milliseconds since the Unix epoch with the zone's minutes east of Greenwich, level, who, trace, text and fields.
+/// Encodes a line as tab-separated fields: Unix milliseconds with the UTC offset in minutes, level,
+/// `service/slot`, trace id, text and log fields.
 fn encode_row(line: &LogLine) -> String {
     let level = match line.detected_level() {
         Some(LogLevel::Error) => "error",
@@ -357,7 +363,7 @@ fn encode_row(line: &LogLine) -> String {
     row
 }
 
-/// Without what parts rows and their fields.
+/// Truncates `text` and removes row and field separators.
 fn sanitize_field(text: &str) -> std::borrow::Cow<'_, str> {
     if text.len() <= TEXT_MAX && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return text.into();

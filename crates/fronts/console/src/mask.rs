@@ -1,4 +1,4 @@
-//! Keeps the values of environments off all pages.
+//! Masks the values of environment variables, so that no page shows them.
 
 use std::fmt;
 
@@ -9,11 +9,11 @@ use synod_text::truncate;
 
 pub(crate) const MASK: &str = "••••••";
 
-/// Characters of a value.
+/// Maximum characters shown of a value.
 const CHARS_MAX: usize = 20_000;
 const DEPTH_MAX: usize = 32;
 
-/// The value of a variable with its references, and without any of its text.
+/// Formats a variable's value with its references visible and its literal text masked.
 pub(crate) fn template(value: &Template) -> String {
     let rendered = |segment: &TemplateSegment| match segment {
         TemplateSegment::Literal(_) => MASK.to_owned(),
@@ -23,12 +23,12 @@ pub(crate) fn template(value: &Template) -> String {
     value.segments.iter().map(rendered).collect()
 }
 
-/// A stored value as people read it: JSON on several lines, other text as it is.
+/// Formats a stored value: JSON is masked and pretty-printed, and other text is unchanged.
 pub(crate) fn pretty(bytes: &[u8]) -> String {
     format_value(bytes, true)
 }
 
-/// The same in one line.
+/// Like [`pretty`], but on one line.
 pub(crate) fn compact(bytes: &[u8]) -> String {
     format_value(bytes, false)
 }
@@ -37,14 +37,14 @@ fn format_value(bytes: &[u8], is_pretty: bool) -> String {
     let mut writer = MaskingWriter { text: String::new(), is_pretty };
     match (serde_json::from_slice(bytes), str::from_utf8(bytes)) {
         (Ok(value), _) => writer.value(value, 0, false),
-        // What is no JSON can't be masked, so it is not shown when it seems to have an environment.
+        // Only JSON can be masked, so other text is hidden if it seems to contain an environment.
         (_, Ok(text)) if !text.contains("\"env") => writer.text = truncate(text, CHARS_MAX),
         _ => return format!("{} bytes that are not shown", bytes.len()),
     }
     truncate(&writer.text, CHARS_MAX)
 }
 
-/// Writes JSON again. Fields keep their order, and numbers their digits.
+/// Rewrites JSON with environments masked. Preserves field order and the digits of numbers.
 struct MaskingWriter {
     text: String,
     is_pretty: bool,
@@ -68,7 +68,7 @@ impl MaskingWriter {
         let is_masked = is_environment && !is_manifest_object(&parts);
         self.text.push(brackets[0]);
         for (index, (name, value)) in parts.iter().enumerate() {
-            // No character has more bytes.
+            // A character has at most four bytes.
             if self.text.len() > 4 * CHARS_MAX {
                 return;
             }
@@ -100,7 +100,7 @@ impl MaskingWriter {
     }
 }
 
-/// Whether these are the fields of a service, a route or a saga, which may be called `env` too.
+/// Returns whether the fields describe a service, route or saga, which may itself be named `env`.
 fn is_manifest_object(fields: &[(Option<&RawValue>, &RawValue)]) -> bool {
     let has = |wanted: &[&str], first: char| {
         fields.iter().any(|(name, value)| {
@@ -111,7 +111,7 @@ fn is_manifest_object(fields: &[(Option<&RawValue>, &RawValue)]) -> bool {
     has(&["name"], '"') && has(&["run", "steps", "to"], '[')
 }
 
-/// The fields of an object as they are written.
+/// An object's unparsed fields, in source order.
 #[derive(Default)]
 struct RawFields<'a>(Vec<(&'a RawValue, &'a RawValue)>);
 

@@ -29,7 +29,6 @@ use crate::console::Console;
 use crate::error::PageError;
 use crate::frame::{PageFrame, PageResult};
 
-/// A page that takes longer says so.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn router() -> Router<Console> {
@@ -56,7 +55,7 @@ pub(crate) fn router() -> Router<Console> {
         .fallback(page(async |_, _| Err(PageError::not_found("The console has no such page."))))
 }
 
-/// Serves a page in its frame, or there says why it can't.
+/// Wraps a page handler, and renders its errors inside the frame.
 fn page<F: Future<Output = PageResult> + Send + 'static>(
     handler: impl Fn(Console, PageFrame) -> F + Send + Sync + 'static,
 ) -> MethodRouter<Console> {
@@ -74,8 +73,8 @@ fn boxed_page(handler: PageHandler) -> MethodRouter<Console> {
             None => tokio::time::timeout(PAGE_TIMEOUT, handler(console, frame.clone()))
                 .await
                 .unwrap_or_else(|_| {
-                    let text = "The store or the disk takes too long. The page tries again.";
-                    Err(PageError::new(StatusCode::GATEWAY_TIMEOUT, "No answer yet", text))
+                    let text = "The store or the disk is responding slowly. The page will retry.";
+                    Err(PageError::new(StatusCode::GATEWAY_TIMEOUT, "Timed out", text))
                 }),
         };
         let mut response =

@@ -1,4 +1,4 @@
-//! From the series of an instrument to lines: one for each group, with a value for each step.
+//! Converts an instrument's series to chart lines: one line per group, with one value per step.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,10 +10,10 @@ use crate::display::DisplayUnit;
 use crate::series::{GATEWAY_METRICS, is_distribution};
 use crate::window::{MINUTE_US, SECOND_US, TimeWindow};
 
-/// Two points of a gauge that are further apart have nothing between them.
+/// Gauge points further apart than this leave a gap.
 const GAP_US: u64 = 5 * MINUTE_US;
 
-/// What is drawn of a histogram.
+/// The statistic to plot for a histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Statistic {
     Mean,
@@ -21,7 +21,7 @@ pub(crate) enum Statistic {
     Rate,
 }
 
-/// What a series measured between two times.
+/// A series' value over a time interval.
 struct SeriesInterval {
     from_us: u64,
     to_us: u64,
@@ -30,7 +30,7 @@ struct SeriesInterval {
     buckets: Vec<f64>,
 }
 
-/// What all series of a group measured in a step, each times how long it did. So instances that follow one another
+/// The time-weighted sum of a group's series in one step. The weighting makes consecutive instances
 /// count as one.
 #[derive(Clone, Default)]
 struct WeightedSum {
@@ -40,7 +40,7 @@ struct WeightedSum {
     buckets: Vec<f64>,
 }
 
-/// The unit of the lines, and each group's values.
+/// Returns the unit of the lines and each group's values.
 pub(crate) fn lines(
     all: &[Series],
     window: TimeWindow,
@@ -74,7 +74,7 @@ pub(crate) fn lines(
         }
     }
     if GATEWAY_METRICS.contains(&&*first.name) {
-        // Where it has no point, it has counted nothing.
+        // For gateway metrics, a missing point means no requests.
         for (step, sum) in groups.values_mut().flat_map(|(_, sums)| sums.iter_mut().enumerate()) {
             let start_us = window.first_step_us() + step as u64 * window.step_us();
             let time_us = start_us..window.until_us.min(start_us + window.step_us());
@@ -89,7 +89,7 @@ pub(crate) fn lines(
     };
     let value = |sum: &WeightedSum, bounds: &[f64]| match statistic {
         _ if !is_distribution => Some(sum.value / sum.length()),
-        // Where all lie in one bucket, their mean tells more than its bounds.
+        // If all values are in one bucket, their mean is more precise than its bounds.
         Statistic::Quantile(fraction)
             if sum.buckets.iter().filter(|count| **count > 0.0).count() > 1 =>
         {
@@ -135,7 +135,8 @@ fn to_intervals(series: &Series, window: TimeWindow) -> Vec<SeriesInterval> {
         };
         intervals.extend(interval);
     }
-    // Until its next point is due the last one holds: else a sum would fall while some have reported and others not.
+    // Extend the last point until the next is due. Otherwise a sum would dip while only some
+    // instances have reported.
     if let Some(last) = intervals.last_mut().filter(|_| window.is_live) {
         let due_us = (last.to_us - last.from_us).clamp(MINUTE_US / 2, gap_us);
         if last.to_us.saturating_add(due_us + due_us / 4) >= window.until_us {
@@ -145,7 +146,7 @@ fn to_intervals(series: &Series, window: TimeWindow) -> Vec<SeriesInterval> {
     intervals
 }
 
-/// By how much a counter grew in a second, up to a point.
+/// Returns a counter's per-second rate in the interval that ends at `point`.
 fn counter_rate(
     previous: Option<&Point>,
     point: &Point,
@@ -159,7 +160,7 @@ fn counter_rate(
         from_us = from_us.max(point.at_us.saturating_sub(window.step_us().max(MINUTE_US / 2)));
     }
     let seconds = point.at_us.checked_sub(from_us).filter(|us| *us > 0)? as f64 / SECOND_US as f64;
-    // A counter that falls has begun anew.
+    // A counter that decreases was reset.
     let previous = previous.filter(|previous| !series.is_delta && size(previous) <= size(point));
     let rate = |field: &dyn Fn(&Point) -> Option<f64>| {
         (field(point).unwrap_or_default() - previous.and_then(field).unwrap_or_default()) / seconds
@@ -180,7 +181,7 @@ fn add_weighted(sums: &mut Vec<f64>, values: &[f64], weight: f64) {
     sums.iter_mut().zip(values).for_each(|(sum, values)| *sum += values * weight);
 }
 
-/// Our unit for one of UCUM, and how many of ours that is.
+/// Maps a UCUM unit to a display unit and a scale factor.
 fn unit(ucum: &str, is_rate: bool) -> (DisplayUnit, f64) {
     let micros = match ucum {
         "ns" => 1e-3,
@@ -192,7 +193,7 @@ fn unit(ucum: &str, is_rate: bool) -> (DisplayUnit, f64) {
         }
         _ => return (if is_rate { DisplayUnit::PerSecond } else { DisplayUnit::Number }, 1.0),
     };
-    // Time per time, as that of a CPU.
+    // Time per time is a ratio, such as CPU usage.
     if is_rate { (DisplayUnit::Ratio, micros / 1e6) } else { (DisplayUnit::Micros, micros) }
 }
 
@@ -202,7 +203,7 @@ mod tests {
 
     use super::*;
 
-    /// The values of the four steps of a series whose points are one step apart.
+    /// Plots four steps of a series whose points are one step apart.
     fn check(
         head: &Value,
         points: &[Value],

@@ -5,7 +5,7 @@
 pub(crate) struct Prose(pub(crate) String);
 
 impl Prose {
-    /// Each part, and whether it is code.
+    /// Splits the text at backticks into `(is_code, text)` parts.
     pub(crate) fn parts(&self) -> Vec<(bool, &str)> {
         if self.0.matches('`').count() % 2 == 1 {
             return vec![(false, &self.0)];

@@ -1,6 +1,6 @@
 //! The console of a PBFT store: one page, served without a daemon.
 //!
-//! Each rendering asks every member. The page needs no key, and believes no single member.
+//! Each rendering queries every member. The page needs no key and trusts no single member.
 
 mod page;
 
@@ -26,7 +26,7 @@ use crate::grants::GrantStore;
 use crate::{ConsoleFront, access, live};
 use page::QuorumPage;
 
-/// A member that takes longer is silent.
+/// A slower member is shown as silent.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The newest rosters seen. The members of the first one may all have left.
@@ -38,10 +38,10 @@ pub struct QuorumConsole {
 }
 
 impl QuorumConsole {
-    /// A console that keeps its name, links and sessions in `directory`.
+    /// Opens a console that stores its host name, links and sessions in `directory`.
     ///
     /// # Errors
-    /// When the directory can't be used.
+    /// Fails if the directory cannot be created or written.
     pub fn open(epochs: EpochChain, directory: &Path) -> io::Result<Self> {
         Ok(Self {
             known_epochs: Arc::new(Mutex::new(epochs)),
@@ -49,15 +49,15 @@ impl QuorumConsole {
         })
     }
 
-    /// A link to the console on this port.
+    /// Creates a sign-in link to the console on `port`.
     ///
     /// # Errors
-    /// When the directory can't be written.
+    /// Fails if the directory cannot be written.
     pub fn invite(&self, name: String, port: u16) -> io::Result<ConsoleLink> {
         self.grants.invite(&ConsoleUser { name, role: ConsoleRole::Viewer }, port)
     }
 
-    /// What serves browsers until `tasks` are cancelled.
+    /// Returns a front that serves browsers until `tasks` are cancelled.
     #[must_use]
     pub fn front(&self, tasks: &Tasks) -> ConsoleFront {
         let pages = Router::new()
@@ -78,7 +78,7 @@ async fn show(State(known): State<KnownEpochs>, headers: HeaderMap) -> Response 
     let status = cluster_status(epochs, MEMBER_TIMEOUT).await;
     update_epochs(&known, &status.epochs);
     let mut response = render(&QuorumPage::new(&status, access::theme(&headers))).into_response();
-    // The time went into waiting for members, so an open page need not rest for it.
+    // The header marks the render time as waiting, so that it does not slow down live updates.
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(2));
     response
 }

@@ -3,11 +3,11 @@
 /// An entry of the menu and the palette.
 pub(crate) struct MenuSection {
     pub(crate) title: &'static str,
-    /// Its own page, and then the others that belong to it.
+    /// The section's main page, followed by its other pages.
     paths: &'static [&'static str],
-    /// What is typed after `g` to get there.
+    /// The shortcut key, typed after `g`.
     pub(crate) key: char,
-    /// The data of an SVG path in a square of 16.
+    /// SVG path data in a 16 by 16 view box.
     pub(crate) icon: &'static str,
 }
 

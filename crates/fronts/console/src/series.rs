@@ -1,7 +1,7 @@
-//! Reads an instrument so that the differences of its points are all that it counted.
+//! Reads an instrument so that the differences between its points cover everything that it counted.
 //!
-//! A counter's first point has none before it. It gets a point of zero where the counter began, or else the last one
-//! before the time that was asked for.
+//! A counter's first point needs a baseline: a zero point at the counter's start, or else the last
+//! point before the queried range.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +10,15 @@ use synod_telemetry::{MetricQuery, QueryError, Series, SignalKind, Telemetry};
 
 use crate::window::MINUTE_US;
 
-/// The counts of the gateway, which are not kept while they stay the same.
+/// The gateway's metrics, which are not recorded while they are unchanged.
 pub(crate) const GATEWAY_METRICS: [&str; 2] = ["synod.requests", "synod.request.duration"];
 
-/// Whether its points count measurements, as those of a histogram do.
+/// Returns whether the points aggregate measurements, as in a histogram or summary.
 pub(crate) fn is_distribution(series: &Series) -> bool {
     !matches!(&*series.kind, "gauge" | "sum")
 }
 
-/// Whether each point has all that the ones before it have.
+/// Returns whether each point includes the counts of all earlier points.
 pub(crate) fn is_cumulative(series: &Series) -> bool {
     (series.is_monotonic || is_distribution(series)) && !series.is_delta
 }
@@ -28,7 +28,7 @@ pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Ser
     let since_us = query.since_us.unwrap_or_default();
     let mut known_us = since_us;
     if query.name.as_deref().is_some_and(|name| GATEWAY_METRICS.contains(&name)) {
-        // Without a point before, it had counted nothing, unless that point is kept no longer.
+        // Without an earlier point the count was zero, unless that point has expired.
         let oldest_us =
             telemetry.usage_with_oldest_of(SignalKind::Metrics).oldest_us.unwrap_or_default();
         known_us = since_us.min(oldest_us.saturating_sub(60 * MINUTE_US));
@@ -55,8 +55,8 @@ pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Ser
     Ok(all)
 }
 
-/// Puts a point of zero before each run of a counter that is known to have begun there. All points since
-/// `since_us` are known.
+/// Inserts a zero point wherever a counter is known to have started or been reset. `all` must hold
+/// every point since `since_us`.
 fn insert_zero_points(all: &mut [Series], since_us: u64) {
     let mut exports: BTreeMap<(String, String), BTreeSet<u64>> = BTreeMap::new();
     for series in &*all {
@@ -71,7 +71,7 @@ fn insert_zero_points(all: &mut [Series], since_us: u64) {
                 Some(before) => point
                     .since_us
                     .filter(|start_us| before.since_us.is_some() && *start_us > before.at_us),
-                // An export that lacks these attributes had counted none of them.
+                // The count was zero at any earlier export that lacks this series.
                 None => exports
                     .range(..point.at_us)
                     .next_back()
@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    /// Each point is its time, since when it counts, and its value.
+    /// Builds a counter from `(time, start time, value)` points.
     fn counter(points: &[(u64, u64, f64)]) -> Series {
         let points = points
             .iter()

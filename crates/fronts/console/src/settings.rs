@@ -12,19 +12,19 @@ use synod_spec::Template;
 use crate::grants::digest;
 use crate::mask;
 
-/// By paths such as `service.web.env.PORT`.
+/// Settings keyed by paths such as `service.web.env.PORT`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppSettings(BTreeMap<String, SettingValue>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SettingValue {
     shown: String,
-    /// What tells masked values apart. It is never shown.
+    /// Detects changes to masked values. Never displayed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     digest: String,
 }
 
-/// A setting that is not what it was.
+/// A setting that differs between two versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SettingDiff {
     pub(crate) path: String,
@@ -128,14 +128,14 @@ impl AppSettings {
         self.0.insert(path.to_owned(), SettingValue { shown, digest: String::new() });
     }
 
-    /// Those below a path, by the rest of theirs.
+    /// Returns the settings under `path`, with that prefix removed.
     pub(crate) fn with_prefix(&self, path: &str) -> impl Iterator<Item = (&str, &str)> {
         let prefix = format!("{path}.");
         let from = self.0.range(prefix.clone()..);
         from.map_while(move |(path, setting)| Some((path.strip_prefix(&prefix)?, &*setting.shown)))
     }
 
-    /// What differs in `after`, by path.
+    /// Returns the settings that differ in `after`, sorted by path.
     pub(crate) fn differences(&self, after: &Self) -> Vec<SettingDiff> {
         let mut paths: Vec<_> = self.0.keys().chain(after.0.keys()).collect();
         paths.sort_unstable();
@@ -154,7 +154,7 @@ impl AppSettings {
 }
 
 impl SettingDiff {
-    /// The service that it is about, if one.
+    /// Returns the service that the setting belongs to, if any.
     pub(crate) fn service(&self) -> Option<&str> {
         self.path.strip_prefix("service.")?.split('.').next()
     }

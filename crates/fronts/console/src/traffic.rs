@@ -1,7 +1,7 @@
-//! What the services of an app were asked, step by step.
+//! Request counts and latencies of an app's services, per time step.
 //!
-//! The last minutes come from the data plane's counts, by slices of seconds. Earlier times come from the metrics that
-//! the daemon keeps twice a minute.
+//! The last few minutes come from the data plane's counters, in slices of a few seconds. Earlier
+//! data comes from the metrics that the daemon records every 30 seconds.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,19 +16,19 @@ use crate::error::PageError;
 use crate::series;
 use crate::window::{MINUTE_US, SECOND_US, TimeWindow};
 
-/// How often the daemon keeps its counts.
+/// Interval at which the daemon records the counters.
 const RECORD_INTERVAL_US: u64 = 30 * SECOND_US;
 
-/// Figures of "now" are those of so long a time.
+/// Length of the period that current statistics cover.
 const CURRENT_PERIOD_US: u64 = 30 * SECOND_US;
 
-/// A service, and a route or none.
+/// A service and a route. The route is empty for the service address.
 type ServiceRoute = (String, String);
 
 pub(crate) struct AppTraffic {
     window: TimeWindow,
     by_route: BTreeMap<ServiceRoute, RequestSeries>,
-    /// How long the time is that `RequestSeries::current` counts.
+    /// Length of the period that `RequestSeries::current` covers.
     current_period_us: u64,
 }
 
@@ -36,21 +36,21 @@ pub(crate) struct AppTraffic {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestSeries {
     pub(crate) steps: Vec<RequestTotals>,
-    /// At the end of the window.
+    /// The counts at the end of the window.
     pub(crate) current: RequestTotals,
 }
 
-/// Requests in a time. They may be fractions, where a count is spread over steps.
+/// Request counts for a period. They are fractional where a count is spread over several steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct RequestTotals {
     pub(crate) requests: f64,
     pub(crate) failed: f64,
-    /// With a status from 400 to 499.
+    /// Responses with a 4xx status.
     pub(crate) client_errors: f64,
     latencies: [f64; LATENCY_BOUNDS_US.len() + 1],
 }
 
-/// How requests go at the end of a window.
+/// Request statistics at the end of a window.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TrafficStats {
     pub(crate) rate: Quantity,
@@ -58,7 +58,7 @@ pub(crate) struct TrafficStats {
     pub(crate) client_errors: Quantity,
     pub(crate) p50: Quantity,
     pub(crate) p99: Quantity,
-    /// How many have failed in the whole window.
+    /// Number of failed requests in the whole window.
     pub(crate) failures: u64,
 }
 
@@ -114,7 +114,7 @@ impl AppTraffic {
             let mut totals = totals.into_iter();
             let Some((mut before_us, mut before)) = totals.next() else { continue };
             for (at_us, total) in totals {
-                // Counts are not kept while they stay the same, and begin anew with the daemon.
+                // Unchanged counters are not recorded, and a daemon restart resets them.
                 let from_us =
                     before_us.max(at_us.saturating_sub(window.step_us().max(RECORD_INTERVAL_US)));
                 let (to_us, mut delta) = (at_us.min(recent.since_us), total);
@@ -128,7 +128,7 @@ impl AppTraffic {
                 (before_us, before) = (at_us, total);
             }
         }
-        // The first daemon has counted for less when it has just begun.
+        // Just after the daemon's first start, the counters cover a shorter period.
         let since_us =
             current_period_start_us(window).max(if window.is_live { counted_since_us } else { 0 });
         Self {
@@ -151,7 +151,7 @@ impl AppTraffic {
         for (step, overlap_us) in window.overlaps(from_us, to_us) {
             series.steps[step].add(counts, overlap_us as f64 / length);
         }
-        // The slice that goes on has nothing from after the present.
+        // The slice in progress holds no future requests, so it counts in full.
         let end_us = if window.is_live { to_us } else { to_us.min(window.until_us) };
         series.current.add(
             counts,
@@ -159,17 +159,17 @@ impl AppTraffic {
         );
     }
 
-    /// The time of which figures tell.
+    /// Returns the period that [`TrafficStats`] covers.
     pub(crate) fn current_period(&self) -> Range<u64> {
         self.window.until_us.saturating_sub(self.current_period_us)..self.window.until_us
     }
 
-    /// Each service with each of its routes, and with an empty one for its own address.
+    /// Iterates over `(service, route, series)`. The route is empty for the service address.
     pub(crate) fn routes(&self) -> impl Iterator<Item = (&str, &str, &RequestSeries)> {
         self.by_route.iter().map(|((service, route), series)| (&**service, &**route, series))
     }
 
-    /// The sum of the ways that are meant, by service and route.
+    /// Sums the series whose service and route satisfy `predicate`.
     pub(crate) fn sum(&self, predicate: impl Fn(&str, &str) -> bool) -> RequestSeries {
         let mut sum = RequestSeries {
             steps: vec![RequestTotals::default(); self.window.steps()],
@@ -202,14 +202,15 @@ impl AppTraffic {
         }
     }
 
-    /// A count of each step, per second. A step that has just begun has none.
+    /// Returns the per-second rate of `count` in each step, or `None` for a step that has just
+    /// started.
     pub(crate) fn rates(
         &self,
         series: &RequestSeries,
         count: fn(&RequestTotals) -> f64,
     ) -> Vec<Option<f64>> {
         let window = self.window;
-        // The data plane tells once a second.
+        // The data plane reports once a second.
         let known_us = window.until_us - if window.is_live { SECOND_US / 2 } else { 0 };
         let rate = |(step, counts): (usize, &RequestTotals)| {
             let start_us = window.first_step_us() + step as u64 * window.step_us();
@@ -221,7 +222,7 @@ impl AppTraffic {
         series.steps.iter().enumerate().map(rate).collect()
     }
 
-    /// Requests, failures and latencies, of one service or of all.
+    /// Returns the request, failure and latency charts, for one service or for all.
     pub(crate) fn charts(&self, service: Option<&str>, marks: &[EventMarker]) -> Vec<Chart> {
         let series = &self.sum(|name, _| service.is_none_or(|service| service == name));
         let title = if service.is_some() { "Requests" } else { "Requests of all services" };
@@ -245,7 +246,7 @@ impl AppTraffic {
     }
 }
 
-/// From when on a window's end counts as now: the beginning of a slice.
+/// Returns the start of the current period, aligned to a slice.
 fn current_period_start_us(window: TimeWindow) -> u64 {
     let length_us =
         if window.is_live { CURRENT_PERIOD_US } else { CURRENT_PERIOD_US.max(window.step_us()) };
@@ -253,7 +254,7 @@ fn current_period_start_us(window: TimeWindow) -> u64 {
     since_us - since_us % SLICE_US
 }
 
-/// What each way had counted at each time at which its service's counts were kept.
+/// Returns the cumulative counts of each service and route at each recorded time.
 fn totals(stored: &[Series]) -> BTreeMap<ServiceRoute, BTreeMap<u64, RequestTotals>> {
     let mut totals: BTreeMap<ServiceRoute, BTreeMap<u64, RequestTotals>> = BTreeMap::new();
     for series in stored {
@@ -302,7 +303,7 @@ impl RequestTotals {
         self.latencies.iter_mut().zip(latencies).for_each(|(sum, count)| *sum += *count as f64);
     }
 
-    /// Adds so many times the other. No count falls below zero.
+    /// Adds `other` times `factor`, clamping each count at zero.
     pub(crate) fn add(&mut self, other: &Self, factor: f64) {
         let add = |sum: &mut f64, delta: f64| *sum = (*sum + delta * factor).max(0.0);
         add(&mut self.requests, other.requests);
@@ -317,7 +318,8 @@ impl RequestTotals {
 }
 
 impl TrafficStats {
-    /// The colour's name: failing now, or earlier in the window.
+    /// Returns the CSS color class: `bad` if requests fail now, and `busy` if some failed earlier
+    /// in the window.
     pub(crate) fn tone(&self) -> &'static str {
         match self.failures {
             _ if self.failed.is_nonzero() => "bad",
@@ -357,7 +359,7 @@ mod tests {
         let traffic =
             AppTraffic::new(window, &recent, &serde_json::from_value::<Vec<_>>(stored).unwrap());
         let series = traffic.sum(|_, _| true);
-        // Sixty; thirty by a new daemon; half of the next sixty; and those of lately.
+        // 60, then 30 after a daemon restart, half of the next 60, and the 15 recent requests.
         assert_eq!(series.total().requests.round(), 60.0 + 30.0 + 30.0 + 15.0);
         assert_eq!(traffic.rates(&series, |step| step.requests)[0], Some(2.0));
         let stats = traffic.stats(&series);

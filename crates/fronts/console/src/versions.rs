@@ -1,7 +1,7 @@
-//! The versions of each app, as this daemon has seen them applied.
+//! Records the versions of each app that this daemon has seen deployed.
 //!
-//! The store forgets old values, so each version is a file, `<app>/<number>`, of two lines: its head, and all its
-//! settings. Environments are masked before they are written.
+//! The store compacts old values, so each version is saved as a file, `<app>/<number>`, with two
+//! lines: a summary and the full settings. Environments are masked before they are written.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -20,9 +20,9 @@ use synod_sys::file::{Durability, replace};
 use crate::display::LocalTime;
 use crate::settings::{AppSettings, SettingDiff};
 
-/// So many are kept of each app.
+/// Maximum number of versions kept per app.
 const VERSIONS_MAX: usize = 100;
-/// A head has so many differences of each service, and of the rest.
+/// Maximum differences in a summary, for each service and for the remaining settings.
 const DIFFERENCES_MAX: usize = 4;
 
 #[derive(Clone)]
@@ -30,13 +30,12 @@ pub(crate) struct VersionHistory {
     directory: PathBuf,
 }
 
-/// A version in short.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VersionSummary {
-    /// From 1, and on when the app is taken down and comes again.
+    /// Starts at 1, and keeps counting when the app is taken down and started again.
     pub(crate) number: u64,
     pub(crate) at_us: u64,
-    /// The first differences from the version before.
+    /// The first few differences from the previous version. `count` is their total.
     pub(crate) differences: Vec<SettingDiff>,
     pub(crate) count: usize,
 }
@@ -46,7 +45,7 @@ impl VersionHistory {
         Self { directory }
     }
 
-    /// Keeps each version that is applied, for ever.
+    /// Watches the store and records each deployed version. Never returns.
     pub(crate) async fn record_deployments(
         self,
         store: Arc<dyn Store>,
@@ -81,14 +80,14 @@ impl VersionHistory {
                     versions.add(&record.app.name, &settings, at_us)
                 };
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(add).await {
-                    tracing::warn!(%error, "a version of an app is not kept for the console");
+                    tracing::warn!(%error, "failed to save an app version for the console");
                 }
             }
         }
     }
 
     fn add(&self, app: &str, settings: &AppSettings, at_us: u64) -> io::Result<()> {
-        // A store that others share may hold anything.
+        // The name becomes a path, and a shared store may hold arbitrary names.
         if !app.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
             return Ok(());
         }
@@ -117,7 +116,7 @@ impl VersionHistory {
         old.map(|number| self.path(app, *number)).try_for_each(fs::remove_file)
     }
 
-    /// The versions of an app, the oldest first. A damaged one is left out.
+    /// Returns an app's versions, oldest first. Skips corrupt files.
     pub(crate) fn summaries(&self, app: &str) -> Vec<VersionSummary> {
         let read = |number| serde_json::from_str(&self.line(app, number, 0)?).ok();
         self.numbers(app).into_iter().filter_map(read).collect()
@@ -149,7 +148,6 @@ impl VersionSummary {
         LocalTime(self.at_us)
     }
 
-    /// Those of its differences that are about a service.
     pub(crate) fn service_differences(&self, service: &str) -> Vec<SettingDiff> {
         self.differences
             .iter()
@@ -159,7 +157,8 @@ impl VersionSummary {
     }
 }
 
-/// The newest version up to a time that has changed a service, with what it changed of that one.
+/// Returns the newest version up to `until_us` that changed `service`, with only that service's
+/// differences.
 pub(crate) fn last_change(
     summaries: &[VersionSummary],
     service: &str,
@@ -195,7 +194,7 @@ mod tests {
             (summaries.len(), summaries[0].number, summaries[0].at_us),
             (VERSIONS_MAX, 2, 2)
         );
-        let change = last_change(&summaries, "web", 5).expect("one before");
+        let change = last_change(&summaries, "web", 5).expect("an earlier change exists");
         assert_eq!((change.number, &*change.differences[0].path), (3, "service.web.env.N"));
         assert_eq!(last_change(&summaries, "db", 5), None);
     }

@@ -1,4 +1,4 @@
-//! The time that a page is about. Times are in microseconds since the Unix epoch.
+//! The time window that a page shows. Times are in microseconds since the Unix epoch.
 
 use synod_proxy::SLICE_US;
 
@@ -8,27 +8,27 @@ use crate::link::PageUrl;
 pub(crate) const SECOND_US: u64 = 1_000_000;
 pub(crate) const MINUTE_US: u64 = 60 * SECOND_US;
 
-/// The lengths that are offered. The first is the usual one.
+/// The selectable window lengths. The first is the default.
 pub(crate) const RANGES: [&str; 5] = ["5m", "15m", "1h", "24h", "7d"];
 
-/// A chart has about so many steps.
+/// Approximate number of steps in a chart.
 const STEPS: u64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeWindow {
     pub(crate) since_us: u64,
     pub(crate) until_us: u64,
-    /// Whether it ends now, and moves with the clock.
+    /// Whether the window ends now and moves with the clock.
     pub(crate) is_live: bool,
 }
 
 impl TimeWindow {
-    /// The one that `range` and `until`, in milliseconds, say.
+    /// Parses the parameters `range` and `until`, the latter in Unix milliseconds.
     pub(crate) fn from_url(link: &PageUrl, now_us: u64) -> Result<Self, PageError> {
         let range = link.get("range").unwrap_or(RANGES[0]);
         let length = humantime::parse_duration(range).map_err(|_| {
             PageError::bad_request(format!(
-                "`range={range}` is no length of time, such as `15m` or `2h`."
+                "`range={range}` is not a valid duration. Use a value such as `15m` or `2h`."
             ))
         })?;
         let length_us = length.as_secs().clamp(10, 31 * 24 * 3600) * SECOND_US;
@@ -36,9 +36,9 @@ impl TimeWindow {
             Ok(until_ms) => {
                 Ok(until_ms.saturating_mul(1000).clamp(length_us, now_us.max(length_us)))
             }
-            Err(_) => {
-                Err(PageError::bad_request(format!("`until={until}` is no time in milliseconds.")))
-            }
+            Err(_) => Err(PageError::bad_request(format!(
+                "`until={until}` is not a Unix time in milliseconds."
+            ))),
         });
         let until_us = until_us.transpose()?;
         let (is_live, until_us) = (until_us.is_none(), until_us.unwrap_or(now_us));
@@ -49,12 +49,13 @@ impl TimeWindow {
         self.until_us - self.since_us
     }
 
-    /// How long a step of its charts is: whole slices of what the gateway counts.
+    /// Returns the length of a chart step, a multiple of the gateway's counting slice.
     pub(crate) fn step_us(self) -> u64 {
         (self.length_us() / STEPS).div_ceil(SLICE_US).max(1) * SLICE_US
     }
 
-    /// When its first step begins. Steps lie at round times, so that a chart moves and does not tremble.
+    /// Returns the start of the first step. Steps are aligned, so that a live chart scrolls without
+    /// jitter.
     pub(crate) fn first_step_us(self) -> u64 {
         self.since_us - self.since_us % self.step_us()
     }
@@ -63,7 +64,7 @@ impl TimeWindow {
         (self.until_us - self.first_step_us()).div_ceil(self.step_us()) as usize
     }
 
-    /// The steps that have a part of this time, and how long a part each.
+    /// Returns each step that overlaps the range, with the length of the overlap.
     pub(crate) fn overlaps(self, from_us: u64, to_us: u64) -> impl Iterator<Item = (usize, u64)> {
         let (first_us, step_us) = (self.first_step_us(), self.step_us());
         let first = (from_us.saturating_sub(first_us) / step_us) as usize;
@@ -74,7 +75,7 @@ impl TimeWindow {
         parts.take_while(|(_, part_us)| *part_us > 0)
     }
 
-    /// Where a time lies in it, from 0 to 100.
+    /// Returns the position of `at_us` in the window, from 0 to 100.
     pub(crate) fn percent(self, at_us: u64) -> f64 {
         at_us.saturating_sub(self.since_us).min(self.length_us()) as f64 * 100.0
             / self.length_us().max(1) as f64

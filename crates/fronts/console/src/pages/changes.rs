@@ -1,4 +1,4 @@
-//! The timeline, its marks on charts, and what differs between two versions.
+//! The timeline, its markers on charts, and the comparison of two versions.
 
 use askama::Template;
 use synod_telemetry::{EventQuery, TimelineEvent};
@@ -16,15 +16,13 @@ use crate::versions::VersionSummary;
 use crate::window::SECOND_US;
 
 const PAGE_SIZE: usize = 50;
-/// Among so many of the newest events those are looked for that are shown.
+/// Number of recent events scanned for entries.
 const SCAN_LIMIT: usize = 300;
-/// Among so many, when those are too few.
+/// The limit of a second scan, if the first yields too few entries.
 const SCAN_LIMIT_MAX: usize = 3000;
-/// The timeline and the versions date a deployment at most so far apart.
+/// Maximum difference between the times of a deployment event and its version.
 const DEPLOY_SKEW_US: u64 = 3 * SECOND_US;
-/// An entry shows so many differences.
 const ENTRY_DIFFERENCES_MAX: usize = 6;
-/// A comparison shows so many.
 const PAGE_DIFFERENCES_MAX: usize = 2000;
 
 #[derive(Template)]
@@ -49,18 +47,17 @@ struct DiffPage {
     omitted: usize,
 }
 
-/// Something on the timeline.
 pub(super) struct TimelineEntry {
     pub(super) at: LocalTime,
     pub(super) kind: String,
     pub(super) tone: &'static str,
     pub(super) text: String,
-    /// Where more is seen of it.
+    /// The URL and label of a page with details.
     pub(super) link: Option<(PageUrl, String)>,
-    /// Of a deployment.
+    /// The settings that a deployment changed.
     pub(super) differences: Vec<SettingDiff>,
     pub(super) omitted: usize,
-    /// How many of its kind came before it in a row, and since when.
+    /// Number of similar events directly before this one. `since` is the time of the first.
     pub(super) repeats: usize,
     pub(super) since: LocalTime,
 }
@@ -79,9 +76,7 @@ pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
 pub(super) async fn compare(console: Console, frame: PageFrame) -> PageResult {
     let summaries = console.versions.summaries(&frame.app);
     let none = || {
-        PageError::not_found(
-            "No version is kept yet. Each `synod up` that changes something makes one.",
-        )
+        PageError::not_found("No versions yet. Each `synod up` that changes the app creates one.")
     };
     let to = frame
         .number_param("to")?
@@ -92,7 +87,7 @@ pub(super) async fn compare(console: Console, frame: PageFrame) -> PageResult {
     let from = frame.number_param("from")?.unwrap_or(before);
     let settings = |number| {
         let missing =
-            || PageError::not_found(format!("Version {number} of {} is not kept.", frame.app));
+            || PageError::not_found(format!("Version {number} of {} was not found.", frame.app));
         console.versions.settings(&frame.app, number).ok_or_else(missing)
     };
     let mut differences = settings(from)?.differences(&settings(to)?);
@@ -103,7 +98,7 @@ pub(super) async fn compare(console: Console, frame: PageFrame) -> PageResult {
     render(&DiffPage { frame, versions, from, to, differences, omitted })
 }
 
-/// The newest entries up to the end of the window, of one service or of all.
+/// Returns the newest entries up to the end of the window, for one service or for all.
 pub(super) async fn recent_entries(
     console: &Console,
     frame: &PageFrame,
@@ -135,7 +130,7 @@ pub(super) async fn recent_entries(
     Ok(entries)
 }
 
-/// What happened in the window, for its charts.
+/// Returns chart markers for the events in the window.
 pub(super) async fn marks(
     console: &Console,
     frame: &PageFrame,
@@ -144,7 +139,7 @@ pub(super) async fn marks(
     let (mut events, _) =
         events(console, frame, service, Some(frame.window.since_us), SCAN_LIMIT).await?;
     events.retain(|event| !is_routine(event) && event.kind != actions::EVENT_KIND);
-    // Marks that would cover each other are one, and a change goes before what came of it.
+    // Of overlapping markers keep only one, and prefer a change to its effects.
     events.sort_by_key(|event| {
         ((frame.window.percent(event.at_us) / 2.0) as u8, tone(event) != "change")
     });
@@ -158,7 +153,8 @@ pub(super) async fn marks(
     Ok(events.into_iter().map(mark).collect())
 }
 
-/// The oldest first, and whether there are more. Deployments are asked for by themselves, since an instance that fails on and on would hide them.
+/// Returns events, oldest first, and whether there are more. Deployments are queried separately,
+/// because a crash-looping instance would crowd them out.
 async fn events(
     console: &Console,
     frame: &PageFrame,
@@ -181,7 +177,7 @@ async fn events(
     let (mut events, deployed) = query.await?;
     let is_truncated = events.len() == limit;
     let first_us = events.first().map_or(u64::MAX, |event| event.at_us);
-    // A list of pages would have a gap before them; it looks further back instead.
+    // In a paged list, older deployments would leave a gap, so the list first scans further back.
     let is_added = |event: &TimelineEvent| {
         event.at_us < first_us && (since_us.is_some() || limit == SCAN_LIMIT_MAX)
     };

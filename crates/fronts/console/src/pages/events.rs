@@ -1,4 +1,5 @@
-//! Subscriptions, streams and the events in them; and the dead letters of one subscription.
+//! The events page (subscriptions, streams and events), and the page of one subscription with its
+//! dead letters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::link::PageUrl;
 use crate::mask;
 
 const PAGE_SIZE: usize = 30;
-/// Among so many records those of a type are looked for, and the streams that were written last.
+/// Number of records scanned when filtering by event type.
 const SCAN_LIMIT: u64 = 300;
 const BYTES_MAX: usize = 4 << 20;
 const STREAMS_MAX: usize = 6;
@@ -54,7 +55,7 @@ struct SubscriptionRow {
     status: SubscriptionStatus,
     badge: StatusLabel,
     reason: String,
-    /// The position of the event that blocks it.
+    /// The position of the event that blocks delivery.
     blocking: Option<u64>,
     lag: Count,
     position: Count,
@@ -67,7 +68,7 @@ struct EventRow {
     stream: String,
     revision: u64,
     data: String,
-    /// All of it, if it is the one that was asked for.
+    /// The complete event, if this row is selected.
     full_json: Option<String>,
 }
 
@@ -160,14 +161,16 @@ pub(super) async fn subscription(console: Console, frame: PageFrame) -> PageResu
 fn no_events_page(console: &Console) -> PageError {
     let text = match console.deps.store.capabilities().streams {
         true => {
-            "Services publish by `POST $SYNOD_URL/v1/events`, and `[subscription.NAME]` in the manifest has one told. `synod event publish` sends one by hand."
+            "Services publish with `POST $SYNOD_URL/v1/events`, and subscribe with \
+             `[subscription.NAME]` in the manifest. `synod event publish` sends an event by hand."
         }
-        false => "This store is an etcd, which has no streams. Events need a store of Synod's own.",
+        false => "This store is etcd, which has no streams. Events require a Synod store.",
     };
     PageError::new(http::StatusCode::OK, "No events yet", text)
 }
 
-/// The records at the position `from` and before, the newest first, and where older ones begin.
+/// Returns the records up to the position in the `from` parameter, newest first, and the position
+/// of the next older page.
 async fn read(
     console: &Console,
     frame: &PageFrame,
@@ -243,7 +246,7 @@ async fn read_window(
         after = response.next.get();
         bytes += response.records.iter().map(|item| item.record.body.len()).sum::<usize>();
         records.extend(response.records.into_iter().filter(|item| item.position.get() <= from));
-        // Of large events only the newest stay in memory.
+        // Bound memory by dropping the oldest records.
         while bytes > BYTES_MAX && records.len() > 1 {
             let dropped = records.remove(0);
             (bytes, next) = (bytes - dropped.record.body.len(), dropped.position.get());
@@ -253,7 +256,7 @@ async fn read_window(
     Ok((records, next))
 }
 
-/// The oldest position that is kept, if the store says that an older one was asked for.
+/// Returns the oldest retained position, if the error is that the requested records were removed.
 fn oldest_retained(error: &synod_store::Error) -> Option<u64> {
     match error {
         synod_store::Error::Rejected(Refused::RecordsDropped { oldest }) => Some(oldest.get()),
@@ -270,10 +273,10 @@ impl SubscriptionRow {
         let failure = status.failure.as_ref().filter(|failure| failure.position > status.position);
         let label = match &status {
             _ if !status.held.is_empty() => "held",
-            _ if status.wait_reason.is_some() => "waits",
+            _ if status.wait_reason.is_some() => "waiting",
             _ if failure.is_some() && status.open > 0 => "failing",
             _ if status.dead > 0 => "dead letters",
-            // Some are always on their way.
+            // A small lag is normal, because some events are always in flight.
             _ if status.lag > 100 => "behind",
             _ => "current",
         };
@@ -291,7 +294,7 @@ impl SubscriptionRow {
 }
 
 impl EventRow {
-    /// `None` for a record that is no event.
+    /// Returns `None` if the record is not an event.
     fn new(record: &StoredRecord, frame: &PageFrame) -> Option<Self> {
         let event = CloudEvent::from_record(record).ok()?;
         let full_json = frame.param_is("position", record.position).then(|| {

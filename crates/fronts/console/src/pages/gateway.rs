@@ -1,4 +1,4 @@
-//! The gateway's routes, and which of them takes a URL.
+//! The gateway page, which lists routes and tests a URL against them.
 
 use askama::Template;
 use http::Uri;
@@ -23,7 +23,7 @@ struct GatewayPage {
     test: Option<RouteTest>,
 }
 
-/// A route of the app, or the name of one of its services.
+/// A route of the app, or the built-in host name of one of its services.
 struct RouteRow {
     name: String,
     host: String,
@@ -31,7 +31,7 @@ struct RouteRow {
     is_exact: bool,
     targets: Vec<TargetRow>,
     timeout: Quantity,
-    /// Only routes are counted by themselves.
+    /// Only named routes have their own statistics.
     stats: Option<TrafficStats>,
 }
 
@@ -40,11 +40,11 @@ struct TargetRow {
     service: String,
     share: Quantity,
     ready: usize,
-    /// Why the other instances take no requests.
+    /// The reasons that the other instances get no requests.
     unready_reasons: Vec<String>,
 }
 
-/// What becomes of a URL.
+/// The result of routing a test URL.
 #[derive(Default)]
 struct RouteTest {
     verdict: Prose,
@@ -111,7 +111,8 @@ fn targets(routes: &GatewayRoutes, route: &HttpRoute) -> Vec<TargetRow> {
     targets.collect()
 }
 
-/// Goes the gateway's way with a URL, and sends nothing. A path alone is one of the app's own host.
+/// Routes `url` as the gateway would, without sending a request. A bare path uses the app's own
+/// host.
 fn test_url(routes: &GatewayRoutes, url: &str, app: &str) -> Result<RouteTest, String> {
     let url = url.split('#').next().unwrap_or_default();
     let url = match url {
@@ -121,9 +122,9 @@ fn test_url(routes: &GatewayRoutes, url: &str, app: &str) -> Result<RouteTest, S
         }
         _ => format!("http://{url}"),
     };
-    let uri: Uri = url.parse().map_err(|error| format!("`{url}` is no URL: {error}."))?;
+    let uri: Uri = url.parse().map_err(|error| format!("`{url}` is not a valid URL: {error}."))?;
     let rejected = |error: synod_routing::BadRequestError| {
-        format!("The gateway answers {}: {error}.", error.status())
+        format!("The gateway returns {}: {error}.", error.status())
     };
     let host = RequestHost::parse(uri.host().unwrap_or_default()).map_err(rejected)?;
     let normalized = normalize(uri.path()).map_err(rejected)?;
@@ -136,7 +137,7 @@ fn test_url(routes: &GatewayRoutes, url: &str, app: &str) -> Result<RouteTest, S
     if let Some(winner) = winner {
         table.check_slashes(host, &normalized, winner).map_err(rejected)?;
         reasons.push(format!(
-            "Its host `{}` covers `{host}`, and `{path}` lies at or below its path `{}`.",
+            "Its host `{}` matches `{host}`, and `{path}` is at or below its path `{}`.",
             winner.host, winner.path
         ));
     }
@@ -146,24 +147,27 @@ fn test_url(routes: &GatewayRoutes, url: &str, app: &str) -> Result<RouteTest, S
         let name = route_label(routes, other);
         reasons.push(match winner {
             Some(winner) if has_path_prefix(&path, &other.path) && other.host == winner.host => {
-                format!("{name} fits too, but its path `{}` is shorter.", other.path)
+                format!("{name} also matches, but its path `{}` is shorter.", other.path)
             }
             _ if has_path_prefix(&path, &other.path) => {
-                format!("{name} fits too, but its host `{}` is less exact.", other.host)
+                format!("{name} also matches, but its host `{}` is less specific.", other.host)
             }
             _ => format!(
-                "{name} has the host, but the path is not below `{}` by whole segments.",
+                "{name} matches the host, but the path is not below `{}` by whole segments.",
                 other.path
             ),
         });
     }
     if winner.is_none() && !table.routes().any(|route| route.host.matches(host)) {
-        reasons.push(format!("No rule has the host `{host}`. A route's host is `{app}.localhost` unless its `host` says otherwise."));
+        reasons.push(format!(
+            "No rule matches the host `{host}`. A route's host is `{app}.localhost` unless it \
+             sets `host`."
+        ));
     }
     Ok(RouteTest {
         verdict: Prose(
-            winner.map_or("No rule takes it: the gateway answers 404.".to_owned(), |winner| {
-                format!("{} takes it.", route_label(routes, winner))
+            winner.map_or("No rule matches: the gateway returns 404.".to_owned(), |winner| {
+                format!("{} matches.", route_label(routes, winner))
             }),
         ),
         reasons: reasons.into_iter().map(Prose).collect(),
@@ -175,7 +179,7 @@ fn route_label(routes: &GatewayRoutes, route: &HttpRoute) -> String {
     let first = targets(routes, route).into_iter().next();
     let (app, service) = first.map(|target| (target.app, target.service)).unwrap_or_default();
     match route.name.is_empty() {
-        true => format!("The name of service `{app}/{service}`"),
+        true => format!("The host name of service `{app}/{service}`"),
         false => format!("Route `{app}/{}`", route.name),
     }
 }

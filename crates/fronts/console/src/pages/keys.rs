@@ -1,4 +1,4 @@
-//! The keys of a keyspace, and the values that one has had.
+//! The keys page, which lists a keyspace and shows the history of one key.
 
 use askama::Template;
 use synod_keyspace::Error as Refused;
@@ -21,11 +21,11 @@ struct KeysPage {
     /// The apps that have a keyspace.
     spaces: Vec<String>,
     count: Count,
-    /// Each with the revision that wrote it.
+    /// Each key with its modification revision.
     keys: Vec<(String, Count)>,
     more: Option<PageUrl>,
     history: Vec<KeyVersion>,
-    /// Why the history ends where it does.
+    /// Explains why the history ends.
     history_note: &'static str,
 }
 
@@ -34,7 +34,7 @@ struct KeyVersion {
     version: u64,
     size: Quantity,
     lease: Option<String>,
-    /// The lines of its value, and whether each is new in it.
+    /// The value's lines, each with whether it is new in this version.
     lines: Vec<(bool, String)>,
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     })
 }
 
-/// The versions of a key, the newest first.
+/// Returns a key's versions, newest first, and a note on why the history ends.
 async fn history(
     console: &Console,
     keyspace: KeyspaceId,
@@ -92,11 +92,11 @@ async fn history(
             RangeRequest { revision, ..RangeRequest::new(keyspace, KeyRange::key(key.to_owned())) };
         let kv = match console.deps.store.range(request, Consistency::Serializable).await {
             Err(Error::Rejected(Refused::Compacted { .. })) => {
-                break "Earlier values are kept no longer.";
+                break "Earlier values were compacted.";
             }
             found => found?.kvs.pop(),
         };
-        let Some(kv) = kv else { break "There is no such key now." };
+        let Some(kv) = kv else { break "Key not found." };
         let value = mask::pretty(&kv.value);
         if let Some(later) = versions.last_mut() {
             let before: std::collections::HashSet<_> = value.lines().collect();

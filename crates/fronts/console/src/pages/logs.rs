@@ -1,4 +1,4 @@
-//! What services print. The lines themselves come from [`crate::log_stream`].
+//! The logs page. [`crate::log_stream`] delivers the lines.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ use crate::log_stream;
 struct LogsPage {
     frame: PageFrame,
     services: BTreeSet<String>,
-    /// The conditions that the form has no field for, each in words and by its parameter.
+    /// The label and parameter name of each active filter that has no form field.
     extra_filters: Vec<(String, &'static str)>,
-    /// The address without what does not choose lines.
+    /// The page's URL with only the parameters that select lines.
     filter_url: PageUrl,
 }
 

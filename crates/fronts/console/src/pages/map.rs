@@ -1,4 +1,4 @@
-//! Who calls whom, drawn.
+//! The map page, which draws the call graph.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::link::PageUrl;
 use crate::traffic::{AppTraffic, TrafficStats};
 use crate::window::MINUTE_US;
 
-/// So many edges are drawn, the failing and the busiest first, and none from a service to itself. The table has all.
+/// Maximum number of edges drawn, failing and busiest first. Self-calls are never drawn. The table
+/// lists all edges.
 const DRAWN_MAX: usize = 80;
 
 #[derive(Template)]
@@ -26,9 +27,9 @@ struct MapPage {
     size: Size,
     nodes: Vec<MapNode>,
     edges: Vec<MapEdge>,
-    /// Services that nobody is known to call, and that call nobody.
+    /// Services with no known incoming or outgoing calls.
     isolated: Vec<ServiceRow>,
-    /// The times between which the slider goes, in milliseconds.
+    /// The bounds of the time slider, in milliseconds.
     slider: (u64, u64),
 }
 
@@ -47,7 +48,7 @@ struct MapEdge {
     stats: Option<TrafficStats>,
     is_estimated: bool,
     link: PageUrl,
-    /// Its line, and the corner of its label.
+    /// The SVG path and the label's corner, if the edge is drawn.
     geometry: Option<(String, (f64, f64))>,
 }
 
@@ -70,7 +71,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
         BTreeSet::from_iter(calls.iter().flat_map(|call| [&call.from, &call.to]))
             .into_iter()
             .collect();
-    let index_of = |node| call_nodes.binary_search(&node).expect("all of them are there");
+    let index_of = |node| call_nodes.binary_search(&node).expect("every edge endpoint is a node");
     let placed = layout(
         call_nodes.len(),
         &Vec::from_iter(calls.iter().map(|call| (index_of(&call.from), index_of(&call.to)))),
@@ -108,7 +109,8 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     })
 }
 
-/// Leaves as many as are drawn, in an order that does not change with their figures, and answers the others.
+/// Keeps the `DRAWN_MAX` most important edges, in an order that does not depend on their
+/// statistics, and returns the rest.
 fn split_off_hidden(calls: &mut Vec<CallEdge>) -> Vec<CallEdge> {
     if calls.len() <= DRAWN_MAX {
         return Vec::new();
@@ -146,7 +148,7 @@ impl MapNode {
                     row.map(|row| format!("{} {}", row.badge.0, row.ready)).unwrap_or_default();
                 (note, Some(frame.link("/service").with("name", name)))
             }
-            CallNode::Untraced => ("no span names them".to_owned(), None),
+            CallNode::Untraced => ("no trace context".to_owned(), None),
         };
         let tone = row.map_or("", |row| row.badge.tone());
         Self { corner, name: name(node).to_owned(), note, tone, is_service: row.is_some(), link }
@@ -156,7 +158,7 @@ impl MapNode {
         let letters: Vec<_> = self.name.chars().collect();
         match letters.len() {
             ..=18 => self.name.clone(),
-            // Long names differ at their ends, too.
+            // Keep the end, because long names may differ only there.
             count => letters[..9].iter().chain(&['…']).chain(&letters[count - 8..]).collect(),
         }
     }
@@ -183,7 +185,7 @@ impl MapEdge {
         }
     }
 
-    /// The two lines of its label.
+    /// Returns the two lines of the edge's label.
     fn label(&self) -> [String; 2] {
         let Some(stats) = self.stats else { return Default::default() };
         let prefix = if self.is_estimated { "≈ " } else { "" };

@@ -1,4 +1,4 @@
-//! Any instrument over time, by any of its attributes, and a second one below it.
+//! The metrics page, which plots one or two instruments, grouped by any attribute.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::plot::{self, Statistic};
 use crate::series;
 use crate::window::MINUTE_US;
 
-/// The colours of the groups with the greatest values. Others are grey, and the table has more still.
+/// CSS color classes of the groups with the highest values. Other lines are grey, and the table
+/// lists more groups than are drawn.
 const TONES: [&str; 5] = ["first", "second", "third", "fourth", "fifth"];
 const DRAWN_MAX: usize = 12;
 const POINTS_MAX: usize = 20_000;
@@ -38,9 +39,9 @@ struct MetricsPage {
     services: BTreeSet<String>,
     /// The instruments that are shown; the second may be empty.
     names: [String; 2],
-    /// What their lines can be told apart by.
+    /// The attributes available for grouping.
     dimensions: BTreeSet<String>,
-    /// Empty unless one of them is a histogram.
+    /// Empty unless an instrument is a histogram.
     statistics: Vec<&'static str>,
     plots: Vec<MetricPlot>,
 }
@@ -50,7 +51,7 @@ struct MetricPlot {
     groups: Vec<LineSummary>,
 }
 
-/// A line in figures.
+/// Summary statistics of one line.
 struct LineSummary {
     name: String,
     tone: &'static str,
@@ -102,7 +103,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     })
 }
 
-/// What the instances of a service take of the machine.
+/// Returns the CPU and memory charts of a service's instances.
 pub(super) async fn usage_charts(
     console: &Console,
     frame: &PageFrame,
@@ -111,7 +112,7 @@ pub(super) async fn usage_charts(
 ) -> Result<Vec<Chart>, PageError> {
     let mut charts = Vec::new();
     for (title, name) in
-        [("CPU, of one core", "synod.instance.cpu"), ("Memory", "synod.instance.memory")]
+        [("CPU (% of one core)", "synod.instance.cpu"), ("Memory", "synod.instance.memory")]
     {
         let (series, _) = read(console, frame, Some(service), name).await?;
         let MetricPlot { chart, groups } =
@@ -124,7 +125,7 @@ pub(super) async fn usage_charts(
     Ok(charts)
 }
 
-/// The series of an instrument, and whether they are only a sample of too many points.
+/// Returns an instrument's series, and whether downsampling lost information.
 async fn read(
     console: &Console,
     frame: &PageFrame,
@@ -132,7 +133,7 @@ async fn read(
     name: &str,
 ) -> Result<(Vec<Series>, bool), PageError> {
     let window = frame.window;
-    // A rate needs the point before, and the last step the one behind it.
+    // A rate needs the point before the window, and the last step needs the point after it.
     let margin_us = window.step_us() + MINUTE_US;
     let query = MetricQuery {
         app: Some(frame.app.clone()),
@@ -149,7 +150,7 @@ async fn read(
             if all.iter().map(|series| series.points.len()).sum::<usize>() < POINTS_MAX {
                 return Ok((all, false));
             }
-            // A counter that goes on loses nothing by it.
+            // Downsampling a cumulative counter loses nothing.
             let is_sample = !all.iter().all(series::is_cumulative);
             Ok((
                 series::read(telemetry, &MetricQuery { step_us: window.step_us(), ..query })?,
@@ -160,7 +161,8 @@ async fn read(
 }
 
 impl MetricPlot {
-    /// `tones` has the groups that have colours in the plot above. They keep them, so that the two can be compared.
+    /// `tones` lists the groups that have colors in the previous plot. They keep their colors, so
+    /// that the plots can be compared.
     fn new(
         title: &str,
         series: &[Series],
@@ -188,7 +190,7 @@ impl MetricPlot {
         lines.truncate(LISTED_MAX);
         if !lines.iter().any(|line| tones.contains(&line.name)) {
             *tones = lines.iter().take(TONES.len()).map(|line| line.name.clone()).collect();
-            // So two lines do not exchange their colours when one overtakes the other.
+            // Sort by name, so that lines do not swap colors when one overtakes another.
             tones.sort();
         }
         for line in &mut lines {

@@ -1,4 +1,4 @@
-//! What is wrong, first; then how the app does.
+//! The overview page: problems first, then the app's traffic and services.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -25,31 +25,30 @@ use crate::versions::{VersionSummary, last_change};
 struct OverviewPage {
     frame: PageFrame,
     problems: Vec<ProblemCard>,
-    /// The other apps in which something is wrong.
     other_failing_apps: BTreeSet<String>,
-    /// Why the causes are not known, if they are not.
+    /// Set if the diagnosis failed or is still running.
     diagnosis_error: Option<String>,
-    /// The routes that lead somewhere, by name.
+    /// The name and address of each route without a wildcard host.
     links: Vec<(String, String)>,
     charts: Vec<Chart>,
     rows: Vec<ServiceRow>,
     entries: Vec<TimelineEntry>,
 }
 
-/// What is wrong, as `synod why` says it.
+/// A problem that `synod why` found.
 pub(super) struct ProblemCard {
     pub(super) summary: String,
     pub(super) link: Option<PageUrl>,
     pub(super) reasons: Vec<ProblemReason>,
     pub(super) remedy: Prose,
-    /// What was changed last of the service that is to blame.
+    /// The last change to the failing service.
     pub(super) change: Option<VersionSummary>,
 }
 
 pub(super) struct ProblemReason {
     pub(super) text: String,
     pub(super) at: Option<LocalTime>,
-    /// The page that shows more, and what it is called.
+    /// The URL and label of a page with details.
     pub(super) details: Option<(PageUrl, &'static str)>,
 }
 
@@ -87,7 +86,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     })
 }
 
-/// All that is wrong, or why that is not known.
+/// Returns the diagnosed causes, or the reason that they are unavailable.
 pub(super) async fn causes(
     console: &Console,
     frame: &PageFrame,
@@ -102,7 +101,7 @@ pub(super) async fn causes(
     Ok(found.map_or_else(|reason| (Vec::new(), Some(reason)), |causes| (causes, None)))
 }
 
-/// What changes when causes may.
+/// Returns a string that changes whenever the diagnosis may change.
 async fn status_fingerprint(
     console: &Console,
     frame: &PageFrame,
@@ -172,7 +171,7 @@ impl ProblemCard {
     }
 }
 
-/// The page that shows what a command does.
+/// Returns the URL and label of the page that corresponds to a CLI command.
 fn page_for_command(command: &str, app_url: PageUrl) -> Option<(PageUrl, &'static str)> {
     Some(match command.split(' ').collect::<Vec<_>>()[1..] {
         ["logs", name, ..] if !name.starts_with('-') => {

@@ -1,4 +1,4 @@
-//! What the palette offers for the words that were typed.
+//! Suggestions for the command palette.
 
 use askama::Template;
 use synod_logs::trace_id;
@@ -17,10 +17,10 @@ struct PaletteResults {
 
 struct PaletteItem {
     title: String,
-    /// What it is, or the keys that lead there.
+    /// The item's category or keyboard shortcut.
     note: String,
     link: PageUrl,
-    /// What is asked before it is done, if it does something.
+    /// The confirmation prompt, if the item is an action.
     confirmation: Option<String>,
 }
 
@@ -78,7 +78,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     render(&PaletteResults { items })
 }
 
-/// All that has a name.
+/// Returns an item for every page, app, service, subscription, saga and action.
 async fn all_items(console: &Console, frame: &PageFrame) -> Vec<PaletteItem> {
     let sections = frame.sections().iter();
     let mut items: Vec<_> = sections

@@ -1,4 +1,5 @@
-//! Sagas as rows of steps, the stuck ones first; and one saga with what its services answered and printed.
+//! The saga list, with stuck sagas first, and the page of one saga with its steps' responses and
+//! logs.
 
 use askama::Template;
 use serde::Deserialize;
@@ -19,7 +20,7 @@ use crate::window::{MINUTE_US, SECOND_US};
 
 const PAGE_SIZE: usize = 50;
 const STATES: [&str; 5] = ["stuck", "running", "done", "undone", "given-up"];
-/// Lines that are shown of a step.
+/// Maximum log lines shown per step.
 const LINES_MAX: usize = 6;
 
 #[derive(Template)]
@@ -35,11 +36,11 @@ struct SagasPage {
 struct SagaPage {
     frame: PageFrame,
     saga: SagaDetails,
-    /// For each step, what its service printed about the saga.
+    /// For each step, its service's log lines that mention the saga.
     lines: Vec<Vec<(LocalTime, String)>>,
 }
 
-/// What is shown of [`synod_sagas::View`].
+/// The displayed fields of a saga's JSON view.
 #[derive(Deserialize)]
 struct SagaDetails {
     id: String,
@@ -111,7 +112,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     render(&SagaPage { frame, saga, lines })
 }
 
-/// The last lines that name the saga, from the last minute in which a step went on.
+/// Returns the last log lines that mention the saga, from the step's final minute.
 async fn step_logs(
     console: &Console,
     frame: &PageFrame,
@@ -147,7 +148,7 @@ impl SagaPage {
         Some(link.with("since", step.started_ms?))
     }
 
-    /// Where a step's bar lies in the saga's time, in percent.
+    /// Returns the offset and width of a step's bar, in percent of the saga's duration.
     fn bar(&self, step: &StepDetails) -> Option<(u64, u64)> {
         let length_ms = self.saga.end_ms().saturating_sub(self.saga.started_ms).max(1);
         let percent =
@@ -196,7 +197,7 @@ impl StepDetails {
         self.is_open() && self.reason.is_some()
     }
 
-    /// To undo it is an attempt, too.
+    /// Returns whether the step was retried. An undo also counts as an attempt.
     fn was_retried(&self) -> bool {
         self.attempts > 1 + u32::from(self.state.starts_with("undo"))
     }

@@ -1,4 +1,4 @@
-//! Services, and the instances, addresses and settings of one.
+//! The service list, and the page of one service with its instances, addresses and settings.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -27,7 +27,7 @@ struct ServicesPage {
     frame: PageFrame,
     rows: Vec<ServiceRow>,
     instances: Vec<InstanceRow>,
-    /// Each with what it says of itself.
+    /// Each node with its formatted attributes.
     nodes: Vec<(Node, String)>,
 }
 
@@ -44,13 +44,12 @@ struct ServicePage {
     instances: Vec<InstanceRow>,
     /// The variables of the manifest.
     environment: Vec<(String, String)>,
-    /// The names of all others that a running instance has.
+    /// The names of a running instance's other variables.
     inherited: Vec<String>,
     settings: Vec<(String, String)>,
     entries: Vec<TimelineEntry>,
 }
 
-/// A service in a table.
 pub(super) struct ServiceRow {
     pub(super) name: String,
     pub(super) badge: StatusLabel,
@@ -77,11 +76,11 @@ struct InstanceRow {
 struct AddressLink {
     name: String,
     text: String,
-    /// Where a browser gets there.
+    /// Set if a browser can open the address.
     url: Option<String>,
 }
 
-/// The services of the app, those that are not well first.
+/// Returns the app's services, unhealthy ones first.
 pub(super) fn rows(frame: &PageFrame, traffic: &AppTraffic) -> Vec<ServiceRow> {
     let services = frame.overview().into_iter().flat_map(|app| &app.services);
     let rows = services.map(|summary| {
@@ -91,7 +90,7 @@ pub(super) fn rows(frame: &PageFrame, traffic: &AppTraffic) -> Vec<ServiceRow> {
             traffic.rates(&series, |step| step.requests),
             traffic.rates(&series, |step| step.failed),
         ];
-        // To be ready is little worth while requests fail.
+        // A ready service counts as failing if at least 1% of its requests fail.
         let is_failing = summary.state == ServiceState::Ready && stats.failed.0 >= Some(0.01);
         ServiceRow {
             name: summary.service.clone(),
@@ -193,7 +192,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     })
 }
 
-/// Where a service is reached, whichever instances it has.
+/// Returns a service's stable addresses, which do not depend on its instances.
 fn addresses(
     app: &str,
     service: &ServiceStatus,
@@ -248,7 +247,7 @@ impl InstanceRow {
         };
         let previous = instance.previous_exit.as_ref().filter(|exit| exit.failure);
         let previous = previous.map(|exit| {
-            format!("the one before {} at {}", exit.cause, LocalTime::from_ms(exit.at_ms))
+            format!("the previous instance {} at {}", exit.cause, LocalTime::from_ms(exit.at_ms))
         });
         Self {
             id: instance.id.clone(),

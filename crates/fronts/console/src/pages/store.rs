@@ -1,4 +1,4 @@
-//! The members of the store, its keyspaces, and who watches and leases there. It is shown also without a quorum.
+//! The store page: members, keyspaces, watchers and leases. It also works without a quorum.
 
 use askama::Template;
 use synod_store::{Consistency, KeyspaceId, MemberInfo, SYNOD};
@@ -16,10 +16,10 @@ struct StorePage {
     frame: PageFrame,
     members: Vec<StoreMemberRow>,
     keyspaces: Vec<KeyspaceRow>,
-    /// `None` when no member tells.
+    /// `None` if no member reports its watches.
     watched: Option<Vec<WatchRow>>,
     leases: Vec<LeaseRow>,
-    /// How many there are; `None` when the store does not say.
+    /// `None` if the leases could not be listed.
     lease_count: Option<usize>,
 }
 
@@ -28,7 +28,7 @@ struct StoreMemberRow {
     id: String,
     urls: String,
     badge: StatusLabel,
-    /// Its term, what it has applied, and how far that is behind what any member knows to be committed.
+    /// The term, the applied index, and the lag behind the highest commit index of any member.
     stats: Option<[Count; 3]>,
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     };
     let (membership, reports, keyspaces, leases) =
         tokio::join!(membership, (deps.member_reports)(), keyspaces(&console), leases(&console));
-    // Members on other machines are not asked, so nothing is said of them.
+    // Members on other machines are not queried, so their status is unknown.
     let queried_all = deps.cluster.watch_revisions().is_some()
         || reports.iter().any(|report| report.watched.is_some());
     let mut members: Vec<_> =
@@ -109,7 +109,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     })
 }
 
-/// The answer, unless the store is away.
+/// Awaits a store request. Returns `None` if it fails or times out.
 async fn with_timeout<T, E>(request: impl Future<Output = Result<T, E>>) -> Option<T> {
     timeout(STORE_TIMEOUT, request).await.ok()?.ok()
 }
@@ -133,7 +133,7 @@ async fn keyspaces(console: &Console) -> Vec<KeyspaceRow> {
     keyspaces
 }
 
-/// The first ones, and how many there are.
+/// Returns the first `LISTED_MAX` leases and the total count.
 async fn leases(console: &Console) -> Option<(Vec<LeaseRow>, usize)> {
     const KEYS_MAX: usize = 3;
     let store = &console.deps.store;
@@ -162,10 +162,10 @@ impl StoreMemberRow {
         let newest = reports.iter().max_by_key(|report| (report.term, report.leader.is_some()));
         let committed = reports.iter().map(|report| report.committed).max().unwrap_or_default();
         let label = match report {
-            None if queried_all => "away",
+            None if queried_all => "unreachable",
             _ if newest.is_some_and(|newest| newest.leader.as_ref() == Some(&id)) => "leader",
-            None => "not asked",
-            Some(report) if report.leader.is_none() => "waits",
+            None => "not queried",
+            Some(report) if report.leader.is_none() => "waiting",
             Some(_) if info.is_learner => "learner",
             Some(_) => "follower",
         };

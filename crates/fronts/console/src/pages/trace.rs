@@ -1,4 +1,4 @@
-//! One trace: its spans as a waterfall with what was said in them, and one span in full.
+//! The trace page: a waterfall of spans with their log messages, and the details of one span.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -25,13 +25,13 @@ use crate::link::PageUrl;
 use crate::versions::{VersionSummary, last_change};
 use crate::window::SECOND_US;
 
-/// Spans may still come for so long after a trace has ended.
+/// Spans may still arrive this long after a trace has ended.
 const LATE_US: u64 = 20 * SECOND_US;
-/// Of a trace with more spans the cause is not looked for: that would take longer than the page.
+/// Larger traces are not diagnosed, because that would take longer than rendering the page.
 const DIAGNOSED_SPANS_MAX: usize = 1000;
-/// Rows that are laid out together. The browser lays out only those in sight.
+/// The browser lays out only the groups that are visible.
 const ROWS_PER_GROUP: usize = 100;
-/// Lines without the trace's id that are shown of a span.
+/// Maximum number of lines without a trace id shown for a span.
 const NEARBY_MAX: usize = 12;
 
 #[derive(Template)]
@@ -52,24 +52,24 @@ struct WaterfallPage<'a> {
     selected: SelectedSpan<'a>,
 }
 
-/// A span, and what was said in it.
+/// A span and its log messages.
 struct SpanRow<'a> {
     span: &'a Span,
     depth: usize,
     title: String,
-    /// Whether it would stand below a span that is not there.
+    /// Whether the span's parent is missing.
     is_orphan: bool,
     duration: Quantity,
-    /// Where its bar lies, in percent.
+    /// Offset and width of the span's bar, in percent.
     bar: (f32, f32),
-    /// The same of its parts of the critical path.
+    /// Offset and width of each critical path segment.
     critical: Vec<(f32, f32)>,
-    /// Of one with parts: what is folded after a click, and whether it is folded now.
+    /// For a span with children: the `fold` parameter after a click, and whether the span is folded
+    /// now.
     fold: Option<(String, bool)>,
     messages: Vec<SpanMessage>,
 }
 
-/// Names and values.
 type AttributePairs = Vec<(String, String)>;
 
 struct SelectedSpan<'a> {
@@ -80,10 +80,11 @@ struct SelectedSpan<'a> {
     attributes: AttributePairs,
     /// The name, the time within the span, and the attributes of each.
     events: Vec<(&'a str, Quantity, AttributePairs)>,
-    /// What its instance printed or logged meanwhile without naming any trace, each with its colour.
+    /// Lines without a trace id that the instance logged during the span, each with its CSS color
+    /// class.
     nearby: Vec<(&'static str, String)>,
     change: Option<VersionSummary>,
-    /// The version that was applied when it began.
+    /// The app version that was deployed when the span started.
     version: Option<u64>,
 }
 
@@ -91,20 +92,20 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     let id = frame.param_or_empty("id");
     let id: TraceId = id
         .parse()
-        .map_err(|_| PageError::bad_request(format!("`{id}` is not the id of a trace.")))?;
+        .map_err(|_| PageError::bad_request(format!("`{id}` is not a valid trace id.")))?;
     let found = console.query_telemetry(move |telemetry| {
         let query = RecordQuery { trace: Some(id), limit: 1000, ..RecordQuery::default() };
         Ok((telemetry.trace(id)?, telemetry.logs(&query)?.logs))
     });
     let (trace, logs) = found.await?;
-    let text = "This trace has no span yet, was not sampled, or is kept no longer.";
+    let text = "This trace has no spans yet, was not sampled, or has expired.";
     let trace = trace.ok_or_else(|| PageError::not_found(text))?;
     let spans = &trace.spans;
     let time = spans[0].start_us..spans.iter().map(Span::end_us).max().unwrap_or_default();
     frame.is_live = now_us() < time.end.saturating_add(LATE_US);
     let tree = SpanTree::new(spans);
     let order = tree.preorder();
-    // A failure begins where it lies deepest.
+    // The deepest failed span is the origin of the failure.
     let deepest = order
         .iter()
         .rev()
@@ -124,14 +125,14 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
         let causes = causes::diagnose_trace(&console, id, spans.len()).await;
         frame.is_live |= causes.is_err();
         for mut cause in causes.unwrap_or_default() {
-            // The waterfall shows the way there.
+            // The waterfall already shows the chain of calls.
             cause.reasons.clear();
             cause.problem = cause.problem.replacen(&id.to_string(), "This request", 1);
             problems.push(ProblemCard::new(cause, &frame, &[]));
         }
     }
     let printed = trace_lines(&console.logs, &trace).await?;
-    // Where no line names the trace, those of the service tell most.
+    // If no line mentions the trace, link to the service's logs instead.
     let (name, value) = if logs.is_empty() && printed.is_empty() {
         ("service", selected.service.clone())
     } else {
@@ -195,7 +196,7 @@ fn rows<'a>(
             title: truncate(&details::title(span), 240),
             duration: Quantity::micros(span.duration_us),
             bar: bar(&(span.start_us..span.end_us())),
-            // What is narrower than a pixel is not seen.
+            // Skip segments narrower than a pixel.
             critical: critical[index].iter().map(bar).filter(|(_, width)| *width >= 0.1).collect(),
             fold,
             messages,
@@ -204,7 +205,8 @@ fn rows<'a>(
     rows
 }
 
-/// Most programs do not print the ids of traces. What one printed during a span may be about another request.
+/// Returns the lines without a trace id from the span's time range, because most programs do not
+/// log trace ids. They may belong to another request.
 async fn nearby(
     console: &Console,
     frame: &PageFrame,
@@ -243,7 +245,7 @@ async fn nearby(
             plain_text(&truncate(&format!("{}{}", line.text, details::fields(&line.fields)), 400)),
         )
     };
-    // The end of a stack says what was thrown.
+    // Keep the last lines, because the end of a stack trace names the exception.
     Ok(lines[lines.len().saturating_sub(NEARBY_MAX)..].iter().map(format_line).collect())
 }
 

@@ -1,4 +1,4 @@
-//! Searches among traces, and where the time of an app goes.
+//! The trace search page and the hot spots page.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::link::PageUrl;
 use crate::window::SECOND_US;
 
 const PAGE_SIZE: usize = 50;
-/// The scatter has a few dots in each of so many parts of the window.
+/// Number of time buckets in the scatter plot, each with a few dots.
 const SCATTER_BUCKETS: u64 = 60;
 
 #[derive(Template)]
@@ -34,7 +34,7 @@ struct TracesPage {
     traces: Vec<TraceSummary>,
     longest_us: u64,
     older: Option<PageUrl>,
-    /// What was not looked at, or is not kept.
+    /// Notes on data that was not searched or is no longer stored.
     notices: Vec<String>,
 }
 
@@ -51,16 +51,16 @@ struct HotSpotsPage {
     frame: PageFrame,
     services: BTreeSet<String>,
     spots: Vec<HotSpot>,
-    /// Set when only the spans since then were looked at.
+    /// Set if only the spans since this time were analyzed.
     since: Option<LocalTime>,
 }
 
 struct HotSpot {
     service: String,
     name: String,
-    /// Seconds that its spans take in each second.
+    /// Total span time per second of the window, in seconds.
     impact: f64,
-    /// In percent of the greatest.
+    /// Bar width, in percent of the highest impact.
     width: u8,
     spans: Count,
     rate: Quantity,
@@ -75,7 +75,8 @@ pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
     let result = console.query_telemetry(move |telemetry| {
         let page = telemetry
             .traces(&TraceQuery { until_us: before_us.or(query.until_us), ..query.clone() })?;
-        // Words stand in messages, which are too many to read them all.
+        // Text and attribute filters would have to read every message, so plot only this page's
+        // traces.
         let sample = match query.text.is_none() && query.attributes.is_empty() {
             true => telemetry.scatter(&query, window.length_us() / SCATTER_BUCKETS)?,
             false => page.traces.iter().map(scatter_point).collect(),
@@ -91,17 +92,15 @@ pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
     let (page, mut sample, operations, usage) = result.await?;
     let mut notices = Vec::new();
     notices.extend(page.searched_since_us.map(|us| {
-        format!("The search ran out of time at {}; nothing older was looked at.", LocalTime(us))
+        format!("The search timed out; spans before {} were not searched.", LocalTime(us))
     }));
     let oldest_us = usage.oldest_us.filter(|us| *us > window.since_us);
-    notices.extend(
-        oldest_us.map(|us| format!("The oldest span that is kept is from {}.", LocalTime(us))),
-    );
-    notices.extend(
-        (usage.dropped > 0)
-            .then(|| format!("{} records were dropped for want of room.", Count(usage.dropped))),
-    );
-    // Failed ones are drawn over the others.
+    notices
+        .extend(oldest_us.map(|us| format!("The oldest stored span is from {}.", LocalTime(us))));
+    notices.extend((usage.dropped > 0).then(|| {
+        format!("{} records were dropped for lack of memory or disk space.", Count(usage.dropped))
+    }));
+    // Failed traces are drawn on top.
     sample.sort_by_key(|trace| (trace.is_error, trace.start_us));
     let (dots, y_ticks) = scatter(sample, &frame);
     render(&TracesPage {
@@ -149,7 +148,7 @@ pub(super) async fn hot(console: Console, frame: PageFrame) -> PageResult {
     })
 }
 
-/// Those that can be chosen.
+/// Returns the services for the filter menu.
 pub(super) fn services(frame: &PageFrame) -> BTreeSet<String> {
     let running = frame.overview().into_iter().flat_map(|app| &app.services);
     running.map(|summary| summary.service.clone()).chain(frame.owned_param("service")).collect()
@@ -158,7 +157,9 @@ pub(super) fn services(frame: &PageFrame) -> BTreeSet<String> {
 fn query(frame: &PageFrame) -> Result<TraceQuery, PageError> {
     let micros = |name| {
         let invalid = |text| {
-            PageError::bad_request(format!("`{text}` is no duration, such as `250ms` or `2s`."))
+            PageError::bad_request(format!(
+                "`{text}` is not a valid duration. Use a value such as `250ms` or `2s`."
+            ))
         };
         let read = frame
             .param(name)
@@ -168,12 +169,12 @@ fn query(frame: &PageFrame) -> Result<TraceQuery, PageError> {
                 .map(|duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)),
         )
     };
-    // Words with `=` are attributes, and the rest is a text.
+    // Words with `=` filter by attribute, and the rest is search text.
     let words = frame.param_or_empty("q").split_whitespace();
     let (attributes, text): (Vec<_>, Vec<_>) =
         words.partition(|word| word.find('=').is_some_and(|at| at > 0));
     let attributes = attributes.into_iter().filter_map(|word| word.split_once('='));
-    // The gateway and the store have spans of their own, which are of no app.
+    // The gateway's and the store's own spans belong to no app.
     let is_platform =
         frame.param("service").is_some_and(|name| matches!(name, "gateway" | "store"))
             && frame.overview().is_none_or(|app| {
@@ -209,7 +210,7 @@ fn scatter_point(trace: &TraceSummary) -> ScatterPoint {
     }
 }
 
-/// Dots on a logarithmic scale of an even number of decades.
+/// Positions the dots on a logarithmic scale with an even number of decades.
 fn scatter(traces: Vec<ScatterPoint>, frame: &PageFrame) -> (Vec<ScatterDot>, [Quantity; 3]) {
     let decade = |trace: &ScatterPoint| (trace.duration_us.max(1) as f64).log10();
     let high = traces.iter().map(decade).fold(3.0, f64::max).ceil();

@@ -1,4 +1,4 @@
-//! Views, certificates and evidence, as a survey of the members has them.
+//! The quorum page: the views, certificates and evidence that the members report.
 
 use askama::Template;
 use synod_crypto::Ed25519;
@@ -11,7 +11,7 @@ use synod_text::truncate;
 
 use crate::display::{Count, StatusLabel};
 
-/// Characters of a reason, which may be a member's own text.
+/// Maximum characters of an error, which may be text that a member supplied.
 const REASON_MAX: usize = 200;
 
 #[derive(Template)]
@@ -19,7 +19,7 @@ const REASON_MAX: usize = 200;
 pub(super) struct QuorumPage<'a> {
     theme: &'static str,
     committee: &'a Committee,
-    /// A tone, and how many more members may fail.
+    /// A CSS color class, and a sentence on how many more members may fail.
     verdict: (&'static str, String),
     view: Option<u64>,
     members: Vec<QuorumMemberRow<'a>>,
@@ -33,11 +33,11 @@ struct QuorumMemberRow<'a> {
     badge: StatusLabel,
     reason: String,
     is_convicted: bool,
-    /// Its view, last batch executed, stable checkpoint and waiting requests.
+    /// The member's view, last executed batch, stable checkpoint and pending requests.
     stats: Option<[Count; 4]>,
 }
 
-/// A certificate whose signatures hold.
+/// A certificate with verified signatures.
 struct CertificateRow<'a> {
     title: &'static str,
     vote: PbftVote,
@@ -45,6 +45,7 @@ struct CertificateRow<'a> {
     signers: Vec<(&'a str, bool)>,
 }
 
+/// Two conflicting votes that one member signed.
 struct EquivocationCard<'a> {
     member: &'a RosterMember,
     phase: &'static str,
@@ -86,7 +87,7 @@ impl<'a> QuorumPage<'a> {
 fn verdict(cluster: &PbftClusterStatus) -> (&'static str, String) {
     let roster = &cluster.epochs.current().roster;
     let (healthy, total) = (cluster.healthy_count(), roster.members().len());
-    let summary = format!("{healthy} of {total} members are sound");
+    let summary = format!("{healthy} of {total} members are healthy");
     match healthy.checked_sub(roster.quorum()) {
         None => ("bad", format!("{summary}, and {} are needed", roster.quorum())),
         Some(0) => ("busy", format!("{summary}; no other may fail")),
