@@ -1,11 +1,11 @@
-//! An etcd server over one member, to be tried at once:
+//! A minimal etcd server with one member:
 //!
 //! ```text
 //! cargo run -p synod-etcd --example serve -- 127.0.0.1:2379 /tmp/synod-etcd
 //! etcdctl --endpoints 127.0.0.1:2379 put hello world
 //! ```
 //!
-//! Without a directory the data is gone when it ends; without an address a free port is taken.
+//! The defaults are a free port and a temporary directory.
 
 use std::env;
 use std::error::Error;
@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let data_dir = arguments.next().map_or_else(|| scratch.path().to_owned(), Into::into);
 
     let listener = FrontListener::tcp(address.parse()?).await?;
-    let address = listener.address().ok_or("it is no socket of TCP")?;
+    let address = listener.address().ok_or("not a TCP listener")?;
     let member = Member::open(synod_member::MemberOptions::new(data_dir))?;
     let client_urls = vec![format!("http://{address}")];
     member.announce(MemberAnnouncement {

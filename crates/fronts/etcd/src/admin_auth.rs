@@ -1,7 +1,7 @@
-//! Who may use the API that shares the port with etcd's.
+//! Authorizes requests to the admin API that shares etcd's port.
 //!
-//! It manages the cluster and hands out everything the members hold. So once there are users, it is
-//! root's: otherwise it would lead around every permission.
+//! That API manages the cluster and exposes all data. While authentication is enabled it is
+//! restricted to root, because it would otherwise bypass every permission.
 
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderValue, Request, Response, StatusCode};
@@ -15,13 +15,13 @@ use crate::Error;
 use crate::call::CallContext;
 use crate::caller::CallerInfo;
 
-/// Who asks, as the headers and the connection say.
+/// Extracts the credentials from a request's headers and connection.
 pub(crate) fn caller<B>(request: &Request<B>) -> CallerInfo {
     let metadata = MetadataMap::from_headers(request.headers().clone());
     CallerInfo::new(metadata, request.extensions())
 }
 
-/// Permits a request, or answers it.
+/// Checks that `caller` is an administrator, or returns the error response.
 pub(crate) async fn authorize(
     ctx: &CallContext,
     caller: &CallerInfo,
@@ -30,14 +30,14 @@ pub(crate) async fn authorize(
     permit.map(drop).map_err(|error| problem_response(error.into()))
 }
 
-/// A problem (RFC 9457), as the neighbour tells its own.
+/// Builds an RFC 9457 problem, the admin API's error format.
 fn problem_response(error: Error) -> Response<Body> {
     let (status, name, title) = match error {
         Error::InvalidAuthToken | Error::UserEmpty => {
-            (StatusCode::UNAUTHORIZED, "unauthorized", "A token or certificate of root is needed")
+            (StatusCode::UNAUTHORIZED, "unauthorized", "Root's token or certificate is required")
         }
         Error::PermissionDenied => (StatusCode::FORBIDDEN, "forbidden", "Only root may do that"),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, "store-unreachable", "Nobody can say who may"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "store-unreachable", "Failed to check permissions"),
     };
     let problem = json!({
         "type": format!("urn:synod:problem:{name}"),

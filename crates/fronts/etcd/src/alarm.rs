@@ -1,7 +1,7 @@
-//! Whether the keyspace is full: what etcd calls the alarm NOSPACE.
+//! etcd's NOSPACE alarm, which reports that the keyspace is full.
 //!
-//! It is raised by a refused write, and ends by itself when there is room again. Writes need no one
-//! to disarm it: they are refused one by one, and deletions never are.
+//! A rejected write raises the alarm, and it clears itself once space is free again. The alarm does
+//! not block writes: each write is checked against the quota, and deletions are always accepted.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,7 +9,6 @@ use synod_store::{KeyspaceId, KeyspaceStats, Store};
 
 use crate::Error;
 
-/// The alarm of this front.
 #[derive(Debug, Default)]
 pub(crate) struct NoSpaceAlarm {
     is_raised: AtomicBool,
@@ -24,7 +23,7 @@ impl NoSpaceAlarm {
         self.is_raised.store(false, Ordering::Relaxed);
     }
 
-    /// Whether writes are refused for want of space.
+    /// Returns whether the alarm is raised and the keyspace is still full.
     pub(crate) async fn is_active(
         &self,
         store: &dyn Store,
@@ -41,7 +40,8 @@ impl NoSpaceAlarm {
     }
 }
 
-/// Whether a sixteenth of the quota is free. History makes room when keys need it.
+/// Returns whether a sixteenth of the quota is free. History does not count, because it is dropped
+/// when keys need the space.
 fn has_free_space(stats: &KeyspaceStats) -> bool {
     stats.quota_bytes == 0 || stats.live_bytes < stats.quota_bytes / 16 * 15
 }

@@ -1,13 +1,14 @@
-//! Lets clients in that put a whole URL where HTTP/2 wants host and port.
+//! Accepts clients that send a full URL as the HTTP/2 `:authority`.
 //!
-//! The Go client of etcd 3.4, and with it Debian's `etcdctl`, asks single members (status, defragment,
-//! snapshot, move-leader) with the `:authority` `http://127.0.0.1:2379`. etcd's server does not look
-//! at it; the HTTP/2 library here ends the stream before anybody could be lenient. So the bytes are
-//! mended on their way in: `http://` becomes `httpB--`, which is a legal name, and has the same length
-//! both as text and in HPACK's Huffman code, so that nothing else has to change. Nobody reads the name.
+//! The etcd 3.4 Go client, which Debian's `etcdctl` uses, sends per-member calls (status,
+//! defragment, snapshot, move-leader) with an authority such as `http://127.0.0.1:2379`. etcd
+//! ignores the header, but our HTTP/2 library resets the stream before a handler sees it. This
+//! module therefore rewrites `http://` to `httpB--` in the incoming bytes. The result is a valid
+//! host name of the same length, both as text and in HPACK's Huffman code, so no other byte
+//! changes. The host name is never used.
 //!
-//! Over TLS it names the host alone. Such a client opens a connection for each call, so only the first
-//! call of a connection is looked at.
+//! Over TLS, that client sends only the host. It opens a new connection for each such call, so only
+//! the first request of a connection is inspected.
 
 use std::io;
 use std::pin::Pin;
@@ -15,25 +16,26 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What an HTTP/2 connection begins with.
+/// The HTTP/2 connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Length in three bytes, type, flags, and the stream in four (RFC 9113 §4.1).
+/// A 3-byte length, the type, the flags and a 4-byte stream id (RFC 9113 §4.1).
 const FRAME_HEADER_LEN: usize = 9;
 const HEADERS: u8 = 1;
 
-/// A literal with the first name of the static table, `:authority`, that joins the dynamic one
-/// (RFC 7541 §6.2.1).
+/// A literal header with incremental indexing, named by static table entry 1, `:authority` (RFC
+/// 7541 §6.2.1).
 const AUTHORITY: u8 = 0x41;
-/// The bit of a string's length that says that its bytes are Huffman's.
+/// The bit of a string's length byte that marks Huffman encoding.
 const IS_HUFFMAN: u8 = 0x80;
-/// `http://` in Huffman's code, and `httpB--`; both go on for one bit, which is the same.
+/// The Huffman codes of `http://` and, below, `httpB--`. Both omit their last bit, which is
+/// identical.
 const SCHEME: [u8; 5] = [0x9d, 0x29, 0xae, 0xe3, 0x0c];
 const REPLACEMENT: [u8; 5] = [0x9d, 0x29, 0xae, 0xea, 0xcb];
 
-/// A connection whose first call may name a URL as its authority.
+/// A connection that accepts a URL as the authority of its first request.
 pub(crate) struct LenientAuthority<I> {
     io: I,
-    /// Until the first call was seen.
+    /// `None` once the first request has been read.
     scanner: Option<FrameScanner>,
 }
 
@@ -90,18 +92,19 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for LenientAuthority<I> {
     }
 }
 
-/// Where in the beginning of a connection we are.
+/// Finds the first HEADERS frame of a connection.
 #[derive(Default)]
 struct FrameScanner {
     preface_len: usize,
     header: [u8; FRAME_HEADER_LEN],
     header_len: usize,
-    /// What is left of a frame that is none of a call.
+    /// Remaining payload bytes of the frame being skipped.
     skip: usize,
 }
 
 impl FrameScanner {
-    /// Takes what was read, mends the call in it, and says whether there is nothing more to look for.
+    /// Scans newly read bytes and patches the first HEADERS frame. Returns `true` when scanning is
+    /// finished.
     fn scan(&mut self, mut bytes: &mut [u8]) -> bool {
         while let Some(&byte) = bytes.first() {
             let mut consumed = 1;
@@ -134,7 +137,7 @@ impl FrameScanner {
     }
 }
 
-/// Replaces the scheme in a block of headers, if there is one.
+/// Replaces the authority's URL scheme in a header block, if present.
 fn replace_scheme(block: &mut [u8]) {
     const VALUE_OFFSET: usize = 2;
     let is_url = |field: &[u8]| {
@@ -149,7 +152,7 @@ fn replace_scheme(block: &mut [u8]) {
 mod tests {
     use super::*;
 
-    /// What `etcdctl` 3.4.23 sends: settings, their confirmation, and a call of `Maintenance/Status`
+    /// Captured from `etcdctl` 3.4.23: SETTINGS, a SETTINGS ack, and a `Maintenance/Status` call
     /// with the authority `http://127.0.0.1:18999`.
     const CALL: &str = "000000040000000000000000040100000000\
         0000770104000000018386459760a924882d9dcb6571afa066a925a87510ac6e48d36a3f\

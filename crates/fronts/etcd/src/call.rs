@@ -1,4 +1,4 @@
-//! The one way that every call takes: check, authorize, translate, ask the store, answer.
+//! The pipeline shared by all calls: authorize, validate, then run the handler.
 
 use std::future::Future;
 use std::ops::Deref;
@@ -31,13 +31,14 @@ use crate::status_cache::StatusCache;
 use crate::watchers::WatchHub;
 use crate::{Error, EtcdFrontOptions, message};
 
-/// What gRPC adds to the longest request before it refuses to read it.
+/// Bytes by which a gRPC message may exceed the request size limit and still be read.
 const REQUEST_OVERHEAD: usize = 512 << 10;
 
+/// State shared by all calls of a front.
 pub(crate) struct FrontState {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
-    /// Where the data is.
+    /// The keyspace that holds the etcd data.
     pub(crate) keyspace: KeyspaceId,
     pub(crate) options: EtcdFrontOptions,
     pub(crate) guard: OriginGuard,
@@ -46,11 +47,11 @@ pub(crate) struct FrontState {
     pub(crate) auth: AccessControl,
     pub(crate) alarm: NoSpaceAlarm,
     pub(crate) metrics: GrpcMetrics,
-    /// What goes on after a call has ended.
+    /// Background tasks that outlive a call.
     pub(crate) tasks: Tasks,
 }
 
-/// What a call works with: what all share, and what its caller was allowed to.
+/// The front's state, together with the permit of one call.
 #[derive(Clone)]
 pub(crate) struct CallContext {
     state: Arc<FrontState>,
@@ -65,39 +66,39 @@ impl Deref for CallContext {
     }
 }
 
-/// What a client sends as long as it likes.
+/// The requests of a client-streaming call.
 pub(crate) type RequestStream<Q> = BoxStream<'static, Result<Q, Status>>;
 
-/// A request with one answer.
+/// A request with a single response.
 pub(crate) trait UnaryCall: Message + Default + 'static {
     type Response: Message + Default + 'static;
 
-    /// Refuses what no state could satisfy.
+    /// Validates the request without reading the store.
     fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         Ok(())
     }
 
-    /// What the caller must be allowed to.
+    /// Returns the access that the caller needs.
     fn access(&self) -> RequiredAccess;
 
-    /// Asks the store, and answers.
+    /// Executes the request.
     fn serve(self, ctx: &CallContext)
     -> impl Future<Output = Result<Self::Response, Error>> + Send;
 }
 
-/// A request that is answered with a stream.
+/// A request with a stream of responses.
 pub(crate) trait StreamCall: Message + Default + 'static {
     type Response: Message + Default + 'static;
 
-    /// Refuses what no state could satisfy.
+    /// Validates the request without reading the store.
     fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         Ok(())
     }
 
-    /// What the caller must be allowed to.
+    /// Returns the access that the caller needs.
     fn access(&self) -> RequiredAccess;
 
-    /// Begins to answer.
+    /// Opens the response stream.
     fn open(
         self,
         ctx: Arc<CallContext>,
@@ -105,12 +106,12 @@ pub(crate) trait StreamCall: Message + Default + 'static {
 }
 
 impl CallContext {
-    /// What is there before anyone calls.
+    /// Creates the front's base context, which has no caller's permit yet.
     pub(crate) fn new(state: FrontState) -> Self {
         Self { state: Arc::new(state), permit: Permit::none() }
     }
 
-    /// Refuses callers that insist on a leader when there is none.
+    /// Fails if the caller requires a leader and there is none.
     pub(crate) fn check_leader(&self, caller: &CallerInfo) -> Result<(), Error> {
         if caller.requires_leader() && !self.status_cache.has_leader() {
             return Err(Error::NoLeader);
@@ -118,7 +119,7 @@ impl CallContext {
         Ok(())
     }
 
-    /// What `caller` works with, if it may do what `access` names.
+    /// Checks that `caller` has `access`, and returns a context with its permit.
     async fn authorize(
         &self,
         caller: &CallerInfo,
@@ -128,7 +129,7 @@ impl CallContext {
         Ok(Self { state: Arc::clone(&self.state), permit })
     }
 
-    /// Applies a transaction, unless the caller has lost the right to it in the meantime.
+    /// Applies a transaction, unless the caller's permission has been revoked in the meantime.
     pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
         self.auth.txn(&self.permit, txn).await.map_err(|error| self.txn_error(error))
     }
@@ -141,7 +142,7 @@ impl CallContext {
         }
     }
 
-    /// Reads a range, and tells nothing of it to a caller who has lost the right meanwhile.
+    /// Reads a range, unless the caller's permission has been revoked in the meantime.
     pub(crate) async fn range(
         &self,
         request: RangeRequest,
@@ -152,14 +153,14 @@ impl CallContext {
         Ok(response)
     }
 
-    /// Serves a call from whichever transport it came.
+    /// Serves a unary call, independent of the transport.
     pub(crate) async fn call<C: UnaryCall>(
         &self,
         caller: &CallerInfo,
         call: C,
     ) -> Result<C::Response, Error> {
         self.check_leader(caller)?;
-        // First: who may not call learns nothing, not even what is wrong with the request.
+        // Authorize first, so that validation errors reveal nothing to an unauthorized caller.
         let authorized = self.authorize(caller, &|| call.access()).await?;
         call.check(&self.options)?;
         let response = call.serve(&authorized).await;
@@ -169,7 +170,7 @@ impl CallContext {
         response
     }
 
-    /// Serves a call that is answered with a stream.
+    /// Serves a server-streaming call.
     pub(crate) async fn open<C: StreamCall>(
         &self,
         caller: &CallerInfo,
@@ -186,7 +187,8 @@ impl CallContext {
         self.alarm.is_active(&*self.store, self.keyspace).await
     }
 
-    /// The longest request in JSON, whose bytes are a third longer, with room for names.
+    /// Returns the size limit of a JSON request, which allows for field names and for base64, which
+    /// adds a third.
     pub(crate) fn json_bytes_max(&self) -> usize {
         (self.options.request_bytes_max + REQUEST_OVERHEAD) * 2
     }
@@ -199,13 +201,13 @@ impl CallContext {
         Grpc::new(ProstCodec::default()).max_decoding_message_size(self.message_bytes_max())
     }
 
-    /// Bytes that a message may have to be read at all.
+    /// Returns the size of the largest gRPC message that is read.
     pub(crate) fn message_bytes_max(&self) -> usize {
         self.options.request_bytes_max + REQUEST_OVERHEAD
     }
 }
 
-/// Serves a request of gRPC's with one answer.
+/// Serves a unary gRPC call.
 pub(crate) async fn unary<C: UnaryCall>(
     ctx: Arc<CallContext>,
     request: Request<Body>,
@@ -227,7 +229,7 @@ fn receive(
     async move { Ok((caller, message::read(body, max_len).await?)) }
 }
 
-/// Serves a request of gRPC's with a stream of answers.
+/// Serves a server-streaming gRPC call.
 pub(crate) async fn streamed<C: StreamCall>(
     ctx: Arc<CallContext>,
     request: Request<Body>,
@@ -241,7 +243,7 @@ pub(crate) async fn streamed<C: StreamCall>(
     grpc.server_streaming(handler, request).await
 }
 
-/// Serves a stream of gRPC's requests with a stream of answers, which `open` begins.
+/// Serves a bidirectional gRPC call. `open` creates the response stream.
 pub(crate) async fn duplex<Q, A, S>(
     ctx: Arc<CallContext>,
     request: Request<Body>,
@@ -262,7 +264,7 @@ where
     grpc.streaming(handler, request).await
 }
 
-/// A closure as the service that gRPC wants. It serves once.
+/// Adapts a closure to a tonic service that is called once.
 struct OneshotService<F>(Option<F>);
 
 impl<F> OneshotService<F> {
@@ -285,7 +287,7 @@ where
     }
 
     fn call(&mut self, request: tonic::Request<Q>) -> Self::Future {
-        let serve = self.0.take().expect("one request is served");
+        let serve = self.0.take().expect("the service is called only once");
         Box::pin(serve(request))
     }
 }

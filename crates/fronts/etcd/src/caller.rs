@@ -1,4 +1,4 @@
-//! The client of a call, as its metadata and its certificate describe it.
+//! Identifies the client of a call by its metadata and certificate.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use synod_access::Credentials;
 use tonic::Extensions;
 use tonic::metadata::MetadataMap;
 
-/// Who calls, by what came with the call. Nothing of it is checked yet.
+/// The metadata and credentials sent with a call. They have not been checked yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallerInfo {
     metadata: MetadataMap,
@@ -22,7 +22,7 @@ impl CallerInfo {
         Self { metadata, certified: extensions.get().cloned() }
     }
 
-    /// Whether the caller wants an error rather than an answer without a leader.
+    /// Returns whether the call must fail if the member has no leader.
     pub(crate) fn requires_leader(&self) -> bool {
         self.metadata.get("hasleader").is_some_and(|value| value == "true")
     }

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster.
+//! etcd's Cluster service, which lists and changes members.
 
 use std::time::Duration;
 
@@ -148,7 +148,7 @@ fn member(info: MemberInfo) -> Member {
     }
 }
 
-/// A member is reached at a host and port, or a socket, and nothing more.
+/// Checks that there is at least one URL, and that each has a known scheme, a port and no path.
 fn check_urls(urls: &[String]) -> Result<(), Error> {
     let is_valid = |url: &String| {
         url.parse::<Uri>().is_ok_and(|uri| {

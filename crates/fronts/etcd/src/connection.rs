@@ -1,9 +1,9 @@
-//! A connection and its calls, as one task.
+//! Runs a connection and all of its calls in one task.
 //!
-//! hyper begins a future for each call. As tasks of their own they would cost more than what most of
-//! them do: when a batch of writes is done, a wake-up for each, often of another thread, and one more
-//! of the connection for each answer, which then leaves alone. Here one wake-up serves all calls that
-//! can go on, and their answers leave together.
+//! hyper creates a future for each call. Spawning each as a task would cost more than most calls
+//! do: a finished batch of writes would wake every task, often on another thread, and each response
+//! would wake the connection again and be sent separately. In one task, a single wake-up polls all
+//! ready calls, and their responses are sent together.
 
 use std::future::{Future, poll_fn};
 use std::mem;
@@ -20,12 +20,12 @@ use tokio::io::AsyncWrite;
 use crate::sync::{AtomicU8, AtomicWaker, Mutex};
 use crate::wire::BufferedSocket;
 
-/// How often calls and connection may give each other something to do before others have their turn.
+/// The maximum number of polling rounds before the task yields.
 const ROUNDS_MAX: usize = 32;
 
 type CallFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Takes the calls that a connection begins.
+/// Calls that the connection has created and the driver has yet to poll.
 #[derive(Clone, Default)]
 pub(crate) struct SpawnQueue(Arc<Mutex<Vec<CallFuture>>>);
 
@@ -39,25 +39,26 @@ impl SpawnQueue {
     }
 }
 
-/// The calls of a connection that are under way. Dropped, they end where they stand.
+/// Polls a connection and its in-flight calls. Dropping it cancels the calls.
 pub(crate) struct ConnectionDriver<I> {
     socket: BufferedSocket<I>,
     spawn_queue: SpawnQueue,
     running: FuturesUnordered<CallFuture>,
     wake_flag: Arc<WakeFlag>,
-    /// Rings the bell.
+    /// A waker backed by `wake_flag`.
     waker: Waker,
 }
 
 impl<I: AsyncWrite + Unpin> ConnectionDriver<I> {
-    /// The calls that are put into `begun`, by a connection that writes to `wire`.
+    /// Creates a driver for a connection that writes to `socket` and pushes its calls to
+    /// `spawn_queue`.
     pub(crate) fn new(socket: BufferedSocket<I>, spawn_queue: SpawnQueue) -> Self {
         let wake_flag = Arc::new(WakeFlag::default());
         let waker = Waker::from(Arc::clone(&wake_flag));
         Self { socket, spawn_queue, running: FuturesUnordered::new(), wake_flag, waker }
     }
 
-    /// Runs the connection to its end, and its calls meanwhile. Cancel safe.
+    /// Runs the connection and its calls until the connection finishes. Cancel safe.
     pub(crate) async fn run<C: Future>(&mut self, mut connection: Pin<&mut C>) -> C::Output {
         poll_fn(|context| self.poll(connection.as_mut(), context)).await
     }
@@ -88,7 +89,7 @@ impl<I: AsyncWrite + Unpin> ConnectionDriver<I> {
     }
 }
 
-/// Lets the calls go on that can.
+/// Polls all calls that can make progress.
 fn poll_calls(running: &mut FuturesUnordered<CallFuture>, context: &mut Context<'_>) {
     while let Poll::Ready(Some(())) = running.poll_next_unpin(context) {}
 }
@@ -97,8 +98,8 @@ const IDLE: u8 = 0;
 const POLLING: u8 = 1;
 const NOTIFIED: u8 = 2;
 
-/// Wakes the task. While that is at work it only notes that there is more to do: tokio would have
-/// another thread woken for a task that wakes itself.
+/// Wakes the task if it is idle, and otherwise only records the wake-up. tokio would wake another
+/// thread for a task that wakes itself.
 #[derive(Default)]
 struct WakeFlag {
     state: AtomicU8,
@@ -106,12 +107,13 @@ struct WakeFlag {
 }
 
 impl WakeFlag {
-    /// Everything that rang before is seen to from here on.
+    /// Starts a polling round, which consumes all earlier wake-ups.
     fn start_round(&self) {
         self.state.swap(POLLING, Ordering::AcqRel);
     }
 
-    /// Whether nothing rang since it [began](Self::begin). What rings from now on wakes the task.
+    /// Goes idle and returns `true`, unless a wake-up arrived since [`Self::start_round`]. Once
+    /// idle, a wake-up wakes the task.
     fn try_idle(&self) -> bool {
         let result =
             self.state.compare_exchange(POLLING, IDLE, Ordering::AcqRel, Ordering::Acquire);

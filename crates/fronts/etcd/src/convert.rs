@@ -1,26 +1,27 @@
-//! Between the store's words and the wire's. Values are shared, not copied, on their way out.
+//! Conversions between store types and protobuf types. Responses share the store's values without
+//! copying.
 
 use bytes::Bytes;
 use synod_access::KeyAccess;
 use synod_etcd_proto::mvccpb;
 use synod_store::{KeyRange, KeyValue, LeaseId, Revision};
 
-/// The store's bytes of a request.
+/// Copies request bytes into the store's byte type.
 pub(crate) fn stored_bytes(bytes: &Bytes) -> synod_store::Bytes {
     (&**bytes).into()
 }
 
-/// The bytes of an answer, which hold on to the store's.
+/// Wraps the store's bytes for a response, without copying.
 pub(crate) fn shared_bytes(bytes: &synod_store::Bytes) -> Bytes {
     if bytes.is_empty() { Bytes::new() } else { Bytes::from_owner(bytes.clone()) }
 }
 
-/// The keys meant by a key and an end, as in every request of etcd's: no end means the one key, and
-/// an end of one zero byte means no end.
+/// Converts etcd's `key` and `range_end`. An empty end selects the single key, and a single zero
+/// byte leaves the range unbounded.
 pub(crate) fn key_range(key: &Bytes, end: &Bytes) -> KeyRange {
     match &**end {
         [] => KeyRange::Key(stored_bytes(key)),
-        // No key is below the one of a zero byte; the store finds this range faster.
+        // `\0` is the smallest key, and the store scans `all` faster.
         [0] if **key == [0] => KeyRange::all(),
         [0] => KeyRange::From(stored_bytes(key)),
         _ => KeyRange::Span(stored_bytes(key), stored_bytes(end)),
@@ -38,7 +39,7 @@ pub(crate) fn key_value(kv: &KeyValue) -> mvccpb::KeyValue {
     }
 }
 
-/// A revision, version or count on the wire. None of them reaches the sign.
+/// Converts a revision, version or count for the wire. These never reach the sign bit.
 pub(crate) fn signed(number: u64) -> i64 {
     number.cast_signed()
 }
@@ -47,23 +48,23 @@ pub(crate) fn revision_number(revision: Revision) -> i64 {
     signed(revision.get())
 }
 
-/// The revision asked for; zero and less mean the newest.
+/// Converts a requested revision. Zero or less gives `None`, which selects the newest.
 pub(crate) fn revision(number: i64) -> Option<Revision> {
     u64::try_from(number).ok().filter(|number| *number > 0).map(Revision::new)
 }
 
-/// A lease's id on the wire: the same bits.
+/// Converts a lease id for the wire, keeping its bits.
 pub(crate) fn lease_number(lease: LeaseId) -> i64 {
     lease.get().cast_signed()
 }
 
-/// The lease meant; zero means none.
+/// Converts a requested lease id. Zero means no lease.
 pub(crate) fn lease(number: i64) -> Option<LeaseId> {
     (number != 0).then(|| LeaseId::new(number.cast_unsigned()))
 }
 
-/// What it takes to attach a key to the lease that a request names. All keys of a lease go when
-/// it ends, so whoever adds one must be allowed to delete the others.
+/// Returns the access needed to attach a key to a lease. A lease's keys are deleted together, so
+/// the caller must be allowed to delete the other keys.
 pub(crate) fn attach_access(number: i64) -> Option<KeyAccess> {
     lease(number).map(KeyAccess::WriteAttached)
 }

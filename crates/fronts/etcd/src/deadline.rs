@@ -1,7 +1,8 @@
-//! The time that a client gives a call, as gRPC has it (gRPC over HTTP/2, `grpc-timeout`).
+//! Enforces the `grpc-timeout` header (see "gRPC over HTTP/2").
 //!
-//! Most clients end such a call themselves. Those behind a gateway, and those that speak JSON, leave it to
-//! the server. What the call has begun is given up, such as a place in the queue for a lock.
+//! Most clients enforce their own deadlines, but JSON clients and clients behind a gateway rely on
+//! the server. A call that times out is cancelled, which for example removes its entry from a lock
+//! queue.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -19,14 +20,14 @@ use crate::Error;
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("grpc-timeout");
 
-/// Up to eight digits and a unit.
+/// A timeout is at most eight digits, followed by a unit.
 const DIGITS_MAX: usize = 8;
 
-/// What a client says about the time; `None` when it has all the time there is.
+/// Returns the client's timeout, or `None` if it set none.
 pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
     let Some(value) = headers.get(HEADER) else { return Ok(None) };
     let timeout = value.to_str().ok().and_then(parse);
-    // As gRPC's Go server words it.
+    // Matches the text of gRPC's Go server.
     let malformed = || Status::internal(format!("malformed grpc-timeout: {value:?}"));
     timeout.map(Some).ok_or_else(malformed)
 }
@@ -46,7 +47,7 @@ fn parse(text: &str) -> Option<Duration> {
     })
 }
 
-/// The answer to a call, or the news that it took too long.
+/// Runs a call, and fails it with `DeadlineExceeded` after `timeout`.
 pub(crate) async fn with_timeout(
     timeout: Result<Option<Duration>, Status>,
     call: impl Future<Output = Response<Body>>,
@@ -65,9 +66,9 @@ pub(crate) async fn with_timeout(
     }
 }
 
-/// An answer that ends in time, however much there is to say.
+/// A response body that is cut off at a deadline.
 struct DeadlineBody {
-    /// `None` once the time is over.
+    /// `None` after the deadline.
     body: Option<Body>,
     deadline: Pin<Box<Sleep>>,
 }

@@ -1,4 +1,4 @@
-//! Elections that the server runs for a client: a lock whose key says who has it.
+//! etcd's Election service. An election is a lock whose key stores the leader's value.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl UnaryCall for ProclaimRequest {
 
     fn access(&self) -> RequiredAccess {
         let mut access = access(self.leader.as_ref());
-        // The new value comes with the lease that the client names.
+        // The new value is attached to the lease in the request.
         access.extend(self.leader.as_ref().and_then(|leader| attach_access(leader.lease)));
         RequiredAccess::Keys(access)
     }
@@ -76,7 +76,7 @@ impl UnaryCall for ResignRequest {
         RequiredAccess::Keys(access(self.leader.as_ref()))
     }
 
-    /// Who leads no more has resigned.
+    /// Also succeeds if the caller is no longer the leader.
     async fn serve(self, ctx: &CallContext) -> Result<ResignResponse, Error> {
         let leader = self.leader.unwrap_or_default();
         let (key, created) = (stored_bytes(&leader.key), create_revision(&leader));
@@ -134,13 +134,13 @@ fn check(leader: Option<&LeaderKey>) -> Result<(), Error> {
     match leader {
         None => Err(Error::ElectionLeaderMissing),
         Some(leader) if leader.key.is_empty() => Err(Error::EmptyKey),
-        // A key that never was created is nobody's proof.
+        // A key that was never created cannot prove leadership.
         Some(leader) if leader.rev <= 0 => Err(Error::ElectionNotLeader),
         Some(_) => Ok(()),
     }
 }
 
-/// The leader's key is compared with what the client knows of it, and written.
+/// Returns read and write access to the leader's key, which is compared and then written.
 fn access(leader: Option<&LeaderKey>) -> Vec<KeyAccess> {
     let key = KeyRange::Key(leader.map(|leader| stored_bytes(&leader.key)).unwrap_or_default());
     vec![KeyAccess::Read(key.clone()), KeyAccess::Write(key)]

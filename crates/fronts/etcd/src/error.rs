@@ -1,7 +1,7 @@
-//! Refusals as etcd words them.
+//! etcd's error codes and texts.
 //!
-//! Clients compare whole texts, some before they look at the code, so both are part of the wire
-//! format. This is the only place that knows them.
+//! Clients match the full text, some before they check the code, so both are part of the wire
+//! format. Only this module defines them.
 
 use synod_access::{AccessError, AdminError, LoginError};
 use synod_coordination::QueueError;
@@ -11,14 +11,14 @@ use tonic::{Code, Status};
 
 macro_rules! errors {
     ($($(#[$doc:meta])* $name:ident = $code:ident $text:literal;)+) => {
-        /// Why a call is refused.
+        /// An error returned to etcd clients.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Error {
             $($(#[$doc])* $name,)+
         }
 
         impl Error {
-            /// Every refusal there is.
+            /// All variants.
             pub const ALL: &[Self] = &[$(Self::$name),+];
 
             #[must_use]
@@ -28,7 +28,7 @@ macro_rules! errors {
                 }
             }
 
-            /// Its text, which clients match.
+            /// Returns the text that clients match.
             #[must_use]
             pub fn text(self) -> &'static str {
                 match self {
@@ -49,14 +49,14 @@ impl Error {
         }
     }
 
-    /// Code and text as one, as Go's errors have it. A refused watch says it so: by this whole text
-    /// clients know that a new token will help.
+    /// Formats the code and text like a Go gRPC error. A rejected watch uses this as its cancel
+    /// reason, which clients match to decide whether to refresh their token.
     pub(crate) fn with_code(self) -> String {
         format!("rpc error: code = {} desc = {}", code_name(self.code()), self.text())
     }
 }
 
-/// A code as Go names it. Clients and dashboards look for these names.
+/// Returns Go's name for a code, which clients and dashboards match.
 pub(crate) fn code_name(code: Code) -> &'static str {
     match code {
         Code::Aborted => "Aborted",
@@ -82,116 +82,89 @@ pub(crate) fn code_name(code: Code) -> &'static str {
 errors! {
     AuthFailed = InvalidArgument "etcdserver: authentication failed, invalid user ID or password";
     AuthNotEnabled = FailedPrecondition "etcdserver: authentication is not enabled";
-    /// Leadership can't be handed to that member.
     BadLeaderTransferee = FailedPrecondition "etcdserver: bad leader transferee";
-    /// A member's URLs are none.
     BadMemberUrls = InvalidArgument "etcdserver: given member URLs are invalid";
-    /// The revision is gone.
     Compacted = OutOfRange "etcdserver: mvcc: required revision has been compacted";
-    /// A member's data is damaged.
     Corrupt = DataLoss "etcdserver: corrupt cluster";
-    /// The time is over that the client gave the call.
+    /// The client's `grpc-timeout` has elapsed.
     DeadlineExceeded = DeadlineExceeded "context deadline exceeded";
-    /// One downgrade at a time.
     DowngradeInProgress = FailedPrecondition
         "etcdserver: cluster has a downgrade job in progress";
-    /// The target is no version to go back to.
     DowngradeInvalidTarget = InvalidArgument "etcdserver: invalid downgrade target version";
     DowngradeNone = FailedPrecondition "etcdserver: no inflight downgrade job";
-    /// The target is no version.
     DowngradeWrongFormat = InvalidArgument "etcdserver: wrong downgrade target version format";
     /// A transaction writes a key twice.
     DuplicateKey = InvalidArgument "etcdserver: duplicate key given in txn request";
-    /// Who wants to speak as the leader must say which one.
+    /// The request has no leader key.
     ElectionLeaderMissing = Unknown "\"leader\" field must be provided";
-    /// Nobody was elected.
     ElectionNoLeader = Unknown "election: no leader";
-    /// Someone else leads.
     ElectionNotLeader = Unknown "election: not leader";
-    /// A key must not be empty.
     EmptyKey = InvalidArgument "etcdserver: key is not provided";
     FutureRevision = OutOfRange "etcdserver: mvcc: required revision is a future revision";
-    /// Users and roles can't be changed so.
+    /// The change to users or roles is not allowed.
     InvalidAuthManagement = InvalidArgument "etcdserver: invalid auth management";
     /// The token is unknown or has expired.
     InvalidAuthToken = Unauthenticated "etcdserver: invalid auth token";
-    /// No such order or target.
     InvalidSortOption = InvalidArgument "etcdserver: invalid sort option";
-    /// Something to keep is not there.
+    /// A put with `ignore_value` or `ignore_lease` found no key.
     KeyNotFound = InvalidArgument "etcdserver: key not found";
-    /// Another member leads since.
     LeaderChanged = Unavailable "etcdserver: leader changed";
     /// The learner's log is behind.
     LearnerNotReady = FailedPrecondition
         "etcdserver: can only promote a learner member which is in sync with leader";
     LeaseExists = FailedPrecondition "etcdserver: lease already exists";
     LeaseNotFound = NotFound "etcdserver: requested lease not found";
-    /// A lease is given although the old one is to be kept.
+    /// A put has both a lease and `ignore_lease`.
     LeaseProvided = InvalidArgument "etcdserver: lease is provided";
-    /// Nobody cares for a lease that long.
     LeaseTtlTooLarge = OutOfRange "etcdserver: too large lease TTL";
-    /// The lease of whoever waited for a lock has ended.
+    /// The caller's lease expired while it waited for a lock.
     LockExpired = Unknown "mutex: session is expired";
     MemberExists = FailedPrecondition "etcdserver: member ID already exist";
     MemberNotFound = NotFound "etcdserver: member not found";
-    /// Only learners are promoted.
     MemberNotLearner = FailedPrecondition "etcdserver: can only promote a learner member";
     NoLeader = Unavailable "etcdserver: no leader";
     /// The keyspace is full.
     NoSpace = ResourceExhausted "etcdserver: mvcc: database space exceeded";
-    /// The cluster is not able to do that yet.
+    /// The cluster's feature level does not support the operation.
     NotCapable = FailedPrecondition "etcdserver: not capable";
-    /// After the change no quorum would be up.
+    /// The change would leave too few running members for a quorum.
     NotEnoughStarted = FailedPrecondition
         "etcdserver: re-configuration failed due to not enough started members";
-    /// Only the leader can.
     NotLeader = FailedPrecondition "etcdserver: not leader";
-    /// A learner does not serve that.
     NotSupportedForLearner = FailedPrecondition "etcdserver: rpc not supported for learner";
-    /// Another member is reached there.
     PeerUrlExists = FailedPrecondition "etcdserver: Peer URLs already exists";
-    /// The caller may not.
     PermissionDenied = PermissionDenied "etcdserver: permission denied";
     PermissionNotGiven = InvalidArgument "etcdserver: permission not given";
-    /// The role has no such permission.
     PermissionNotGranted = FailedPrecondition
         "etcdserver: permission is not granted to the role";
-    /// The request is longer than allowed.
     RequestTooLarge = InvalidArgument "etcdserver: request is too large";
     RoleEmpty = InvalidArgument "etcdserver: role name is empty";
     RoleExists = FailedPrecondition "etcdserver: role name already exists";
     RoleNotFound = FailedPrecondition "etcdserver: role name not found";
     RoleNotGranted = FailedPrecondition "etcdserver: role is not granted to the user";
-    /// The user root lacks the role root.
     RootRoleNotGranted = FailedPrecondition "etcdserver: root user does not have root role";
     RootUserNotFound = FailedPrecondition "etcdserver: root user does not exist";
-    /// The server ends.
     Stopped = Unavailable "etcdserver: server stopped";
-    /// No answer in time; whether it took effect is not known.
+    /// The request may or may not have taken effect.
     Timeout = Unavailable "etcdserver: request timed out";
-    /// There are learners enough.
     TooManyLearners = FailedPrecondition "etcdserver: too many learner members in cluster";
-    /// A list of a transaction is too long.
     TooManyOps = InvalidArgument "etcdserver: too many operations in txn request";
     /// The queues are full.
     TooManyRequests = ResourceExhausted "etcdserver: too many requests";
     /// Some members are down.
     Unhealthy = Unavailable "etcdserver: unhealthy cluster";
-    /// gRPC's health check knows one service only.
+    /// The health check supports only the empty service name.
     UnknownService = NotFound "unknown service";
-    /// Only keys are streamed in their order.
     UnsupportedFilter = Unimplemented "RangeStream does not support revision filters";
-    /// Only in their order are keys streamed.
     UnsupportedOrder = Unimplemented "RangeStream does not support custom sort orders";
-    /// The store behind this server can't do that.
     Unsupported = Unimplemented "etcdserver: not supported by the store";
     UserEmpty = InvalidArgument "etcdserver: user name is empty";
     UserExists = FailedPrecondition "etcdserver: user name already exists";
     UserNotFound = FailedPrecondition "etcdserver: user name not found";
-    /// A value is given although the old one is to be kept.
+    /// A put has both a value and `ignore_value`.
     ValueProvided = InvalidArgument "etcdserver: value is provided";
     WatchCanceled = Cancelled "etcdserver: watch canceled";
-    /// The server broke a rule of its own.
+    /// A server invariant was violated.
     Internal = Internal "etcdserver: internal error";
 }
 
@@ -209,7 +182,7 @@ impl From<StoreError> for Error {
             StoreError::Busy => Self::NoLeader,
             StoreError::Denied { .. } => Self::PermissionDenied,
             StoreError::Rejected(error) => error.into(),
-            // To a client both say: ask another member.
+            // In both cases the client should try another member.
             StoreError::Stopped { .. } | StoreError::Unreachable { .. } => Self::Stopped,
             StoreError::TooLarge { .. } => Self::RequestTooLarge,
             StoreError::TooStale { .. } | StoreError::Unknown { .. } => Self::Timeout,
@@ -232,7 +205,7 @@ impl From<Refusal> for Error {
             Refusal::LeaseTtlOutOfRange => Self::LeaseTtlTooLarge,
             Refusal::NestedTooDeep { .. } | Refusal::TooManyOps { .. } => Self::TooManyOps,
             Refusal::QuotaExceeded { .. } => Self::NoSpace,
-            // These concern sessions, streams and keyspaces, which no call here names.
+            // These concern sessions, streams and keyspaces, which the etcd API does not expose.
             Refusal::EmptyStreamName
             | Refusal::FuturePosition { .. }
             | Refusal::InvalidName

@@ -1,4 +1,4 @@
-//! The server: connections, and who answers which path.
+//! Serves connections, and dispatches requests to the gRPC, JSON and plain HTTP APIs.
 
 use std::io;
 use std::pin::pin;
@@ -31,19 +31,19 @@ use crate::{EtcdFrontOptions, admin_auth, gzip, http_api, json_api, routes, unve
 
 const STATUS_POLLER: TaskKind = TaskKind::long_running("etcd-standing");
 
-/// Bytes that a client may send ahead per stream and per connection: a few of the longest requests.
+/// HTTP/2 flow-control windows, sized for a few of the largest requests.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// Calls that one connection may have under way. Clients share one connection for everything, and a
-/// watch lasts as long as they do.
+/// The maximum number of concurrent calls per connection. Clients use one connection for all calls,
+/// and their watches stay open.
 const STREAMS_MAX: u32 = 1 << 20;
 
-/// Who answers requests below `/v1/`, which etcd has nothing at.
+/// Handles requests under `/v1/`, a prefix that etcd does not use.
 type AdminHandler =
     Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
-/// The etcd API over a store. Clones are the same front.
+/// The etcd API over a store. Clones share their state.
 #[derive(Clone)]
 pub struct EtcdFront {
     ctx: Arc<CallContext>,
@@ -51,7 +51,7 @@ pub struct EtcdFront {
     mode: ServeMode,
 }
 
-/// What is served to whoever connects.
+/// Selects the APIs that a front serves.
 #[derive(Clone)]
 enum ServeMode {
     Full(Option<AdminHandler>),
@@ -59,11 +59,11 @@ enum ServeMode {
 }
 
 impl EtcdFront {
-    /// A front over `store`, whose members `cluster` speaks for. It makes its keyspace unless that
-    /// exists, and runs below `tasks`.
+    /// Creates a front over `store` and `cluster`, and its keyspace if that is missing. Background
+    /// work runs under `tasks`.
     ///
     /// # Errors
-    /// When the store can't be asked.
+    /// Fails if a request to the store fails.
     pub fn new(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
@@ -107,8 +107,8 @@ impl EtcdFront {
         Ok(Self { ctx, tasks, mode })
     }
 
-    /// The same front, with another API on its port: that answers what is below `/v1/`, where etcd
-    /// has nothing. While authentication is on, only root is let through to it.
+    /// Also serves an admin API under `/v1/`, a prefix that etcd does not use. While authentication
+    /// is enabled, only root may call it.
     #[must_use]
     pub fn with_admin_api<F, A, B>(self, handler: F) -> Self
     where
@@ -124,14 +124,13 @@ impl EtcdFront {
         Self { mode: ServeMode::Full(Some(handler)), ..self }
     }
 
-    /// The same front, which answers probes and tells metrics and no more: its port may be open to
-    /// those who must not see the data.
+    /// Restricts the front to probes and metrics, for a port that must not expose the data.
     #[must_use]
     pub fn probes_only(self) -> Self {
         Self { mode: ServeMode::ProbesOnly, ..self }
     }
 
-    /// The keyspace that is shown.
+    /// Returns the keyspace that holds the etcd data.
     #[must_use]
     pub fn keyspace(&self) -> KeyspaceId {
         self.ctx.keyspace
@@ -139,8 +138,8 @@ impl EtcdFront {
 }
 
 impl synod_serve::Front for EtcdFront {
-    /// Serves HTTP/2 and HTTP/1.1. The common name of the client's certificate is the user of calls that
-    /// bring no token, but for those in JSON.
+    /// Serves HTTP/2 and HTTP/1.1. A call without a token runs as the common name of the client's
+    /// certificate, except in the JSON API.
     fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         let FrontConnection { io, common_name: certified, is_local, .. } = connection;
         let certified = certified.map(|name| CertifiedName(name.into()));
@@ -154,22 +153,23 @@ impl synod_serve::Front for EtcdFront {
             streams_max: STREAMS_MAX,
             ping_interval: self.ctx.options.ping_interval,
             ping_timeout: self.ctx.options.ping_timeout,
-            // gRPC has no use for it, and it would be sent with every response.
+            // gRPC does not need the `Date` header, which would be sent with every response.
             sends_date: false,
         };
-        // Clients keep a connection for their next request as long as they like.
+        // Clients may keep idle connections open indefinitely.
         let options = HttpOptions { head_timeout: None, http2: Some(http2) };
         let Self { ctx, mode, tasks } = self.clone();
         let service = HttpService::new(move |mut request: Request<Incoming>| {
-            // The JSON API does not pass it on: the certificate would be the gateway's.
+            // The JSON API ignores this name, because in etcd the certificate would be the
+            // gateway's.
             if let Some(name) = certified.clone() {
                 request.extensions_mut().insert(name);
             }
             Box::pin(dispatch(Arc::clone(&ctx), mode.clone(), is_local, request))
         });
         Box::pin(async move {
-            // `calls` polls the connection several times per wake-up. Polling the cancellation token
-            // that often would contend on its lock, so a channel relays the cancellation.
+            // `driver` polls the connection several times per wake-up. Polling the cancellation
+            // token that often would contend on its lock, so a channel relays the cancellation.
             let (drain, draining) = oneshot::channel::<()>();
             let shutdown = Box::pin(async { draining.await.unwrap_or_default() });
             let mut connection =
@@ -202,7 +202,7 @@ async fn dispatch(
                 gzip::with_compression(request, max_len, |request| routes::handle(ctx, request));
             return Ok(mark(respond.await).map(|body| ResponseBody::new(sent.count(body))));
         }
-        // It has a guard of its own, which lets its own pages in.
+        // The admin API has its own guard, which admits its own web pages.
         ServeMode::Full(Some(respond)) if path.starts_with("/v1/") => {
             let caller = admin_auth::caller(&request);
             match admin_auth::authorize(&ctx, &caller).await {
@@ -221,7 +221,8 @@ async fn dispatch(
     Ok(mark(response).map(ResponseBody::new))
 }
 
-/// Web pages can send this content type over HTTP/1.1, but not speak HTTP/2 without TLS.
+/// Returns whether a request is gRPC. HTTP/2 is required: a web page can send this content type
+/// over HTTP/1.1, but cannot use HTTP/2 without TLS.
 fn is_grpc<B>(request: &Request<B>) -> bool {
     let content_type = request.headers().get(http::header::CONTENT_TYPE);
     request.version() == Version::HTTP_2
@@ -229,8 +230,8 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
             .is_some_and(|content_type| content_type.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Keeps web pages out. Listeners beyond loopback can be reached without tricks by whoever reaches them at
-/// all, and a load balancer before them may name any host.
+/// Rejects requests from web pages. The host is checked only on loopback: other listeners are
+/// reachable without DNS rebinding, and a load balancer may send any host.
 fn check_guard<B>(guard: &OriginGuard, is_local: bool, request: &Request<B>) -> Result<(), Status> {
     let checked = if is_local { guard.check(request) } else { guard.check_origin(request) };
     checked.map_err(|rejection| Status::permission_denied(rejection.to_string()))

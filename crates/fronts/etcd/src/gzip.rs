@@ -1,7 +1,7 @@
-//! Compressed messages, for clients that are told to send them (gRPC's `grpc-encoding`).
+//! gzip compression of gRPC messages (`grpc-encoding`).
 //!
-//! Requests are unpacked before anybody sees them, and answers packed behind everybody's back. A request
-//! may be as long unpacked as any other: what a few bytes swell to is not worth the memory.
+//! Requests are decompressed and responses compressed transparently to the handlers. The size limit
+//! applies after decompression, so that a small request cannot exhaust memory.
 
 use std::future::Future;
 use std::io::{Read, Write};
@@ -23,10 +23,11 @@ const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 
-/// Longer answers are sent as they are: other calls would wait while they are packed.
+/// Larger responses are sent uncompressed, because compressing them would block other calls.
 const COMPRESS_BYTES_MAX: usize = 1 << 20;
 
-/// Has `answer` answer a request whose messages may be packed. None is longer than `longest`.
+/// Runs `handler` on a request that may be compressed. Decompressed messages are limited to
+/// `max_len` bytes.
 pub(crate) async fn with_compression<F: Future<Output = Response<Body>>>(
     request: Request<Body>,
     max_len: usize,
@@ -45,7 +46,7 @@ pub(crate) async fn with_compression<F: Future<Output = Response<Body>>>(
         }
         Some(other) => {
             let other = String::from_utf8_lossy(other);
-            let text = format!("messages can be compressed with gzip, and not with {other:?}");
+            let text = format!("unsupported grpc-encoding {other:?}; only gzip is accepted");
             let mut response = Status::unimplemented(text).into_http();
             response.headers_mut().insert(ACCEPT_ENCODING, GZIP);
             response
@@ -53,7 +54,6 @@ pub(crate) async fn with_compression<F: Future<Output = Response<Body>>>(
     }
 }
 
-/// The same messages, as they were before they were packed.
 fn decompress_body(body: Body, max_len: usize) -> Body {
     let messages = MessageDecompressor { body, buffer: BytesMut::new(), max_len };
     let messages = unfold(Some(messages), |messages| async {
@@ -68,13 +68,14 @@ fn decompress_body(body: Body, max_len: usize) -> Body {
 
 struct MessageDecompressor {
     body: Body,
-    /// What has arrived and was not passed on.
+    /// Received bytes that have not been forwarded yet.
     buffer: BytesMut,
     max_len: usize,
 }
 
 impl MessageDecompressor {
-    /// The next message. One that is cut off is passed on: whoever reads it says so.
+    /// Returns the next message. A truncated message is forwarded, so that the decoder reports the
+    /// error.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             let len =
@@ -99,17 +100,17 @@ fn decompress(message: Bytes, max_len: usize) -> Result<Bytes, Status> {
         return Ok(message);
     }
     let mut plain = vec![0; PREFIX_LEN];
-    // One byte more tells that there are too many.
+    // Read one extra byte to detect an oversized message.
     let limit = max_len as u64 + 1;
     let read = GzDecoder::new(&message[PREFIX_LEN..]).take(limit).read_to_end(&mut plain);
-    read.map_err(|error| Status::internal(format!("the message can't be unpacked: {error}")))?;
+    read.map_err(|error| Status::internal(format!("failed to decompress the message: {error}")))?;
     let header = prefix(plain.len() - PREFIX_LEN)?;
     plain[..PREFIX_LEN].copy_from_slice(&header);
     check_length(&plain, max_len)?;
     Ok(plain.into())
 }
 
-/// Packs the messages of a part of an answer. Parts are whole messages.
+/// Compresses each message in a response frame. Frames contain only whole messages.
 fn compress(mut frame: Bytes) -> Bytes {
     if frame.len() > COMPRESS_BYTES_MAX {
         return frame;
@@ -120,10 +121,10 @@ fn compress(mut frame: Bytes) -> Bytes {
         let start = compressed.len();
         compressed.extend([0; PREFIX_LEN]);
         let mut encoder = GzEncoder::new(compressed, Compression::fast());
-        encoder.write_all(&message[PREFIX_LEN..]).expect("memory takes everything");
-        compressed = encoder.finish().expect("memory takes everything");
+        encoder.write_all(&message[PREFIX_LEN..]).expect("writing to a Vec cannot fail");
+        compressed = encoder.finish().expect("writing to a Vec cannot fail");
         let len = u32::try_from(compressed.len() - start - PREFIX_LEN)
-            .expect("it is shorter, or hardly longer");
+            .expect("compressed length fits in u32");
         compressed[start] = 1;
         compressed[start + 1..start + PREFIX_LEN].copy_from_slice(&len.to_be_bytes());
     }

@@ -1,4 +1,4 @@
-//! gRPC's own health check, which load balancers ask.
+//! The standard gRPC health service, used by load balancers.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use tonic::Status;
 use crate::Error;
 use crate::call::{CallContext, StreamCall, UnaryCall};
 
-/// Who answers, serves: a member without a leader still answers what it can.
+/// Reports the server as serving even without a leader, because some calls still work then.
 fn status(service: &str) -> HealthCheckResponse {
     let status = match service {
         "" => ServingStatus::Serving,
@@ -44,7 +44,7 @@ impl StreamCall for HealthCheckRequest {
         RequiredAccess::Anyone
     }
 
-    /// The status does not change until there is nobody any more to tell it.
+    /// Sends the status once, because it does not change until shutdown.
     fn open(
         self,
         ctx: Arc<CallContext>,

@@ -1,4 +1,4 @@
-//! What is asked over plain HTTP: the version, probes and metrics.
+//! Plain HTTP endpoints: version, probes and metrics.
 
 use http::header::{ALLOW, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
@@ -14,7 +14,7 @@ const JSON: &str = "application/json";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Answers a request that is none of gRPC's.
+/// Handles a plain HTTP request.
 pub(crate) async fn handle<B>(ctx: &CallContext, request: &Request<B>) -> Response<Body> {
     let uri = request.uri();
     let query = QueryString(uri.query().unwrap_or_default());
@@ -45,7 +45,7 @@ pub(crate) async fn handle<B>(ctx: &CallContext, request: &Request<B>) -> Respon
     }
 }
 
-/// What follows the question mark. None of the names and values needs an escape.
+/// A raw query string. None of the supported names and values needs percent-decoding.
 struct QueryString<'a>(&'a str);
 
 impl QueryString<'_> {
@@ -58,7 +58,7 @@ impl QueryString<'_> {
     }
 }
 
-/// One word on everything, for load balancers.
+/// Serves `/health`, the overall status for load balancers.
 async fn health(ctx: &CallContext, query: &QueryString<'_>) -> Response<Body> {
     let is_serializable = query.has_value("serializable", "true");
     let reason = if !query.has_value("exclude", "NOSPACE") && ctx.is_full().await == Ok(true) {
@@ -75,7 +75,7 @@ async fn health(ctx: &CallContext, query: &QueryString<'_>) -> Response<Body> {
     respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, body)
 }
 
-/// Whether the member lives, or is ready for clients: all checks, or the one that is named.
+/// Serves `/livez` and `/readyz`. Runs all checks, or only the check named in the path.
 async fn run_probe(ctx: &CallContext, path: &str, query: &QueryString<'_>) -> Response<Body> {
     let mut parts = path.split('/').skip(1);
     let checks: &[&str] = match parts.next() {
@@ -115,12 +115,12 @@ async fn run_check(ctx: &CallContext, check: &str) -> Result<(), Error> {
             false => Ok(()),
         },
         "serializable_read" => check_read(ctx, true).await,
-        // A member that finds its data damaged stops by itself.
+        // `data_corruption` always passes, because a member stops when it detects corruption.
         _ => Ok(()),
     }
 }
 
-/// Whether anything can be read.
+/// Checks that the store serves reads.
 async fn check_read(ctx: &CallContext, is_serializable: bool) -> Result<(), Error> {
     let mut request = RangeRequest::new(ctx.keyspace, KeyRange::key("\0"));
     request.count_only = true;

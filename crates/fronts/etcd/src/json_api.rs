@@ -1,11 +1,11 @@
-//! The API as JSON over plain HTTP, for clients that speak no gRPC.
+//! The etcd API as JSON over HTTP, for clients without gRPC.
 //!
-//! This is a client of gRPC's that lives in the server: it translates a request into gRPC's bytes,
-//! calls the same routes as everybody else, and translates the answer back. So both APIs can't
-//! differ. What the messages look like is read from their descriptors; no message is named here.
+//! This module is an in-process gRPC client: it converts a request to protobuf, calls the regular
+//! gRPC routes, and converts the response back, so the two APIs cannot diverge. The conversion uses
+//! protobuf descriptors, and no concrete message type.
 //!
-//! A stream is answered with one JSON value per line, for as long as the client listens. The
-//! client's certificate does not count here, as it does not with etcd.
+//! A streaming response has one JSON value per line, and lasts until the client disconnects. As in
+//! etcd, the client's certificate is ignored.
 
 mod codec;
 mod documents;
@@ -38,10 +38,10 @@ use codec::{DynamicCodec, to_json};
 use documents::DocumentReader;
 pub(crate) use methods::is_path;
 
-/// Headers with this in front are the call's metadata.
+/// The prefix of headers that are forwarded as gRPC metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 
-/// Answers a request whose path [is one of these](is_path).
+/// Handles a request whose path matches [`is_path`].
 pub(crate) async fn handle(ctx: Arc<CallContext>, request: Request<Incoming>) -> Response<Body> {
     match serve(ctx, request).await {
         Ok(response) => response,
@@ -49,7 +49,6 @@ pub(crate) async fn handle(ctx: Arc<CallContext>, request: Request<Incoming>) ->
     }
 }
 
-/// Says no as the API does.
 pub(crate) fn error_response(status: &Status) -> Response<Body> {
     respond(status_code(status.code()), Full::from(error_body(status)))
 }
@@ -68,7 +67,7 @@ async fn serve(
     let codec = DynamicCodec { response_type: method.descriptor.output() };
     let mut documents = DocumentReader::new(input.clone(), body, ctx.json_bytes_max());
     let first = documents.next().await?;
-    // Only requests have a longest length.
+    // Only requests have a size limit.
     let mut client = Grpc::new(LocalTransport(ctx)).max_decoding_message_size(usize::MAX);
     let path = method.path.clone();
     if method.descriptor.is_client_streaming() {
@@ -86,7 +85,7 @@ async fn serve(
     Ok(respond(StatusCode::OK, Full::from(to_json(&response))))
 }
 
-/// The requests, with those headers that belong to the call.
+/// Builds the gRPC request, and forwards the relevant headers as its metadata.
 fn grpc_request<S>(headers: &HeaderMap, requests: S) -> tonic::Request<S> {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
@@ -102,7 +101,8 @@ fn grpc_request<S>(headers: &HeaderMap, requests: S) -> tonic::Request<S> {
     call
 }
 
-/// One line per answer. The status of the response is that of the first.
+/// Builds a response with one line per message. Only an error in opening the stream changes the
+/// HTTP status.
 fn stream_response(responses: Result<Streaming<DynamicMessage>, Status>) -> Response<Body> {
     match responses {
         Ok(responses) => respond(StatusCode::OK, StreamBody::new(lines(responses))),
@@ -127,7 +127,8 @@ fn result_line(response: &DynamicMessage) -> Vec<u8> {
     [&b"{\"result\":"[..], &to_json(response), b"}\n"].concat()
 }
 
-/// Versions of the gateway differ in what they call the code; all names are here.
+/// Formats a stream's error. Versions of grpc-gateway name the code differently, so all names are
+/// included.
 fn error_line(status: &Status) -> Vec<u8> {
     let (code, http) = (status.code() as i32, status_code(status.code()));
     let error = json!({"error": {
@@ -140,7 +141,8 @@ fn error_line(status: &Status) -> Vec<u8> {
     format!("{error}\n").into()
 }
 
-/// Some clients read `error`, others `message`.
+/// Formats an error. The text appears twice, because some clients read `error` and others
+/// `message`.
 fn error_body(status: &Status) -> Vec<u8> {
     let text = json!(status.message());
     format!(r#"{{"error":{text},"code":{},"message":{text}}}"#, status.code() as i32).into()
@@ -158,7 +160,7 @@ where
     response
 }
 
-/// The status of HTTP that stands for a code of gRPC's.
+/// Maps a gRPC code to an HTTP status.
 fn status_code(code: Code) -> StatusCode {
     match code {
         Code::Aborted | Code::AlreadyExists => StatusCode::CONFLICT,
@@ -178,7 +180,7 @@ fn status_code(code: Code) -> StatusCode {
     }
 }
 
-/// The server's own routes as the service that a client of gRPC's wants.
+/// A gRPC client transport that calls the server's routes in process.
 struct LocalTransport(Arc<CallContext>);
 
 impl Service<Request<Body>> for LocalTransport {

@@ -1,4 +1,4 @@
-//! Keys and values: one file per call.
+//! etcd's KV service, with one file per method.
 
 mod compact;
 mod delete_range;

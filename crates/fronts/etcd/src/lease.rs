@@ -1,4 +1,4 @@
-//! Leases.
+//! etcd's Lease service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::convert::{lease, lease_number, shared_bytes, signed};
 /// The longest time to live that is accepted, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
-/// What a lease that does not live is said to have left.
+/// The TTL reported for an expired or unknown lease.
 const TTL_NOT_FOUND: i64 = -1;
 
 impl UnaryCall for LeaseGrantRequest {
@@ -58,14 +58,14 @@ impl UnaryCall for LeaseRevokeRequest {
 
     async fn serve(self, ctx: &CallContext) -> Result<LeaseRevokeResponse, Error> {
         revoke(ctx, lease(self.id).ok_or(Error::LeaseNotFound)?).await?;
-        // The lease's keys went with it, in a revision of their own.
+        // Deleting the lease's keys created a new revision.
         let revision = ctx.store.stats(ctx.keyspace).await?.revision;
         Ok(LeaseRevokeResponse { header: Some(ctx.status_cache.header_at(revision)) })
     }
 }
 
-/// Ends a lease, and for callers who may not delete every key only together with the keys that they were
-/// permitted to delete: another may have been attached since.
+/// Revokes a lease. For a caller with limited write access, the revocation is conditional on the
+/// keys that were authorized, because another key may have been attached since.
 async fn revoke(ctx: &CallContext, id: LeaseId) -> Result<(), Error> {
     let mut permit = ctx.permit.clone();
     while let Some(keys) = permit.writable_keys() {
@@ -104,7 +104,7 @@ impl UnaryCall for LeaseTimeToLiveRequest {
         let Some(status) = none_if_missing(ctx.store.lease_status(id).await)? else {
             return Ok(response);
         };
-        // What another member has written for it a moment ago counts, too.
+        // Fetch the revision, so that it covers recent writes through other members.
         let revision = ctx.store.stats(ctx.keyspace).await?.revision;
         response.header = Some(ctx.status_cache.header_at(revision));
         response.ttl = seconds(status.remaining);
@@ -112,7 +112,7 @@ impl UnaryCall for LeaseTimeToLiveRequest {
         if self.keys {
             let attached = none_if_missing(ctx.store.lease_keys(id).await)?.unwrap_or_default();
             let visible = attached.iter().filter(|attached| attached.keyspace == ctx.keyspace);
-            // They may be others than those that were asked about.
+            // The attached keys may have changed since the call was authorized.
             let read =
                 visible.clone().map(|visible| KeyAccess::Read(KeyRange::Key(visible.key.clone())));
             ctx.auth.check(&ctx.permit, &RequiredAccess::Keys(read.collect()))?;
@@ -155,7 +155,7 @@ pub(crate) fn keep_alive(
 struct KeepAliveStream {
     ctx: Arc<CallContext>,
     caller: CallerInfo,
-    /// What the caller was allowed with its first request.
+    /// The permit issued for the first request.
     permit: Option<Permit>,
     requests: RequestStream<LeaseKeepAliveRequest>,
 }
@@ -190,8 +190,8 @@ impl KeepAliveStream {
 }
 
 async fn renew(ctx: &CallContext, number: i64) -> Result<LeaseKeepAliveResponse, Error> {
-    // Before the renewal: a client must not see it succeed at a revision at which the lease's keys
-    // are gone already.
+    // Build the header first. A renewal must not appear to succeed at a revision at which the
+    // lease's keys are already deleted.
     let header = Some(ctx.status_cache.header());
     let status = match lease(number) {
         Some(id) => none_if_missing(ctx.store.lease_keep_alive(id).await)?,
@@ -200,7 +200,7 @@ async fn renew(ctx: &CallContext, number: i64) -> Result<LeaseKeepAliveResponse,
     Ok(LeaseKeepAliveResponse { header, id: number, ttl: status.map_or(0, |s| seconds(s.ttl)) })
 }
 
-/// A lease that does not live is an answer here, not an error.
+/// Maps `LeaseNotFound` to `None`.
 fn none_if_missing<T>(result: Result<T, StoreError>) -> Result<Option<T>, Error> {
     match result {
         Ok(found) => Ok(Some(found)),

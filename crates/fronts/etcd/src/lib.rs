@@ -1,12 +1,12 @@
-//! The etcd v3 API over the store: a client made for etcd does not notice the difference.
+//! Serves the etcd v3 API on top of the store, so that etcd clients work unchanged.
 //!
-//! One keyspace of the store is shown as the data of an etcd cluster. The front keeps no state but
-//! what connected clients watch, so it can run beside any member, and any number of them.
+//! One keyspace of the store is exposed as the data of an etcd cluster. The front's only state is
+//! the watchers of connected clients, so any number of members can run it.
 //!
-//! Every call takes one way, which `call` describes: it is checked, authorized, translated into the
-//! store's words, and answered. Each call has its file, named after the service; `routes` says which
-//! path leads to which; `error` alone knows the texts that clients compare. Users and permissions
-//! are implemented in [`synod_access`], and locks and elections in [`synod_coordination`].
+//! Every call follows the pipeline in `call`: it is authorized, validated and translated to a store
+//! request. Handlers live in files named after their gRPC service, `routes` maps paths to handlers,
+//! and `error` holds the error texts that clients match. Users and permissions are implemented in
+//! [`synod_access`], and locks and elections in [`synod_coordination`].
 
 mod admin_auth;
 mod alarm;

@@ -1,4 +1,4 @@
-//! Locks that the server takes for a client, who waits for the answer.
+//! etcd's Lock service. A `Lock` call returns once the lock is acquired.
 
 use synod_access::RequiredAccess;
 use synod_coordination::{QueueEntry, QueueError};
@@ -44,7 +44,7 @@ impl UnaryCall for UnlockRequest {
     }
 }
 
-/// Who has a lock gives it up by deleting the key.
+/// Returns the request that releases a lock by deleting its key.
 fn delete(unlock: &UnlockRequest) -> DeleteRangeRequest {
     DeleteRangeRequest { key: unlock.key.clone(), ..DeleteRangeRequest::default() }
 }

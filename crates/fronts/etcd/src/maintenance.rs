@@ -1,4 +1,4 @@
-//! What operators ask of a member.
+//! etcd's Maintenance service.
 
 mod hash;
 mod snapshot;
@@ -27,7 +27,7 @@ impl UnaryCall for StatusRequest {
     async fn serve(self, ctx: &CallContext) -> Result<StatusResponse, Error> {
         let status = ctx.cluster.status().await?;
         let stats = ctx.store.stats(ctx.keyspace).await?;
-        // Nothing waits to be defragmented: what is held is in use.
+        // The store has no fragmentation, so its total size equals the size in use.
         let size = signed(stats.live_bytes + stats.history_bytes);
         let mut errors = Vec::new();
         if status.leader.is_none() {
@@ -61,7 +61,7 @@ impl UnaryCall for DefragmentRequest {
         RequiredAccess::Administer
     }
 
-    /// There is nothing to do, ever: compacted history is freed as it goes.
+    /// Does nothing, because compacted history is freed automatically.
     async fn serve(self, _: &CallContext) -> Result<DefragmentResponse, Error> {
         Ok(DefragmentResponse { header: None })
     }
@@ -120,7 +120,7 @@ impl UnaryCall for DowngradeRequest {
         RequiredAccess::Administer
     }
 
-    /// The data is Synod's: there is no version of etcd that it could be handed to.
+    /// Always fails, because no etcd version can read Synod's data.
     async fn serve(self, _: &CallContext) -> Result<DowngradeResponse, Error> {
         match self.action() {
             DowngradeAction::Cancel => Err(Error::DowngradeNone),

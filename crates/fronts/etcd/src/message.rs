@@ -1,7 +1,7 @@
-//! One message of gRPC's each way: a call's request, and its answer.
+//! gRPC framing for unary calls.
 //!
-//! Most calls are of this kind and small. tonic's streams would give each of them two buffers of
-//! eight kilobytes; here a message takes the bytes that it has.
+//! Most calls are unary and small. tonic's streams would allocate two 8 KiB buffers for each, while
+//! this module allocates only the size of the message.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -15,12 +15,12 @@ use prost::Message;
 use tonic::Status;
 use tonic::body::Body;
 
-/// Before each message: whether it is compressed, and its length.
+/// The size of a message's prefix: a compression flag and the length.
 pub(crate) const PREFIX_LEN: usize = 5;
 
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// Reads a request that is no longer than `longest`.
+/// Reads a request message of at most `max_len` bytes.
 pub(crate) async fn read(mut body: Body, max_len: usize) -> Result<Bytes, Status> {
     let mut bytes = next_chunk(&mut body).await?.unwrap_or_default();
     check_length(&bytes, max_len)?;
@@ -39,11 +39,11 @@ pub(crate) async fn read(mut body: Body, max_len: usize) -> Result<Bytes, Status
     }
     if bytes.get_u8() != 0 {
         return Err(Status::internal(
-            "the message is compressed, and the request does not say how",
+            "the message is compressed, but the request has no grpc-encoding",
         ));
     }
     if bytes.get_u32() as usize != bytes.len() {
-        return Err(Status::internal("the request is not one whole message"));
+        return Err(Status::internal("the request must contain exactly one complete message"));
     }
     Ok(bytes)
 }
@@ -52,7 +52,7 @@ pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// The next bytes, if more come. What a client says after them means nothing here.
+/// Returns the next non-empty data frame. Trailers are ignored.
 pub(crate) async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>, Status> {
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame?.into_data()
@@ -64,20 +64,20 @@ pub(crate) async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>, Status>
     Ok(None)
 }
 
-/// Refuses a message by what it says of itself, and one that goes on after its end: neither is
-/// worth the memory.
+/// Rejects a message whose declared or received length exceeds `max_len`, before more of it is
+/// buffered.
 pub(crate) fn check_length(bytes: &[u8], max_len: usize) -> Result<(), Status> {
     let declared = bytes.get(1..PREFIX_LEN).map_or(0, |mut len| len.get_u32() as usize);
     let len = declared.max(bytes.len().saturating_sub(PREFIX_LEN));
     if len <= max_len {
         return Ok(());
     }
-    // As gRPC's Go server words it.
+    // Matches the text of gRPC's Go server.
     let text = format!("grpc: received message larger than max ({len} vs. {max_len})");
     Err(Status::resource_exhausted(text))
 }
 
-/// The response with an answer.
+/// Encodes a successful unary response.
 pub(crate) fn response(message: &impl Message) -> Result<Response<Body>, Status> {
     let len = message.encoded_len();
     let prefix = prefix(len)?;
@@ -93,18 +93,19 @@ fn framed_response(bytes: BytesMut) -> Response<Body> {
     response
 }
 
-/// What precedes a message of this length. Ranges without a limit can be longer than the wire takes.
+/// Returns the prefix for a message of `len` bytes. Fails if the length exceeds 32 bits, which a
+/// range without a limit can.
 pub(crate) fn prefix(len: usize) -> Result<[u8; PREFIX_LEN], Status> {
-    // As gRPC's Go server words it.
+    // Matches the text of gRPC's Go server.
     let too_long = |_| Status::resource_exhausted(format!("grpc: message too large ({len} bytes)"));
     let [a, b, c, d] = u32::try_from(len).map_err(too_long)?.to_be_bytes();
     Ok([0, a, b, c, d])
 }
 
-/// What is left to be sent of an answer.
+/// The body of a unary response. The variant is the next frame to send.
 enum UnaryBody {
     Message(Bytes),
-    /// That there was no error.
+    /// Trailers with the OK status.
     Trailers,
     Done,
 }

@@ -12,10 +12,10 @@ pub(crate) use calls::CODE_COUNT;
 use calls::{CallGuard, MethodMetrics};
 use traffic::TrafficCounter;
 
-/// A call: its kind, service and method, as metrics name them.
+/// The kind, service and name of a gRPC method, as metric labels.
 pub(crate) type MethodLabels = (&'static str, &'static str, &'static str);
 
-/// Calls that ask the members to agree on something.
+/// Methods that need consensus.
 const PROPOSALS: [(&str, &str); 6] = [
     ("etcdserverpb.KV", "Compact"),
     ("etcdserverpb.KV", "DeleteRange"),
@@ -25,12 +25,12 @@ const PROPOSALS: [(&str, &str); 6] = [
     ("etcdserverpb.Lease", "LeaseRevoke"),
 ];
 
-/// What is counted of all clients. Whoever counts takes no lock.
+/// Lock-free counters for all clients of a front.
 #[derive(Debug)]
 pub(crate) struct GrpcMetrics {
     /// By service and method.
     pub(crate) calls: HashMap<(&'static str, &'static str), Arc<MethodMetrics>>,
-    /// The messages of calls.
+    /// Bytes of gRPC messages.
     pub(crate) received: TrafficCounter,
     pub(crate) sent: TrafficCounter,
 }
@@ -44,17 +44,17 @@ impl GrpcMetrics {
         Self { calls: calls.collect(), received, sent }
     }
 
-    /// Counts a call that begins.
+    /// Records the start of a call.
     pub(crate) fn start(&self, service: &'static str, method: &'static str) -> CallGuard {
         self.calls[&(service, method)].start()
     }
 
-    /// Calls of a method that were answered without an error.
+    /// Returns the number of successful calls of a method.
     pub(crate) fn served(&self, service: &'static str, method: &'static str) -> u64 {
         self.calls[&(service, method)].handled(Code::Ok)
     }
 
-    /// Writes that found no quorum before they or their clients gave up.
+    /// Returns the number of writes that timed out or were cancelled before reaching a quorum.
     pub(crate) fn failed_proposals(&self) -> u64 {
         let failed = |calls: &MethodMetrics| {
             calls.handled(Code::Unavailable) + calls.handled(Code::Cancelled)

@@ -1,4 +1,4 @@
-//! The page that Prometheus reads, with the names of etcd's metrics.
+//! Renders `/metrics` for Prometheus, with etcd's metric names.
 
 use synod_serve::{Labels, MetricsPage};
 use synod_store::{DurationHistogram, MemberMetrics, PeerTraffic};
@@ -9,7 +9,6 @@ use crate::call::CallContext;
 use crate::error::code_name;
 use crate::metrics::{CODE_COUNT, GrpcMetrics};
 
-/// The page of metrics.
 pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
     let status = ctx.cluster.status().await?;
     let stats = ctx.store.stats(ctx.keyspace).await?;
@@ -20,9 +19,9 @@ pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
 
     page.gauge("etcd_server_has_leader", "Whether a leader is known.", has_leader);
     let is_leader = u64::from(status.leader == Some(status.id));
-    page.gauge("etcd_server_is_leader", "Whether this member leads.", is_leader);
+    page.gauge("etcd_server_is_leader", "Whether this member is the leader.", is_leader);
     let is_learner = u64::from(status.is_learner);
-    page.gauge("etcd_server_is_learner", "Whether this member has no vote.", is_learner);
+    page.gauge("etcd_server_is_learner", "Whether this member is a learner.", is_learner);
     let changes = status_cache.leader_changes();
     page.counter("etcd_server_leader_changes_seen_total", "New leaders seen.", changes);
     let (committed, applied) = (status.committed.get(), status.applied.get());
@@ -31,21 +30,29 @@ pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
     let pending = committed.saturating_sub(applied);
     page.gauge("etcd_server_proposals_pending", "Entries committed, not applied yet.", pending);
     let failed = ctx.metrics.failed_proposals();
-    page.counter("etcd_server_proposals_failed_total", "Writes that found no quorum.", failed);
+    page.counter(
+        "etcd_server_proposals_failed_total",
+        "Writes that did not reach a quorum.",
+        failed,
+    );
     let quota = stats.quota_bytes;
-    page.gauge("etcd_server_quota_backend_bytes", "Bytes that the data may take.", quota);
-    page.family("etcd_server_id", "gauge", "This member.");
+    page.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", quota);
+    page.family("etcd_server_id", "gauge", "The id of this member.");
     page.value("etcd_server_id", &[("server_id", &format!("{:x}", status.id.get()))], 1);
-    page.family("etcd_server_version", "gauge", "The version told to clients.");
+    page.family("etcd_server_version", "gauge", "The version reported to clients.");
     page.value("etcd_server_version", &[("server_version", &ctx.options.version)], 1);
     page.family("etcd_cluster_version", "gauge", "The version that all members have.");
-    // Without its last part, as etcd's own alerts look for it.
+    // Omit the patch version, as etcd's alert rules expect.
     let cluster = ctx.options.cluster_version();
     let cluster = cluster.strip_suffix(".0").unwrap_or(&cluster);
     page.value("etcd_cluster_version", &[("cluster_version", cluster)], 1);
 
-    page.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes that the data takes.", size);
-    page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of it in use: all.", size);
+    page.gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the data in bytes.", size);
+    page.gauge(
+        "etcd_mvcc_db_total_size_in_use_in_bytes",
+        "Bytes in use, always equal to the total size.",
+        size,
+    );
     for (method, name, help) in [
         ("DeleteRange", "etcd_mvcc_delete_total", "Deletions served."),
         ("Put", "etcd_mvcc_put_total", "Puts served."),
@@ -67,9 +74,9 @@ pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
     page.process();
     let GrpcMetrics { received, sent, .. } = &ctx.metrics;
     let name = "etcd_network_client_grpc_received_bytes_total";
-    page.counter(name, "Bytes of calls that came.", received.bytes());
+    page.counter(name, "Bytes received from gRPC clients.", received.bytes());
     let name = "etcd_network_client_grpc_sent_bytes_total";
-    page.counter(name, "Bytes of answers that left.", sent.bytes());
+    page.counter(name, "Bytes sent to gRPC clients.", sent.bytes());
     render_calls(&mut page, &ctx.metrics);
     page.connections(&ctx.options.connections.snapshot());
     Ok(page.into_text())
@@ -83,11 +90,11 @@ fn render_calls(page: &mut MetricsPage, metrics: &GrpcMetrics) {
             [("grpc_method", *method), ("grpc_service", *service), ("grpc_type", calls.kind)];
         (labels, calls)
     });
-    page.family("grpc_server_started_total", "counter", "Calls begun.");
+    page.family("grpc_server_started_total", "counter", "Calls started.");
     for (labels, calls) in calls.clone() {
         page.value("grpc_server_started_total", &labels, calls.started());
     }
-    page.family("grpc_server_handled_total", "counter", "Calls that are over, by code.");
+    page.family("grpc_server_handled_total", "counter", "Calls finished, by code.");
     for ([method, service, kind], calls) in calls.clone() {
         for code in (0..).map(Code::from).take(CODE_COUNT) {
             let count = calls.handled(code);
@@ -98,7 +105,7 @@ fn render_calls(page: &mut MetricsPage, metrics: &GrpcMetrics) {
         }
     }
     let name = "grpc_server_handling_seconds";
-    page.family(name, "histogram", "How long calls with one answer took.");
+    page.family(name, "histogram", "Latency of unary calls.");
     for (labels, calls) in calls {
         if let Some(latency) = calls.durations().filter(|_| calls.started() > 0) {
             render_histogram(page, name, &labels, &latency);
@@ -108,14 +115,18 @@ fn render_calls(page: &mut MetricsPage, metrics: &GrpcMetrics) {
 
 fn render_disk_and_peers(page: &mut MetricsPage, measured: &MemberMetrics) {
     let syncs = "etcd_disk_wal_fsync_duration_seconds";
-    page.family(syncs, "histogram", "How long syncs of the log took.");
+    page.family(syncs, "histogram", "Latency of log syncs.");
     render_histogram(page, syncs, &[], &measured.log_syncs);
     let peers = |field: fn(&PeerTraffic) -> u64| {
         let iter = measured.peers.iter();
         iter.map(move |peer| (format!("{:x}", peer.member.get()), field(peer)))
     };
     for (name, help, values) in [
-        ("etcd_network_peer_sent_bytes_total", "Bytes sent to it.", peers(|peer| peer.sent_bytes)),
+        (
+            "etcd_network_peer_sent_bytes_total",
+            "Bytes sent to the peer.",
+            peers(|peer| peer.sent_bytes),
+        ),
         ("etcd_network_peer_sent_failures_total", "Messages dropped.", peers(|peer| peer.dropped)),
     ] {
         page.family(name, "counter", help);
@@ -152,6 +163,6 @@ mod tests {
         }
         assert_eq!(metrics.failed_proposals(), 1);
         drop(metrics.start("etcdserverpb.KV", "Txn"));
-        assert_eq!(metrics.failed_proposals(), 2, "its client did not wait for the end");
+        assert_eq!(metrics.failed_proposals(), 2, "a cancelled write counts as failed");
     }
 }

@@ -1,46 +1,46 @@
-//! What a front is made with.
+//! Configuration of the etcd front.
 
 use std::time::Duration;
 
 use synod_serve::ConnectionMetrics;
 
-/// Bounds and names of a front.
 #[derive(Clone, Debug)]
 pub struct EtcdFrontOptions {
-    /// The keyspace shown as the etcd cluster's data.
+    /// The keyspace exposed as the etcd cluster's data.
     pub keyspace: String,
-    /// Bytes that the keyspace may hold when it is made; 0 for no limit. One that exists keeps its own.
+    /// The quota of a newly created keyspace, or 0 for no limit. An existing keyspace keeps its
+    /// quota.
     pub quota_bytes: u64,
-    /// The version told to clients. They switch features by it: Kubernetes wants 3.4.31 or newer,
-    /// and none of 3.5.0 to 3.5.12.
+    /// The etcd version reported to clients, which enable features by it. Kubernetes needs 3.4.31
+    /// or newer, excluding 3.5.0 to 3.5.12.
     pub version: String,
-    /// Bytes that one request may have.
+    /// The size limit of a request.
     pub request_bytes_max: usize,
-    /// The most compares or operations in one list of a transaction.
+    /// The maximum number of compares or operations in one list of a transaction.
     pub txn_ops_max: usize,
-    /// The shortest time to live of a lease; shorter ones are lengthened.
+    /// The minimum lease TTL. Shorter TTLs are raised to it.
     pub lease_ttl_min: Duration,
-    /// How often a watcher without events is told that it missed none, if it asked for that. Up to
-    /// a tenth is added, so that not all are told at once.
+    /// The interval of progress notifications to idle watchers that requested them. Up to 10% of
+    /// jitter is added.
     pub progress_interval: Duration,
-    /// How long streams that require a leader go on without one.
+    /// The time without a leader after which streams that require one fail.
     pub leaderless_max: Duration,
-    /// How long a token is good after it was given out or last used.
+    /// The lifetime of a token after it was issued or last used.
     pub token_ttl: Duration,
-    /// How long a gRPC client may be silent before it is asked whether it is still there; `None` for ever.
+    /// The idle time before a gRPC client is pinged. `None` disables pings.
     pub ping_interval: Option<Duration>,
-    /// How long it may take to answer that before its connection is closed, and its calls with it.
+    /// The time to wait for a ping's ack before closing the connection and cancelling its calls.
     pub ping_timeout: Duration,
-    /// How clients elsewhere know this machine. On loopback, requests must name one of these,
-    /// `localhost` or an address as their host, because a web page can give this machine a name of its
-    /// own. gRPC is out of reach of such pages, and not asked.
+    /// This machine's host names. To prevent DNS rebinding, the host of a request on loopback must
+    /// be one of these, `localhost` or an IP address. gRPC is exempt, because web pages cannot send
+    /// it.
     pub names: Vec<String>,
-    /// The connections of this process, which `/metrics` tells.
+    /// The process's connection metrics, included in `/metrics`.
     pub connections: ConnectionMetrics,
 }
 
 impl EtcdFrontOptions {
-    /// The version that all members have at least: this one without its last part.
+    /// Returns the minimum version of all members: `version` with a patch number of 0.
     pub(crate) fn cluster_version(&self) -> String {
         let minor = self.version.rsplit_once('.').map_or(&*self.version, |(minor, _)| minor);
         format!("{minor}.0")

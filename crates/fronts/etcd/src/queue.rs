@@ -14,8 +14,8 @@ use crate::watchers::ChangeWaiter;
 
 const LEAVE: TaskKind = TaskKind::transient("etcd-leave-queue");
 
-/// To stand in a queue is to write to it, and to see who else does. The key there is attached to the
-/// caller's lease.
+/// Returns the access needed to join a queue: reading and writing its range, and attaching a key to
+/// `lease`.
 pub(crate) fn access(name: &[u8], lease: i64) -> RequiredAccess {
     let mut access = vec![KeyAccess::Read(queue_range(name)), KeyAccess::Write(queue_range(name))];
     access.extend(attach_access(lease));

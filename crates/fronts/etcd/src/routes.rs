@@ -1,4 +1,4 @@
-//! Which request a path of gRPC's stands for.
+//! Maps gRPC paths to handlers.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(crate) async fn handle(ctx: Arc<CallContext>, request: Request<Body>) -> Res
 
 macro_rules! routes {
     ($($service:literal { $($method:literal = $kind:ident $serve:expr;)+ })+) => {
-        /// Every call there is.
+        /// All gRPC methods.
         pub(crate) const CALLS: &[MethodLabels] = &[
             $($((stringify!($kind), $service, $method),)+)+
         ];

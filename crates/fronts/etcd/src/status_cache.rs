@@ -1,4 +1,4 @@
-//! How the member stands, as every answer's header tells it.
+//! Caches the member's status for response headers and leader checks.
 
 use std::future::pending;
 use std::mem;
@@ -12,20 +12,20 @@ use tokio::sync::watch;
 
 use crate::convert::revision_number;
 
-/// How often the member is asked. A call learns that there is no leader at most that much later.
+/// The polling interval, which bounds the delay before calls notice a lost leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What is known of the member without asking it.
+/// The last known status of the member.
 #[derive(Debug)]
 pub(crate) struct StatusCache {
     cluster_id: u64,
     member_id: u64,
     term: AtomicU64,
     has_leader: watch::Sender<bool>,
-    /// The leader that was seen last; zero for none yet.
+    /// The last known leader, or zero if there has been none.
     leader: AtomicU64,
     leader_changes: AtomicU64,
-    /// The newest revision that an answer of this front has named.
+    /// The newest revision that this front has observed.
     revision: AtomicU64,
 }
 
@@ -39,20 +39,20 @@ impl StatusCache {
             has_leader: watch::Sender::new(status.leader.is_some()),
             leader: AtomicU64::new(status.leader.map_or(0, MemberId::get)),
             leader_changes: AtomicU64::new(u64::from(status.leader.is_some())),
-            // Every keyspace begins there.
+            // Every keyspace starts at revision 1.
             revision: AtomicU64::new(1),
         })
     }
 
-    /// Keeps it up to date until the member is gone.
+    /// Refreshes the cache until the member stops.
     pub(crate) async fn refresh_loop(self: Arc<Self>, cluster: Arc<dyn Cluster>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             match cluster.status().await {
                 Ok(status) => self.update(&status),
-                // The process is about to end.
+                // The process is about to exit.
                 Err(Error::Stopped { .. }) => pending().await,
-                // It is busy; the next question will do.
+                // The member is busy, so wait for the next poll.
                 Err(_) => {}
             }
         }
@@ -69,7 +69,6 @@ impl StatusCache {
         self.has_leader.send_if_modified(|known| mem::replace(known, has_leader) != has_leader);
     }
 
-    /// How many new leaders were seen.
     pub(crate) fn leader_changes(&self) -> u64 {
         self.leader_changes.load(Ordering::Relaxed)
     }
@@ -78,7 +77,7 @@ impl StatusCache {
         *self.has_leader.borrow()
     }
 
-    /// Completes once there was no leader for so long. Cancel safe.
+    /// Completes once there has been no leader for `timeout`. Cancel safe.
     pub(crate) async fn wait_for_leader_loss(&self, timeout: Duration) {
         let mut has_leader = self.has_leader.subscribe();
         loop {
@@ -91,17 +90,17 @@ impl StatusCache {
         }
     }
 
-    /// Notes a revision that exists.
+    /// Records that `revision` exists.
     pub(crate) fn observe_revision(&self, revision: Revision) {
         self.revision.fetch_max(revision.get(), Ordering::Relaxed);
     }
 
-    /// The newest revision known to exist.
+    /// Returns the newest observed revision.
     pub(crate) fn revision(&self) -> Revision {
         Revision::new(self.revision.load(Ordering::Relaxed))
     }
 
-    /// The header of an answer as of `revision`.
+    /// Records `revision`, and returns a response header for it.
     pub(crate) fn header_at(&self, revision: Revision) -> ResponseHeader {
         self.observe_revision(revision);
         ResponseHeader {
@@ -112,12 +111,11 @@ impl StatusCache {
         }
     }
 
-    /// The header of an answer that is as of now.
+    /// Returns a response header for the newest observed revision.
     pub(crate) fn header(&self) -> ResponseHeader {
         self.header_at(self.revision())
     }
 
-    /// The header of an answer that no revision belongs to.
     pub(crate) fn header_without_revision(&self) -> ResponseHeader {
         ResponseHeader { revision: 0, ..self.header() }
     }

@@ -1,5 +1,5 @@
-//! What tasks and threads meet at. The tests in `tests/interleavings` include the files that use it, and
-//! put shuttle's in the place of these: it runs them in one order of steps after the other.
+//! Synchronization primitives. `tests/interleavings` compiles the same source files against
+//! shuttle's versions of these, to explore different schedules.
 
 pub(crate) use std::sync::atomic::AtomicU8;
 pub(crate) use std::sync::{Mutex, MutexGuard};

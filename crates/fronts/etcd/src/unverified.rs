@@ -1,7 +1,7 @@
-//! How a member of a PBFT store says that its etcd API is only its own word.
+//! Marks a PBFT member's etcd responses as unverified, because no quorum has confirmed them.
 //!
-//! The status has a list of errors, but tools take a member with any for unhealthy. So the word stands
-//! where etcdctl only prints it: in the version, and in the members' names.
+//! Tools treat a member as unhealthy if its status lists any error. The marker therefore goes into
+//! fields that etcdctl only prints: the version and the member names.
 
 use std::convert::identity;
 
@@ -10,7 +10,7 @@ use synod_etcd_proto::VERIFIED_HEADER;
 use synod_store::Cluster;
 use tonic::body::Body;
 
-/// What gives a response the header, if the member is a party.
+/// Returns a function that adds [`VERIFIED_HEADER`] to a response if the member runs PBFT.
 pub(crate) fn marker(cluster: &dyn Cluster) -> fn(Response<Body>) -> Response<Body> {
     if cluster.runs_pbft() { mark } else { identity }
 }
@@ -20,7 +20,7 @@ fn mark(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-/// The word is build metadata, which comparisons of semantic versions ignore.
+/// Under PBFT, appends the marker as build metadata, which semver comparisons ignore.
 pub(crate) fn mark_version(cluster: &dyn Cluster, version: &str) -> String {
     match cluster.runs_pbft() {
         true if version.contains('+') => format!("{version}.unverified"),

@@ -1,4 +1,4 @@
-//! One client's stream: its requests, its watchers, and what they are told.
+//! etcd's Watch service. Each client stream multiplexes any number of watchers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,17 +21,16 @@ use crate::caller::CallerInfo;
 use crate::convert::{key_range, revision_number};
 use crate::watchers::{HubSubscription, OutboxItem, RangeWatcher, SharedEvent, WatchOutbox};
 
-/// What a refused watcher is called.
+/// The watch id in the response to a rejected create request.
 const INVALID_WATCH_ID: i64 = -1;
 
-/// The shortest time between two reports of progress.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Bytes that an event takes in a response beside its own: its tag and its length.
+/// The size of an event's protobuf tag and length.
 const EVENT_OVERHEAD: usize = 6;
 
-/// Serves a client's requests to watch. Who sends no more goes on listening, and leaves by closing
-/// the stream.
+/// Serves a watch stream. Events continue after the client stops sending, until it closes the
+/// stream.
 pub(crate) fn open(
     ctx: Arc<CallContext>,
     caller: CallerInfo,
@@ -59,10 +58,11 @@ pub(crate) fn open(
     })
 }
 
-/// Up to a tenth longer than configured, so that not everybody is told at once.
+/// Returns the progress timer, with up to 10% of jitter so that clients are not all notified at
+/// once.
 fn progress_interval(ctx: &CallContext) -> Interval {
     let period = ctx.options.progress_interval.max(PROGRESS_INTERVAL_MIN);
-    // The address of a fresh allocation is as good as dice here.
+    // The address of a new allocation is random enough for jitter.
     let jitter = Arc::as_ptr(&Arc::new(0_u8)) as usize / 16 % 100;
     let period = period + period * u32::try_from(jitter).unwrap_or(0) / 1000;
     interval_at(Instant::now() + period, period)
@@ -71,32 +71,31 @@ fn progress_interval(ctx: &CallContext) -> Interval {
 struct WatchSession {
     ctx: Arc<CallContext>,
     caller: CallerInfo,
-    /// Tells when somebody may have lost rights.
+    /// Signals that permissions may have been revoked.
     access_changes: AccessChanges,
     requests: RequestStream<WatchRequest>,
     outbox: Arc<WatchOutbox>,
-    /// By the hub's numbers: a client may use one of its own again while words about the former
-    /// watcher are on their way.
+    /// Keyed by hub id, because a client may reuse a watch id while items for the old watcher are
+    /// still queued.
     watchers: BTreeMap<u64, WatcherSettings>,
-    /// The client's numbers.
+    /// Maps the client's watch ids to hub ids.
     ids: BTreeMap<i64, u64>,
-    /// The number of the next watcher that does not bring its own.
+    /// The next watch id to assign if the client chooses none.
     next_id: i64,
-    /// The rest of a response that was cut into fragments.
+    /// Responses that are ready to send, such as the remaining fragments of a split response.
     ready: VecDeque<WatchResponse>,
     progress: Interval,
-    /// Set with the first watcher. The last field: it ends after the watchers.
+    /// Set by the first request. Declared last, so that it is dropped after the watchers.
     subscription: Option<HubSubscription>,
 }
 
-/// A running watcher, and how its client wants to be told.
+/// The response options and permit of an active watcher.
 struct WatcherSettings {
-    /// The client's number.
+    /// The id that the client uses.
     watch_id: i64,
     fragment: bool,
     prev_kv: bool,
     progress_notify: bool,
-    /// What allowed it.
     permit: Permit,
 }
 
@@ -107,7 +106,7 @@ impl Drop for WatchSession {
 }
 
 impl WatchSession {
-    /// The next response; `None` once the client sends no more.
+    /// Returns the next response, or `None` if the request stream has ended.
     async fn next(&mut self) -> Option<Result<WatchResponse, Status>> {
         loop {
             if let Some(response) = self.ready.pop_front() {
@@ -116,7 +115,8 @@ impl WatchSession {
             let Self { ctx, caller, access_changes, requests, outbox, progress, .. } = self;
             let timeout = ctx.options.leaderless_max;
             tokio::select! {
-                // In this order: a client that gets more than it can take must be able to cancel.
+                // Requests come first, so that a client that is flooded with events can still
+                // cancel.
                 biased;
                 request = requests.next() => match request? {
                     Ok(request) => {
@@ -176,12 +176,12 @@ impl WatchSession {
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.ctx.hub.report_stream_progress(self.watchers.keys().copied(), &self.outbox);
             }
-            // A kind of request that is newer than this.
+            // Ignore request types from newer etcd versions.
             None => {}
         }
     }
 
-    /// Ends the watchers whose client may no more see what they tell.
+    /// Cancels the watchers whose read permission was revoked.
     fn on_auth_change(&mut self) {
         let auth = &self.ctx.auth;
         let revoked =
@@ -201,12 +201,12 @@ impl WatchSession {
         }
     }
 
-    /// Starts a watcher, or tells why not, in the words that clients know.
+    /// Creates a watcher. The error is the cancel reason, in etcd's wording.
     async fn create(&mut self, create: &WatchCreateRequest) -> Result<(), String> {
         if create.start_revision < 0 {
             return Err(Error::Compacted.text().into());
         }
-        // No key is below the one of a zero byte.
+        // `\0` is the smallest key.
         let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
         let range = key_range(&key, &create.range_end);
         let access = || RequiredAccess::Keys(vec![KeyAccess::Read(range.clone())]);
@@ -251,7 +251,7 @@ impl WatchSession {
     fn on_outbox_item(&mut self, item: OutboxItem) -> Result<(), Error> {
         match item {
             OutboxItem::Events { watcher, events, revision } => {
-                // It may have been cancelled while they waited.
+                // The watcher may have been cancelled while the events were queued.
                 if let Some(settings) = self.watchers.get(&watcher) {
                     let watch_id = settings.watch_id;
                     let header = Some(self.ctx.status_cache.header_at(revision));
@@ -285,8 +285,7 @@ impl WatchSession {
     }
 }
 
-/// A response with all changes, or several that are no longer than `longest` where an event alone
-/// is not.
+/// Splits `events` into responses of at most `max_len` bytes. A larger event gets its own response.
 fn fragments(
     template: &WatchResponse,
     events: &[Arc<SharedEvent>],

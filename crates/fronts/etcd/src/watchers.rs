@@ -1,17 +1,18 @@
-//! The watchers of all clients. `watch` serves one client's stream with them.
+//! Distributes events to the watchers of all clients. `watch` builds a client's stream on top of
+//! this module.
 //!
-//! However many watchers there are, the store serves one watch of the whole keyspace, the *hub*'s,
-//! and one more while somebody catches up with the past. The hub gives each event to the watchers
-//! whose keys it changed; what they share is encoded once. While no client watches, nobody reads.
+//! Regardless of the number of watchers, the store serves one watch of the whole keyspace, and a
+//! second while watchers catch up from history. The hub routes each event to the watchers of its
+//! key, which share its encoding. While no client watches, both readers are idle.
 //!
 //! ```text
-//! store ──▶ head reader ───┐                     ┌──▶ outbox ──▶ stream of a client
-//!       ──▶ past reader ───┴──▶ hub ──▶ index ───┴──▶ outbox ──▶ stream of a client
+//! store ──▶ head reader ──────┐                     ┌──▶ outbox ──▶ client stream
+//!       ──▶ history reader ───┴──▶ hub ──▶ index ───┴──▶ outbox ──▶ client stream
 //! ```
 //!
-//! A client's outbox holds a bounded number of bytes. Past it the client's watchers *lag*: they get
-//! nothing more until the outbox has room again, and then go on from the history. So a slow client
-//! costs the others nothing.
+//! A client's outbox is bounded in bytes. Once it is full, the client's watchers *lag*: they
+//! receive nothing until it drains, and then catch up from history. A slow client therefore does
+//! not delay other clients.
 
 mod change;
 mod hub;

@@ -1,7 +1,7 @@
-//! What a connection has to say, kept until its task rests.
+//! Buffers a connection's writes until its task goes idle.
 //!
-//! The HTTP/2 library flushes after each frame of some length. So each value read and each event told
-//! would cost a system call of its own, and the client a wake-up.
+//! The HTTP/2 library flushes after every sizable frame. Without this buffer, each value or event
+//! would cost its own system call and client wake-up.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,20 +10,20 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes that are kept; what does not fit is written at once, and not copied.
+/// The buffer's size limit. Larger writes go directly to the socket, without a copy.
 const BUFFER_MAX: usize = 64 << 10;
 
-/// Room that stays when the bytes have left. There may be thousands of connections.
+/// The capacity retained after a flush. It is small because there may be thousands of connections.
 const IDLE_CAPACITY: usize = 8 << 10;
 
-/// A connection's way out and in. Clones are the same: the HTTP library writes to one, and whoever
-/// runs the connection [sends](Self::send) by another.
+/// A socket with a write buffer. Clones share both: the HTTP library writes to one clone, and the
+/// connection driver calls [`Self::send`] on another.
 pub(crate) struct BufferedSocket<I>(Arc<Mutex<SocketState<I>>>);
 
 struct SocketState<I> {
     io: I,
     buffer: Vec<u8>,
-    /// How many of the kept bytes have left.
+    /// The number of bytes of `buffer` that have been written.
     sent: usize,
 }
 
@@ -44,9 +44,10 @@ impl<I> BufferedSocket<I> {
 }
 
 impl<I: AsyncWrite + Unpin> BufferedSocket<I> {
-    /// Sends what was kept, as far as the other side takes it; the rest wakes whoever waits.
+    /// Writes as much of the buffer as the socket accepts. If bytes remain, the task is woken once
+    /// the socket is writable.
     pub(crate) fn send(&self, context: &mut Context<'_>) {
-        // Of an error the connection hears when it reads or writes next.
+        // The connection gets the error on its next read or write.
         let _ = self.state().poll_send(context);
     }
 }
@@ -110,7 +111,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for BufferedSocket<I> {
         true
     }
 
-    /// Is left to whoever [sends](Self::send).
+    /// Does nothing. The driver flushes with [`Self::send`].
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -130,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    /// Notes how long the writes were, and takes so many bytes at a time.
+    /// Records the length of each write, and accepts a limited number of bytes per write.
     struct WriteRecorder(Vec<usize>, usize);
 
     impl AsyncWrite for WriteRecorder {
@@ -160,7 +161,7 @@ mod tests {
             socket.write_all(&[0; 100]).await.unwrap();
             socket.flush().await.unwrap();
         }
-        assert!(socket.state().io.0.is_empty(), "it is kept");
+        assert!(socket.state().io.0.is_empty(), "writes are buffered");
         socket.send(&mut Context::from_waker(Waker::noop()));
         assert_eq!(socket.state().io.0, [300]);
         socket.write_all(&[0; 7]).await.unwrap();

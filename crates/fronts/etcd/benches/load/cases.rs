@@ -1,4 +1,4 @@
-//! What one client asks, over and over.
+//! The workloads of the load benchmark.
 
 use std::time::{Duration, Instant};
 
@@ -12,10 +12,10 @@ use synod_etcd_proto::etcdserverpb::{
 
 use crate::connection::BenchConnection;
 
-/// Keys that puts and gets share among them.
+/// The number of keys that puts and gets use.
 const KEYS: usize = 10_000;
 
-/// Odd and with mixed bits: its multiples visit the keys in no order that a tree would like.
+/// An odd stride with mixed bits, so that keys are visited without locality.
 const STRIDE: usize = 7919;
 
 const VALUE: [u8; 256] = [b'x'; 256];
@@ -30,7 +30,7 @@ pub(crate) enum LoadCase {
     /// Grants of leases that outlive the load.
     Lease,
     Put,
-    /// Write a key if it is as it was left: compare and put.
+    /// Compare-and-swap on a key's revision.
     Txn,
 }
 
@@ -41,12 +41,12 @@ impl LoadCase {
             "lease" => Self::Lease,
             "put" => Self::Put,
             "txn" => Self::Txn,
-            _ => panic!("there is no case `{name}`"),
+            _ => panic!("unknown case `{name}`"),
         }
     }
 }
 
-/// One client: so many operations one after the other, and how long each took.
+/// Runs `count` sequential operations, and returns their latencies.
 pub(crate) async fn run_client(
     case: LoadCase,
     connection: BenchConnection,
@@ -71,12 +71,12 @@ pub(crate) async fn run_client(
                 kv.put(put(key)).await.unwrap();
             }
             LoadCase::Txn => {
-                // The first comparison may fail, since an earlier load left the key. Its answer says
-                // where the key stands.
+                // The first compare fails if an earlier run left the key behind. The response then
+                // has the key's revision.
                 let key = format!("txn-{number:04}").into();
                 let response =
                     kv.txn(compare_and_put(key, last_revision)).await.unwrap().into_inner();
-                assert!(response.succeeded || iteration == 0, "somebody else wrote");
+                assert!(response.succeeded || iteration == 0, "another client wrote the key");
                 last_revision = revision_after(&response);
             }
         }
@@ -85,7 +85,7 @@ pub(crate) async fn run_client(
     latencies
 }
 
-/// Writes `keys` keys, the last one last.
+/// Writes `keys` keys in ascending order.
 pub(crate) async fn fill(keys: usize, address: &str) {
     let mut kv = BenchConnection::open(address).await.kv();
     for first in (0..keys).step_by(FILL_BATCH_SIZE) {
@@ -96,7 +96,7 @@ pub(crate) async fn fill(keys: usize, address: &str) {
     println!("filled");
 }
 
-/// Returns once the member answers a linearizable read. `key` must be there by then.
+/// Waits until the member serves a linearizable read. `key` must exist by then.
 pub(crate) async fn wait_until_ready(address: &str, key: Option<&str>) {
     let range = RangeRequest {
         key: Bytes::copy_from_slice(key.unwrap_or("any").as_bytes()),

@@ -1,4 +1,4 @@
-//! An HTTP/2 connection as gRPC's clients want it.
+//! An HTTP/2 transport for the generated gRPC clients.
 
 use std::future::Future;
 use std::pin::Pin;

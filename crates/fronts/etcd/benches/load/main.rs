@@ -1,14 +1,14 @@
-//! A client that loads a cluster that speaks etcd's API, and tells what that cost the cluster.
+//! A load generator for the etcd API, which reports throughput, latency and the cluster's CPU time.
 //!
 //! ```text
-//! load CASE IN_FLIGHT OPERATIONS ADDRESS,ADDRESS,.. PID,PID,..    one line of JSON
-//! load fill KEYS ADDRESS                                          writes so many keys
-//! load ready ADDRESS [KEY]                                        ends once reads are served there
+//! load CASE IN_FLIGHT OPERATIONS ADDRESS,ADDRESS,.. PID,PID,..    prints one line of JSON
+//! load fill KEYS ADDRESS                                          writes KEYS keys
+//! load ready ADDRESS [KEY]                                        waits until reads succeed
 //! ```
 //!
-//! `cargo xtask bench-etcd` runs it against our members and those of etcd. Connections are spread
-//! over the members, as etcd's own clients do it, and each has up to eight requests under way. CPU
-//! time is that of all members together, user and system.
+//! `cargo xtask bench-etcd` runs it against Synod and etcd. Like etcd's clients, it spreads
+//! connections over the members. Each connection has up to eight requests in flight. CPU time is
+//! the user and system time of all members.
 
 mod cases;
 mod connection;
@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 use cases::LoadCase;
 use connection::BenchConnection;
 
-/// What a load may take before it is given up.
+/// The time limit of a run.
 const DEADLINE: Duration = Duration::from_secs(140);
 
-/// Requests under way on a connection.
+/// Requests in flight per connection.
 const PER_CONNECTION: usize = 8;
 
 #[tokio::main(flavor = "current_thread")]
@@ -33,7 +33,7 @@ async fn main() {
     let work = async {
         match *words {
             // `cargo bench` runs every bench; this one needs a cluster.
-            [] => println!("run this by `cargo xtask bench-etcd`"),
+            [] => println!("run this with `cargo xtask bench-etcd`"),
             ["fill", keys, address] => cases::fill(keys.parse().unwrap(), address).await,
             ["ready", address, ref key @ ..] if key.len() < 2 => {
                 cases::wait_until_ready(address, key.first().copied()).await;
@@ -47,7 +47,7 @@ async fn main() {
             _ => panic!("usage: load CASE IN_FLIGHT OPERATIONS ADDRESSES PIDS"),
         }
     };
-    tokio::time::timeout(DEADLINE, work).await.expect("the load ends in time");
+    tokio::time::timeout(DEADLINE, work).await.expect("the benchmark timed out");
 }
 
 async fn load(case: &str, in_flight: usize, operations: usize, addresses: &[&str], pids: &[u32]) {
@@ -60,14 +60,15 @@ async fn load(case: &str, in_flight: usize, operations: usize, addresses: &[&str
     }
     let case = LoadCase::parse(case);
     let per_client = operations.div_ceil(in_flight);
-    // Buffers grow, and keys exist, before anything is measured.
+    // Warm up, so that buffers have grown and keys exist before the measurement.
     run(case, &connections, in_flight, per_client.div_ceil(10)).await;
     let (cpu_before, started) = (cpu::seconds(pids), Instant::now());
     let latencies = run(case, &connections, in_flight, per_client).await;
     report(latencies, started.elapsed(), cpu::seconds(pids) - cpu_before);
 }
 
-/// Has each of `in_flight` clients do `each` operations, one after the other.
+/// Runs `in_flight` clients with `per_client` sequential operations each, and returns the
+/// latencies.
 async fn run(
     case: LoadCase,
     connections: &[BenchConnection],

@@ -1,4 +1,4 @@
-//! Many watchers of one key, and some who write it.
+//! The watch workload: many watchers and a few writers of one key.
 
 use std::time::{Duration, Instant};
 
@@ -16,8 +16,8 @@ use crate::{PER_CONNECTION, cpu, report};
 const KEY: &[u8] = b"watched";
 const WRITERS: usize = 4;
 
-/// Each connection has [`PER_CONNECTION`] watchers with a stream each. An event's time is that from
-/// the moment the put leaves its writer.
+/// Runs [`PER_CONNECTION`] watch streams on each connection. Latency is measured from sending a put
+/// to receiving its event.
 pub(crate) async fn load(connections: &[BenchConnection], events: usize, pids: &[u32]) {
     let mut streams = Vec::new();
     for connection in connections {
@@ -51,7 +51,7 @@ pub(crate) async fn load(connections: &[BenchConnection], events: usize, pids: &
     report(latencies, started.elapsed(), cpu::seconds(pids) - cpu_before);
 }
 
-/// A watcher that the server knows of.
+/// Opens a stream, and waits until its watcher is created.
 async fn watch(connection: &BenchConnection) -> Streaming<WatchResponse> {
     let create = WatchCreateRequest { key: KEY.into(), ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -62,7 +62,7 @@ async fn watch(connection: &BenchConnection) -> Streaming<WatchResponse> {
     stream
 }
 
-/// Takes `count` events.
+/// Reads `count` events, and returns their latencies.
 async fn watcher(
     mut stream: Streaming<WatchResponse>,
     count: usize,
@@ -70,7 +70,7 @@ async fn watcher(
 ) -> Vec<Duration> {
     let mut latencies = Vec::with_capacity(count);
     while latencies.len() < count {
-        let response = stream.message().await.unwrap().expect("the stream goes on");
+        let response = stream.message().await.unwrap().expect("the stream is open");
         for event in response.events {
             let event = Event::decode(event).unwrap();
             let sent: [u8; 8] = event.kv.unwrap().value[..8].try_into().unwrap();

@@ -1,12 +1,12 @@
-//! Ten thousand watchers on one member, with and without clients that read nothing.
+//! Benchmarks 10,000 watchers on one member, with and without stalled clients.
 //!
-//! `cargo bench -p synod-etcd --bench watchers`. The member is a process of its own, so that its memory
-//! can be told from ours. Each watcher has a key, and each key is written once a round: every watcher
-//! must get its event. Then clients join that watch all keys and take nothing. The others must not
-//! notice; and when the slow ones read at last, they must get everything in order.
+//! Run with `cargo bench -p synod-etcd --bench watchers`. The member is a separate process, so that
+//! its memory can be measured. Each watcher has its own key, which is written once per round, and
+//! must receive that event. The second round adds clients that watch all keys but do not read. They
+//! must not slow the other clients, and must get all events in order once they read.
 
 #[path = "../load/connection.rs"]
-#[allow(dead_code, reason = "the load has more use for it")]
+#[allow(dead_code, reason = "shared with the load benchmark")]
 mod connection;
 mod member;
 
@@ -29,12 +29,12 @@ const WATCHERS_PER_STREAM: usize = 50;
 const STREAMS: usize = CONNECTIONS * STREAMS_PER_CONNECTION;
 const WATCHERS: usize = STREAMS * WATCHERS_PER_STREAM;
 
-/// Clients that read nothing for a while.
+/// Clients that do not read during the second round.
 const SLOW_CLIENTS: usize = 20;
 
 const WRITERS: usize = 64;
 
-/// With this, a round is more than a member keeps for one client.
+/// Large enough for one round to overflow a client's outbox.
 const VALUE_LEN: usize = 1024;
 
 #[tokio::main]
@@ -47,7 +47,7 @@ async fn main() {
     for _ in 0..CONNECTIONS {
         connections.push(BenchConnection::open(&server.address).await);
     }
-    // Whatever the member needs for the first writes is not the watchers'.
+    // Write first, so that the keys' memory is not attributed to the watchers.
     write_all(&connections, Instant::now()).await;
     let before = server.memory();
     let mut streams = Vec::new();
@@ -82,7 +82,7 @@ async fn main() {
     );
 }
 
-/// Writes every key once, and has every watcher get its event.
+/// Writes every key once, and waits until every watcher has its event.
 async fn round(
     label: &str,
     connections: &[BenchConnection],
@@ -123,7 +123,7 @@ async fn round(
     streams
 }
 
-/// The next events of a stream, each as `read` has it.
+/// Reads `count` events, and applies `map` to each.
 async fn read_events<T>(
     stream: &mut Streaming<WatchResponse>,
     count: usize,
@@ -131,7 +131,7 @@ async fn read_events<T>(
 ) -> Vec<T> {
     let mut events = Vec::with_capacity(count);
     while events.len() < count {
-        let response = stream.message().await.unwrap().expect("the stream goes on");
+        let response = stream.message().await.unwrap().expect("the stream is open");
         assert!(!response.canceled, "{response:?}");
         events.extend(response.events.iter().map(|event| map(Event::decode(&**event).unwrap())));
     }
@@ -139,7 +139,7 @@ async fn read_events<T>(
     events
 }
 
-/// A stream of watchers that the member knows of.
+/// Opens a stream, and waits until its watchers are created.
 async fn watch(
     connection: &BenchConnection,
     creates: Vec<WatchCreateRequest>,

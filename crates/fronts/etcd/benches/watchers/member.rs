@@ -1,4 +1,4 @@
-//! The member that is watched: this program once more, as a process of its own.
+//! Runs the member in a child process of the benchmark's own executable.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -9,7 +9,7 @@ use synod_member::Member;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 
-/// The process, which ends with this.
+/// The child process, which is stopped on drop.
 pub(crate) struct BenchServer {
     process: Child,
     pub(crate) address: String,
@@ -26,7 +26,7 @@ impl BenchServer {
         Self { process, address: address.trim().into() }
     }
 
-    /// Bytes that it has in memory.
+    /// Returns the resident set size in bytes.
     pub(crate) fn memory(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()));
         let status = status.expect("the member runs");
@@ -37,13 +37,13 @@ impl BenchServer {
 
 impl Drop for BenchServer {
     fn drop(&mut self) {
-        // Its input ends, and so does it.
+        // The child exits when its stdin closes.
         drop(self.process.stdin.take());
         self.process.wait().unwrap();
     }
 }
 
-/// Serves until the input ends.
+/// Serves until stdin closes.
 pub(crate) async fn serve() {
     let directory = tempfile::tempdir().unwrap();
     let member = Member::open(synod_member::MemberOptions::new(directory.path())).unwrap();

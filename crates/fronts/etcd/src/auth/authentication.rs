@@ -1,4 +1,4 @@
-//! Turning authentication on and off, and who proves to be whom.
+//! Handlers that enable and disable authentication, and log users in.
 
 use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{

@@ -1,4 +1,4 @@
-//! Roles, and the keys that they may use.
+//! Handlers that manage roles and their key permissions.
 
 use synod_access::{Permission, RequiredAccess};
 use synod_etcd_proto::authpb;

@@ -1,4 +1,4 @@
-//! Users.
+//! Handlers that manage users.
 
 use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{

@@ -1,4 +1,4 @@
-//! Messages between JSON and gRPC's bytes, after their descriptors.
+//! Converts messages between JSON and protobuf, using their descriptors.
 
 use bytes::Buf;
 use prost_reflect::prost::Message;
@@ -7,13 +7,13 @@ use serde_json::Value;
 use tonic::Status;
 use tonic::codec::{BufferSettings, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Room for a message at first. Hundreds of clients may wait for one each.
+/// The initial buffer size. It is small because hundreds of clients may be waiting for a message.
 const BUFFER_CAPACITY: usize = 256;
 
-/// How much may wait for more before it is sent on.
+/// The number of buffered bytes that triggers a flush.
 const FLUSH_THRESHOLD: usize = 32 << 10;
 
-/// Sends any message, and receives answers of one kind.
+/// Encodes any request, and decodes responses of one type.
 pub(super) struct DynamicCodec {
     pub(super) response_type: MessageDescriptor,
 }
@@ -69,19 +69,19 @@ impl Decoder for DynamicDecoder {
     }
 }
 
-/// A message in the words of its proto. What has its default value is left out, and numbers of 64
-/// bits are strings, since JavaScript knows no such numbers.
+/// Serializes a message with its proto field names. Default values are omitted, and 64-bit integers
+/// become strings because JavaScript cannot represent them.
 pub(super) fn to_json(message: &DynamicMessage) -> Vec<u8> {
     let options = SerializeOptions::new().use_proto_field_name(true);
     let mut serializer = serde_json::Serializer::new(Vec::new());
     message
         .serialize_with_options(&mut serializer, &options)
-        .expect("a message has nothing that JSON lacks");
+        .expect("every message serializes to JSON");
     serializer.into_inner()
 }
 
-/// Reads what [`to_json`] writes, and names in camel case. Fields that are not known are ignored,
-/// since newer clients send them.
+/// Parses the format of [`to_json`], and also accepts camel-case names. Unknown fields are ignored,
+/// because newer clients send them.
 pub(super) fn from_json(
     descriptor: MessageDescriptor,
     json: &[u8],
@@ -91,8 +91,8 @@ pub(super) fn from_json(
     DynamicMessage::deserialize(descriptor, value)
 }
 
-/// The deserializer has an option for this. With it, it would pass over unknown names of enums, too, and a
-/// compare whose target is misspelt would be another compare.
+/// Removes unknown fields. The deserializer's option for this also ignores unknown enum values, so
+/// a misspelled compare target would silently become another target.
 fn remove_unknown_fields(descriptor: &MessageDescriptor, value: &mut Value) {
     match value {
         Value::Array(values) => {

@@ -1,4 +1,4 @@
-//! The JSON values that follow each other in a request.
+//! Splits a request body into consecutive JSON documents.
 
 use bytes::BytesMut;
 use futures_util::Stream;
@@ -11,16 +11,16 @@ use tonic::Status;
 use super::codec::from_json;
 use crate::Error;
 
-/// Messages of one kind, as they arrive.
+/// Reads JSON messages of one type from a request body.
 pub(super) struct DocumentReader {
     descriptor: MessageDescriptor,
     body: Incoming,
     has_ended: bool,
-    /// What arrived and is not a whole message yet.
+    /// Received bytes that have not been parsed yet.
     buffer: BytesMut,
-    /// Looks for the end of the message that `read` begins with.
+    /// Finds the end of the first message in `buffer`.
     scanner: JsonScanner,
-    /// The most that `read` may hold.
+    /// The size limit of `buffer`.
     max_len: usize,
 }
 
@@ -30,14 +30,14 @@ impl DocumentReader {
         Self { descriptor, body, has_ended: false, buffer, scanner, max_len }
     }
 
-    /// The next message; `None` once the client has sent all.
+    /// Returns the next message, or `None` at the end of the body.
     pub(super) async fn next(&mut self) -> Result<Option<DynamicMessage>, Status> {
         loop {
             if let Some(end) = self.scanner.find_end(&self.buffer) {
                 return self.parse_until(end).map(Some);
             }
             if self.has_ended {
-                // What is cut off is read, too: the error says how it goes on.
+                // Parse a truncated message too, so that the error explains what is missing.
                 let is_blank = self.buffer.trim_ascii().is_empty();
                 return if is_blank {
                     Ok(None)
@@ -53,11 +53,14 @@ impl DocumentReader {
         let message = self.buffer.split_to(end);
         self.scanner = JsonScanner::default();
         from_json(self.descriptor.clone(), &message).map_err(|error| {
-            Status::invalid_argument(format!("the body is no {}: {error}", self.descriptor.name()))
+            Status::invalid_argument(format!(
+                "the body is not a valid {}: {error}",
+                self.descriptor.name()
+            ))
         })
     }
 
-    /// The messages to come. They end at one that is malformed.
+    /// Returns the remaining messages. The stream ends at the first malformed message.
     pub(super) fn into_stream(self) -> impl Stream<Item = DynamicMessage> + Send {
         unfold(self, |mut documents| async {
             let next = documents.next().await.ok()??;
@@ -81,20 +84,19 @@ impl DocumentReader {
     }
 }
 
-/// Finds where a JSON object or list ends, and looks at no byte twice: messages may come in many small
-/// parts. Whether it is one at all is left to those who read it.
+/// Finds the end of a JSON object or array, without validating it. Each byte is scanned once,
+/// because a message may arrive in many small chunks.
 #[derive(Default)]
 struct JsonScanner {
-    /// How far it has come.
     offset: usize,
-    /// Brackets that are open.
+    /// The number of open brackets.
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
 impl JsonScanner {
-    /// The end, once it is there. `read` has grown since the last time.
+    /// Returns the end offset once the value is complete. `buffer` may only grow between calls.
     fn find_end(&mut self, buffer: &[u8]) -> Option<usize> {
         while let Some(byte) = buffer.get(self.offset) {
             self.offset += 1;

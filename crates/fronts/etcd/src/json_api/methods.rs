@@ -1,4 +1,4 @@
-//! Which call a path stands for.
+//! Maps JSON API paths to gRPC methods.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -7,10 +7,10 @@ use http::uri::PathAndQuery;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 use synod_etcd_proto::DESCRIPTORS;
 
-/// Clients choose by the version they were made for. All mean the same.
+/// Equivalent prefixes, used by clients of different etcd versions.
 const PREFIXES: &[&str] = &["/v3/", "/v3beta/", "/v3alpha/"];
 
-/// Paths behind the prefix, by service and method.
+/// Each service's paths, without the prefix, and their method names.
 const PATHS: &[(&str, &[(&str, &str)])] = &[
     (
         "etcdserverpb.Auth",
@@ -95,22 +95,20 @@ const PATHS: &[(&str, &[(&str, &str)])] = &[
     ("v3lockpb.Lock", &[("lock/lock", "Lock"), ("lock/unlock", "Unlock")]),
 ];
 
-/// A call of gRPC's.
 pub(super) struct GrpcMethod {
-    /// Where gRPC serves it.
+    /// The gRPC path, `/service/method`.
     pub(super) path: PathAndQuery,
-    /// What goes in and comes out.
     pub(super) descriptor: MethodDescriptor,
 }
 
 static METHODS: LazyLock<HashMap<&str, GrpcMethod>> = LazyLock::new(|| {
-    let pool = DescriptorPool::decode(DESCRIPTORS).expect("they were generated");
+    let pool = DescriptorPool::decode(DESCRIPTORS).expect("generated descriptors are valid");
     let mut methods = HashMap::new();
     for (service, paths) in PATHS {
-        let service = pool.get_service_by_name(service).expect("the services are described");
+        let service = pool.get_service_by_name(service).expect("every service has a descriptor");
         for (path, name) in *paths {
             let descriptor = service.methods().find(|method| method.name() == *name);
-            let descriptor = descriptor.expect("their methods are described");
+            let descriptor = descriptor.expect("every method has a descriptor");
             let grpc = format!("/{}/{name}", service.full_name());
             let grpc = PathAndQuery::try_from(grpc).expect("names need no escapes");
             methods.insert(*path, GrpcMethod { path: grpc, descriptor });
@@ -119,12 +117,12 @@ static METHODS: LazyLock<HashMap<&str, GrpcMethod>> = LazyLock::new(|| {
     methods
 });
 
-/// Whether a path is one of the JSON API's, even if it leads nowhere.
+/// Returns whether a path has a JSON API prefix, even if no method matches it.
 pub(crate) fn is_path(path: &str) -> bool {
     without_prefix(path).is_some()
 }
 
-/// The call that a path stands for.
+/// Returns the gRPC method for a JSON API path.
 pub(super) fn find(path: &str) -> Option<&'static GrpcMethod> {
     METHODS.get(without_prefix(path)?)
 }

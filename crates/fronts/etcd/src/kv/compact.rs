@@ -1,4 +1,4 @@
-//! Dropping history.
+//! The `Compact` method, which drops history.
 
 use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
@@ -14,8 +14,8 @@ impl UnaryCall for CompactionRequest {
         RequiredAccess::Administer
     }
 
-    /// `physical` asks to wait until the space is free. There is nothing to wait for: compacted
-    /// history counts no more once this is answered, and its memory follows by itself.
+    /// Ignores `physical`, which would wait until the space is freed. Compacted history stops
+    /// counting toward the quota at once, and its memory is freed later.
     async fn serve(self, ctx: &CallContext) -> Result<CompactionResponse, Error> {
         let revision = Revision::new(u64::try_from(self.revision).unwrap_or(0));
         ctx.store.compact(ctx.keyspace, revision).await?;

@@ -1,4 +1,4 @@
-//! Deleting keys.
+//! The `DeleteRange` method.
 
 use synod_access::{KeyAccess, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse};
@@ -49,7 +49,6 @@ pub(super) fn access(request: &DeleteRangeRequest) -> Vec<KeyAccess> {
     access
 }
 
-/// The request in the store's words.
 pub(super) fn to_store(request: &DeleteRangeRequest, keyspace: KeyspaceId) -> DeleteRange {
     let range = key_range(&request.key, &request.range_end);
     DeleteRange { keyspace, range, return_prev: request.prev_kv }

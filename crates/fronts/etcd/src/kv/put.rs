@@ -1,4 +1,4 @@
-//! Writing a key.
+//! The `Put` method.
 
 use synod_access::{KeyAccess, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::{PutRequest, PutResponse};
@@ -50,7 +50,7 @@ pub(super) fn check(request: &PutRequest) -> Result<(), Error> {
     Ok(())
 }
 
-/// Who is told the old version reads it.
+/// Returns the access that a put needs. `prev_kv` also requires read access.
 pub(super) fn access(request: &PutRequest) -> Vec<KeyAccess> {
     let key = KeyRange::key(stored_bytes(&request.key));
     let mut access = vec![KeyAccess::Write(key.clone())];
@@ -59,7 +59,6 @@ pub(super) fn access(request: &PutRequest) -> Vec<KeyAccess> {
     access
 }
 
-/// The request in the store's words.
 pub(super) fn to_store(request: &PutRequest, keyspace: KeyspaceId) -> Put {
     Put {
         keyspace,

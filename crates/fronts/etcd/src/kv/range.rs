@@ -1,4 +1,4 @@
-//! Reading keys.
+//! The `Range` method, which reads keys.
 
 use synod_access::{KeyAccess, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -46,7 +46,6 @@ pub(super) fn consistency(request: &RangeRequest) -> Consistency {
     if request.serializable { Consistency::Serializable } else { Consistency::Linearizable }
 }
 
-/// The request in the store's words.
 pub(super) fn to_store(request: &RangeRequest, keyspace: KeyspaceId) -> synod_store::RangeRequest {
     synod_store::RangeRequest {
         keyspace,
@@ -65,13 +64,14 @@ pub(super) fn to_store(request: &RangeRequest, keyspace: KeyspaceId) -> synod_st
     }
 }
 
-/// An upper bound; zero means none, and nothing is below zero.
+/// Converts an upper revision bound. Zero means unbounded, and a negative bound matches nothing.
 fn upper_bound(number: i64) -> Option<synod_store::Revision> {
     let bound = u64::try_from(number).unwrap_or(0);
     (number != 0).then(|| synod_store::Revision::new(bound))
 }
 
-/// Only an order by key may be left out; the other targets are in ascending order then.
+/// Converts the sort options. The order defaults to ascending, and ascending key order needs no
+/// sort.
 fn sort(target: SortTarget, order: SortOrder) -> Option<RangeSort> {
     let order = match order {
         SortOrder::None | SortOrder::Ascend if target == SortTarget::Key => return None,

@@ -1,4 +1,4 @@
-//! Reading many keys in parts, so that neither side holds them all at once.
+//! The `RangeStream` method, which reads a range in pages so that neither side buffers all of it.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::call::{CallContext, StreamCall};
 use crate::convert::{key_value, signed};
 use crate::{Error, EtcdFrontOptions};
 
-/// Keys of the first part. The next ones follow the size of the values.
+/// Keys in the first page. Later pages adapt to the size of the values.
 const FIRST_PAGE_SIZE: usize = 10;
 
 impl StreamCall for RangeRequest {
@@ -64,30 +64,29 @@ impl StreamCall for RangeRequest {
     }
 }
 
-/// A range that is being read.
+/// Reads a range page by page.
 struct RangePager {
     ctx: Arc<CallContext>,
-    /// What is left to read.
+    /// The request for the rest of the range.
     request: synod_store::RangeRequest,
     consistency: synod_store::Consistency,
-    /// Keys of the next part.
+    /// Keys in the next page.
     page_size: usize,
-    /// Keys that the client still wants.
+    /// Keys left until the client's limit.
     remaining: usize,
-    /// Keys read so far.
     keys_read: usize,
-    /// The newest revision when the reading began. All of it is read there, unless an older one was
-    /// asked for.
+    /// The store's revision at the first page. All pages are read at this revision, unless the
+    /// client requested an older one.
     newest: Option<Revision>,
 }
 
 impl RangePager {
-    /// The next part, and whether it is the last.
+    /// Returns the next page, and whether it is the last.
     async fn next(&mut self) -> Result<(RangeResponse, bool), Error> {
         self.request.limit = Some(self.page_size.min(self.remaining));
         let found = self.ctx.range(self.request.clone(), self.consistency).await?;
         let newest = *self.newest.get_or_insert(found.revision);
-        // The state of that revision can't change, so the rest may come from this member as it is.
+        // Pin the revision. Its state is immutable, so later pages are consistent with the first.
         self.request.revision.get_or_insert(newest);
         let mut page = RangeResponse {
             kvs: found.kvs.iter().map(|kv| key_value(kv)).collect(),
@@ -115,7 +114,7 @@ impl RangePager {
         };
     }
 
-    /// Parts come near to the size of the longest request.
+    /// Adjusts the page size, so that pages approach the request size limit.
     fn adjust_page_size(&mut self, bytes: usize) {
         let target = self.ctx.options.request_bytes_max;
         if bytes < target / 2 {

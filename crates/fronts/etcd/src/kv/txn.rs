@@ -1,4 +1,4 @@
-//! Transactions: compares, then the operations of one branch, at one revision.
+//! The `Txn` method, which evaluates compares and then runs one branch, all at one revision.
 
 use synod_access::{KeyAccess, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -36,7 +36,7 @@ impl UnaryCall for TxnRequest {
     async fn serve(self, ctx: &CallContext) -> Result<TxnResponse, Error> {
         let keyspace = ctx.keyspace;
         let mut txn = to_store(&self, keyspace);
-        // Only where the store's limit leaves room for one more.
+        // Add a revision probe only if the store's limit allows one more operation.
         if nested_op_count(&self) < ctx.store.capabilities().max_ops {
             for branch in [&mut txn.then, &mut txn.otherwise] {
                 if !branch.iter().any(reports_revision) {
@@ -55,8 +55,8 @@ impl UnaryCall for TxnRequest {
     }
 }
 
-/// A read of nothing, for the revision that comes with it: a transaction that changes nothing does
-/// not tell at which one it was.
+/// Returns an empty read, whose response carries the revision. A transaction without changes would
+/// not report its revision otherwise.
 pub(super) fn revision_probe(keyspace: KeyspaceId) -> Op {
     let empty = KeyRange::Span(synod_store::Bytes::default(), synod_store::Bytes::default());
     Op::Range(RangeRequest { count_only: true, ..RangeRequest::new(keyspace, empty) })
@@ -66,7 +66,7 @@ fn reports_revision(op: &Op) -> bool {
     matches!(op, Op::Put(_) | Op::Range(_))
 }
 
-/// The revision that the transaction wrote, or read when it wrote nothing.
+/// Returns the revision that the transaction wrote, or else the revision that it read.
 pub(super) fn revision_of(result: &synod_store::TxnResponse) -> Option<Revision> {
     let written = result.changed.first().map(|(_, revision)| *revision);
     written.or_else(|| {
@@ -80,7 +80,8 @@ pub(super) fn revision_of(result: &synod_store::TxnResponse) -> Option<Revision>
     })
 }
 
-/// Each level of nesting uses up its longest list of what is allowed.
+/// Validates a transaction. Each nesting level subtracts the length of its longest list from
+/// `ops_left`.
 fn check(txn: &TxnRequest, ops_left: usize) -> Result<(), Error> {
     let op_count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let remaining = ops_left.checked_sub(op_count).ok_or(Error::TooManyOps)?;
@@ -99,7 +100,8 @@ fn check(txn: &TxnRequest, ops_left: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// The longest lists on the deepest way, added up.
+/// Returns the size that counts toward the operation limit: the longest list, plus the size of the
+/// largest nested transaction.
 fn nested_op_count(txn: &TxnRequest) -> usize {
     let op_count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let nested = txn.success.iter().chain(&txn.failure).filter_map(|op| match &op.request {
@@ -123,7 +125,6 @@ fn access(txn: &TxnRequest, keys: &mut Vec<KeyAccess>) {
     }
 }
 
-/// The request in the store's words.
 fn to_store(txn: &TxnRequest, keyspace: KeyspaceId) -> Txn {
     let ops = |ops: &[RequestOp]| ops.iter().filter_map(|op| to_store_op(op, keyspace)).collect();
     Txn {
@@ -142,7 +143,7 @@ fn to_store_op(op: &RequestOp, keyspace: KeyspaceId) -> Option<Op> {
     })
 }
 
-/// `None` for a compare that holds whatever the state.
+/// Converts a compare. Returns `None` if it is always true.
 fn to_store_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_store::Compare> {
     let ordering = match CompareResult::try_from(compare.result).ok()? {
         CompareResult::Equal => CompareOp::Equal,
@@ -159,7 +160,7 @@ fn to_store_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_sto
             KeyCheck::Value(ordering, value)
         }
         CompareTarget::Lease => {
-            // An id is a name: its sign means nothing.
+            // Lease ids are opaque, so the sign has no meaning.
             let lease = match compare.target_union {
                 Some(TargetUnion::Lease(lease)) => lease.cast_unsigned(),
                 _ => 0,
@@ -174,7 +175,7 @@ fn to_store_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_sto
                 _ => 0,
             };
             let Ok(expected) = u64::try_from(expected) else {
-                // Every number is greater than a negative one.
+                // Every revision and version is greater than a negative number.
                 return match ordering {
                     CompareOp::Greater | CompareOp::NotEqual => None,
                     CompareOp::Equal | CompareOp::Less => {
@@ -199,8 +200,8 @@ fn compare_with(compare: &Compare, keyspace: KeyspaceId, check: KeyCheck) -> syn
     synod_store::Compare { keyspace, range, check }
 }
 
-/// Goes through a transaction's answers in the order in which they came about. Each names the
-/// revision as it was then: the old one up to the first change.
+/// Converts a transaction's responses in execution order. Their headers carry the old revision
+/// until the first change, and the new revision from then on.
 struct TxnResponseBuilder {
     before: Revision,
     after: Revision,
@@ -216,14 +217,14 @@ impl TxnResponseBuilder {
 
     fn txn(&mut self, result: &synod_store::TxnResponse) -> TxnResponse {
         let responses = result.responses.iter().map(|response| self.response(response)).collect();
-        // Only the outermost one has its header filled.
+        // Only the outermost transaction gets a filled header.
         let header = Some(ResponseHeader::default());
         TxnResponse { header, succeeded: result.succeeded, responses }
     }
 
     fn response(&mut self, result: &OpResponse) -> ResponseOp {
         let response = match result {
-            // No request here is one.
+            // The etcd API never appends.
             OpResponse::Append { .. } => return ResponseOp::default(),
             OpResponse::Delete { deleted, prev } => {
                 self.has_changed |= *deleted > 0;

@@ -1,4 +1,4 @@
-//! Hashes of the data, by which members are compared with each other.
+//! The `Hash` and `HashKV` methods, used to compare members' data.
 
 use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
@@ -9,7 +9,7 @@ use crate::Error;
 use crate::call::{CallContext, UnaryCall};
 use crate::convert::{lease_number, revision, revision_number};
 
-/// Keys read at a time, so that nobody else waits long.
+/// Keys per read, limited so that other requests are not delayed.
 const PAGE_SIZE: usize = 1000;
 
 impl UnaryCall for HashRequest {
@@ -38,7 +38,7 @@ impl UnaryCall for HashKvRequest {
         Ok(HashKvResponse {
             header: Some(ctx.status_cache.header_at(stats.revision)),
             hash,
-            // As etcd says it of a keyspace that never was compacted.
+            // etcd reports -1 if it has never compacted.
             compact_revision: match stats.compaction {
                 Revision::ZERO => -1,
                 compaction => revision_number(compaction),
@@ -48,8 +48,8 @@ impl UnaryCall for HashKvRequest {
     }
 }
 
-/// A hash of everything that can be read at a revision, the newest by default. Members with the
-/// same data have the same; etcd's own is another.
+/// Hashes all keys at a revision, by default the newest. Members with equal data have equal hashes,
+/// which differ from etcd's.
 async fn hash(
     ctx: &CallContext,
     read_revision: Option<Revision>,
@@ -59,13 +59,13 @@ async fn hash(
     request.revision = read_revision;
     request.limit = Some(PAGE_SIZE);
     loop {
-        // This member's own state is what is asked for.
+        // The hash must cover this member's local state.
         let page = ctx.store.range(request.clone(), Consistency::Serializable).await?;
         let read_revision = *request.revision.get_or_insert(page.revision);
         page.kvs.iter().for_each(|kv| hash_key_value(&mut hash, kv));
         let Some(last) = page.kvs.last().filter(|_| page.more) else {
             let low = hash.digest() & u64::from(u32::MAX);
-            return Ok((u32::try_from(low).expect("the rest is cut off"), read_revision));
+            return Ok((u32::try_from(low).expect("the hash is masked to 32 bits"), read_revision));
         };
         request.range = KeyRange::From([&*last.key, &[0]].concat().into());
     }

@@ -1,8 +1,8 @@
-//! Backups: the store's newest snapshot, sent as etcd sends its own.
+//! The `Snapshot` method, which streams the store's newest snapshot in etcd's framing.
 //!
-//! Clients check that what they saved is a whole number of disk sectors and a SHA-256 of them. So
-//! the snapshot is filled up with zeros, which whoever reads it back leaves out. The content is
-//! Synod's and not etcd's: it can be restored by Synod only.
+//! Clients check that a backup is a whole number of disk sectors followed by their SHA-256. The
+//! snapshot is therefore padded with zeros, which a restore ignores. Its content is in Synod's
+//! format, so etcd cannot restore it.
 
 use std::sync::Arc;
 
@@ -49,25 +49,23 @@ impl StreamCall for SnapshotRequest {
     }
 }
 
-/// How far a backup is.
 enum BackupState {
-    /// The store is yet to make a snapshot.
+    /// The store has not taken the snapshot yet.
     Requested(Arc<CallContext>),
-    /// Its bytes are on their way.
     Streaming(BackupStream),
-    /// Only their hash is left.
+    /// Only the checksum remains to be sent.
     Checksum(Sha256),
 }
 
 struct BackupStream {
     snapshot: SnapshotStream,
     hash: Sha256,
-    /// Bytes to come, with the zeros that fill the last sector.
+    /// Bytes left to send, including the padding.
     remaining: u64,
 }
 
 impl BackupState {
-    /// The next bytes, how many remain behind them, and what comes then.
+    /// Returns the next chunk, the number of bytes after it, and the next state.
     async fn next(self) -> Result<(Bytes, u64, Option<Self>), Error> {
         match self {
             Self::Requested(ctx) => {
@@ -88,7 +86,7 @@ impl BackupStream {
             None if self.remaining < SECTOR => {
                 vec![0; usize::try_from(self.remaining).unwrap_or(0)].into()
             }
-            // The file was shorter than it said.
+            // The snapshot is shorter than its declared length.
             None => return Err(Error::Internal),
         };
         self.hash.update(&blob);

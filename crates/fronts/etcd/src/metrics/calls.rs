@@ -1,4 +1,4 @@
-//! Counts of the calls of one method.
+//! Per-method call counters.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use synod_store::DurationHistogram;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// gRPC's codes are the numbers below this.
+/// The number of gRPC status codes.
 pub(crate) const CODE_COUNT: usize = 17;
 
 #[derive(Debug)]
 pub(crate) struct MethodMetrics {
     pub(crate) kind: &'static str,
     started: AtomicU64,
-    /// Those that are over, by code.
+    /// Finished calls, indexed by status code.
     handled: [AtomicU64; CODE_COUNT],
-    /// How long calls with one answer took, as [`DurationHistogram`] has it.
+    /// The latency histogram of unary calls, with the buckets of [`DurationHistogram`].
     durations: [AtomicU64; DurationHistogram::BOUNDS.len() + 1],
     total_nanos: AtomicU64,
 }
@@ -38,7 +38,7 @@ impl MethodMetrics {
         }
     }
 
-    /// Counts a call that begins.
+    /// Records the start of a call.
     pub(super) fn start(self: &Arc<Self>) -> CallGuard {
         self.started.fetch_add(1, Ordering::Relaxed);
         CallGuard { metrics: Arc::clone(self), started_at: Instant::now(), code: Code::Cancelled }
@@ -52,7 +52,8 @@ impl MethodMetrics {
         self.handled[code as usize].load(Ordering::Relaxed)
     }
 
-    /// How long they took; `None` for streams, which last as long as their clients like.
+    /// Returns the latency histogram, or `None` for streaming methods, whose duration depends on
+    /// the client.
     pub(crate) fn durations(&self) -> Option<DurationHistogram> {
         let counts = self.durations.each_ref().map(|count| count.load(Ordering::Relaxed));
         let sum = Duration::from_nanos(self.total_nanos.load(Ordering::Relaxed));
@@ -64,7 +65,8 @@ impl MethodMetrics {
     }
 }
 
-/// A call under way. Dropped, it is over: cancelled, unless another code is known by then.
+/// Records a call as finished when dropped. The code is `Cancelled` unless the response set
+/// another.
 #[must_use]
 pub(crate) struct CallGuard {
     metrics: Arc<MethodMetrics>,
@@ -73,20 +75,20 @@ pub(crate) struct CallGuard {
 }
 
 impl CallGuard {
-    /// Passes the response on. A stream goes on until its body ends.
+    /// Records the status of `response`. A streaming call stays in flight until its body ends.
     pub(crate) fn track(mut self, response: Response<Body>) -> Response<Body> {
         if self.record_code(response.headers()) {
             return response;
         }
         if self.metrics.is_unary() {
-            // It follows the answer, and says that there was no error.
+            // A unary response without a status header always ends in OK trailers.
             self.code = Code::Ok;
             return response;
         }
         response.map(|body| Body::new(TrackedStreamBody { body, guard: self }))
     }
 
-    /// Notes the call's code, if it is there.
+    /// Records the status code in `headers`, and returns whether there was one.
     fn record_code(&mut self, headers: &HeaderMap) -> bool {
         let code = headers.get(Status::GRPC_STATUS);
         if let Some(code) = code {
@@ -109,7 +111,7 @@ impl Drop for CallGuard {
     }
 }
 
-/// The answers of a stream, with the code behind them.
+/// A streaming body that records the status code in its trailers.
 struct TrackedStreamBody {
     body: Body,
     guard: CallGuard,

@@ -1,4 +1,4 @@
-//! Counts of the bytes that clients of gRPC's send and get.
+//! Counts the bytes that gRPC clients send and receive.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
-/// Bytes that went one way.
+/// Counts the bytes of one direction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TrafficCounter(Arc<AtomicU64>);
 
 impl TrafficCounter {
-    /// A body that is counted while it passes.
+    /// Wraps `body`, so that its data frames are counted.
     pub(crate) fn count<B>(self, body: B) -> CountingBody<B> {
         CountingBody { body, counter: self }
     }
@@ -23,7 +23,6 @@ impl TrafficCounter {
     }
 }
 
-/// A body whose bytes are counted.
 pub(crate) struct CountingBody<B> {
     body: B,
     counter: TrafficCounter,

@@ -1,4 +1,4 @@
-//! An event as watchers get it, encoded by the first who needs it.
+//! A watch event with a lazily cached encoding.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,7 +9,7 @@ use synod_store::{Event, EventKind};
 
 use crate::convert::key_value;
 
-/// An event, shared by all who watch its key.
+/// An event shared by all watchers of its key.
 #[derive(Debug)]
 pub(crate) struct SharedEvent {
     pub(crate) event: Arc<Event>,
@@ -22,14 +22,14 @@ impl SharedEvent {
         Self { event, plain: OnceLock::new(), with_prev: OnceLock::new() }
     }
 
-    /// Its bytes, with the version before if that is wanted.
+    /// Returns the encoded event, optionally with the key's previous version.
     pub(crate) fn encoded(&self, with_prev: bool) -> Bytes {
         let with_prev = with_prev && self.event.prev.is_some();
         let slot = if with_prev { &self.with_prev } else { &self.plain };
         slot.get_or_init(|| encode(&self.event, with_prev)).clone()
     }
 
-    /// About how many bytes it keeps in memory.
+    /// Returns the approximate size in memory, in bytes.
     pub(super) fn weight(&self) -> usize {
         let prev = self.event.prev.as_ref().map_or(0, |prev| prev.weight());
         usize::try_from(self.event.kv.weight() + prev).unwrap_or(usize::MAX)

@@ -1,16 +1,17 @@
-//! Who watches what, and how far each has been told.
+//! Tracks all watchers and their progress.
 //!
-//! The head reader gives every event to those who are in step; the past reader leads the others after
-//! them, in passes. A watcher is
+//! The head reader delivers new events to synced watchers. The history reader catches up the other
+//! watchers, in passes.
 //!
-//! | state | found in | becomes |
+//! | state | stored in | becomes |
 //! |---|---|---|
-//! | in step | `WatchHubState::synced` | lagging, when its outbox is full or the head reader had to skip revisions |
-//! | lagging | `WatchHubState::lagging` | led, by the next pass that begins while its outbox has room |
-//! | led | `WatchHubState::lagging` and the `CatchUpPass` | in step, when the pass comes to the head; lagging, when its outbox is full |
+//! | synced | `WatchHubState::synced` | lagging, if its outbox is full or the head reader skips revisions |
+//! | lagging | `WatchHubState::lagging` | catching up, when a pass starts while its outbox has capacity |
+//! | catching up | `WatchHubState::lagging` and the `CatchUpPass` | synced, when the pass reaches the head; lagging, if its outbox is full |
 //!
-//! It begins in step, or lagging if it wants something from the past. It ends when its client goes, cancels
-//! it or loses the right to it; and while it lags or is led, when what it has yet to see was compacted.
+//! A watcher starts synced, or lagging if it requests a past revision. It is removed when its
+//! client disconnects, cancels it or loses permission, or when events that it still needs are
+//! compacted.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError};
@@ -32,37 +33,35 @@ pub(crate) struct WatchHub {
     pub(super) keyspace: KeyspaceId,
     status_cache: Arc<StatusCache>,
     state: Mutex<WatchHubState>,
-    /// Wakes the past reader: someone lags whose outbox has room.
+    /// Wakes the history reader when a lagging watcher's outbox has capacity.
     pub(crate) wake_history_reader: Notify,
-    /// Wakes the head reader where it rests.
+    /// Wakes the paused head reader.
     pub(super) wake_head_reader: Notify,
-    /// Whether the head reader reads. It rests while no client has a use for it, because every
-    /// write would cost it a wake-up.
+    /// Whether the head reader is active. It pauses while there are no subscribers, because every
+    /// write would wake it.
     head_active: watch::Sender<bool>,
 }
 
-/// Watchers, counted.
 pub(crate) struct WatcherCounts {
     pub(crate) watchers: u64,
-    /// Those among them that have yet to see something.
     pub(crate) lagging: u64,
 }
 
 #[derive(Default)]
 struct WatchHubState {
-    /// How far the head reader has come, and with it all who are in step.
+    /// The revision that the head reader and all synced watchers have reached.
     head: Revision,
     watchers: HashMap<u64, RangeWatcher>,
     synced: WatchIndex,
-    /// Those that have yet to see something up to the head, led or not.
+    /// Watchers that are behind the head, including those that are catching up.
     lagging: BTreeSet<u64>,
     last_id: u64,
     close_error: Option<Error>,
-    /// Clients that have watchers, or are about to.
+    /// The number of live [`HubSubscription`]s.
     subscribers: usize,
 }
 
-/// A client's use for the head reader, until it is dropped.
+/// Keeps the head reader active until dropped.
 pub(crate) struct HubSubscription(Arc<WatchHub>);
 
 impl Drop for HubSubscription {
@@ -71,25 +70,26 @@ impl Drop for HubSubscription {
     }
 }
 
-/// What a client watches.
+/// A client's watch on a key range.
 pub(crate) struct RangeWatcher {
-    /// The client's number for it.
+    /// The id that the client uses.
     pub(crate) watch_id: i64,
     pub(crate) range: KeyRange,
-    /// The first revision that was asked for; zero for what is new.
+    /// The requested first revision, or zero for new events only.
     pub(crate) start_revision: i64,
     pub(crate) wants_deletes: bool,
     pub(crate) wants_puts: bool,
     pub(crate) outbox: Arc<WatchOutbox>,
-    /// Nothing before this is sent any more.
+    /// Events before this revision are skipped.
     pub(crate) next_revision: Revision,
-    /// It got events since progress was last reported. They tell how far it is.
+    /// Whether events were sent since the last progress notification. They make the next one
+    /// redundant.
     pub(crate) had_events: bool,
 }
 
-/// Watchers that are led through the past together.
+/// Lagging watchers that catch up from history together.
 pub(super) struct CatchUpPass {
-    /// The oldest revision that one of them has yet to see.
+    /// The oldest revision that any of the watchers needs.
     pub(crate) from: Revision,
     watchers: WatchIndex,
     ids: Vec<u64>,
@@ -107,7 +107,7 @@ impl WatchHub {
         }
     }
 
-    /// Completes once the head reader reads, which it does then as long as the answer is kept.
+    /// Waits until the head reader is active. It stays active while the subscription is held.
     pub(crate) async fn subscribe(self: &Arc<Self>) -> HubSubscription {
         self.state().subscribers += 1;
         let subscription = HubSubscription(Arc::clone(self));
@@ -117,7 +117,8 @@ impl WatchHub {
         subscription
     }
 
-    /// Whether the head reader may rest. It must [resume](Self::resume) when it is wanted.
+    /// Pauses the head reader if there are no subscribers, and returns whether it did. Once woken,
+    /// the reader must call [`Self::resume`].
     pub(crate) fn try_pause(&self) -> bool {
         let state = self.state();
         let is_idle = state.subscribers == 0 && state.close_error.is_none();
@@ -127,29 +128,29 @@ impl WatchHub {
         is_idle
     }
 
-    /// The head reader reads from `start` on.
+    /// Marks the head reader as active from `start` on.
     pub(super) fn resume(&self, start: Revision) {
         self.skip_to(start);
         self.head_active.send_replace(true);
     }
 
-    /// Notes the newest revision while the head reader rests.
+    /// Records the newest revision while the head reader is paused.
     pub(super) fn observe_revision(&self, revision: Revision) {
         self.status_cache.observe_revision(revision);
     }
 
     fn state(&self) -> MutexGuard<'_, WatchHubState> {
-        // Every change of it is whole when a panic could come.
+        // The state is consistent wherever a panic can occur.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a watcher, tells its client so, and returns the hub's number for it.
+    /// Adds a watcher, queues its `created` response, and returns its hub id.
     pub(crate) fn add(&self, mut watcher: RangeWatcher) -> u64 {
         let mut state = self.state();
         if let Some(error) = state.close_error {
             watcher.outbox.close(error);
         }
-        // The head reader may not have come to what an answer has named already.
+        // A response may already have reported a revision that the head reader has not reached.
         let newest = state.head.max(self.status_cache.revision());
         let created =
             WatchResponse { watch_id: watcher.watch_id, created: true, ..WatchResponse::default() };
@@ -180,8 +181,8 @@ impl WatchHub {
         state.lagging.remove(&id);
     }
 
-    /// Answers a client that asks for progress: once for all its watchers, and not while one of them has
-    /// yet to see something.
+    /// Handles a progress request with one response for all of a client's watchers. Sends nothing
+    /// if any of them is behind.
     pub(crate) fn report_stream_progress(
         &self,
         ids: impl Iterator<Item = u64>,
@@ -195,8 +196,8 @@ impl WatchHub {
         }
     }
 
-    /// Reports progress to each of these watchers, except to those that have yet to see something, and to
-    /// those that had events since the last time.
+    /// Sends a progress notification to each of these watchers that is up to date and had no events
+    /// since the last call.
     pub(crate) fn report_watcher_progress(&self, ids: impl Iterator<Item = u64>) {
         let mut state = self.state();
         let head = state.head;
@@ -212,7 +213,7 @@ impl WatchHub {
         }
     }
 
-    /// The head reader goes on at `start`. Whoever has yet to see something before it lags.
+    /// Moves the head reader to `start`. Watchers that need a skipped revision become lagging.
     pub(super) fn skip_to(&self, start: Revision) {
         let mut state = self.state();
         let (old_head, head) = (state.head, Revision::new(start.get() - 1));
@@ -223,7 +224,7 @@ impl WatchHub {
         }
         let WatchHubState { watchers, synced, lagging, .. } = &mut *state;
         for (id, watcher) in watchers {
-            // Whoever lags already has yet to see what the others were told.
+            // A lagging watcher keeps its position, because it has not reached the old head.
             if lagging.contains(id) {
                 continue;
             }
@@ -236,7 +237,7 @@ impl WatchHub {
         self.wake_history_reader.notify_one();
     }
 
-    /// The head reader has come further.
+    /// Delivers a batch from the head reader to the synced watchers.
     pub(super) fn advance(&self, batch: &WatchBatch) {
         self.status_cache.observe_revision(batch.revision);
         let mut state = self.state();
@@ -248,7 +249,7 @@ impl WatchHub {
         state.head = batch.revision;
     }
 
-    /// Begins to lead those who lag and have room.
+    /// Starts a pass for the lagging watchers whose outboxes have capacity.
     pub(super) fn start_pass(&self) -> Option<CatchUpPass> {
         let state = self.state();
         let eligible = state.lagging.iter().map(|id| (*id, &state.watchers[id]));
@@ -262,7 +263,8 @@ impl WatchHub {
         Some(CatchUpPass { from, watchers, ids: eligible.into_iter().map(|(id, _)| id).collect() })
     }
 
-    /// Leads them further. Returns whether they have come to the head, and are in step now.
+    /// Delivers a batch to the watchers of a pass. Returns whether they reached the head and are
+    /// now synced.
     pub(super) fn advance_pass(&self, pass: &mut CatchUpPass, batch: &WatchBatch) -> bool {
         let mut state = self.state();
         let WatchHubState { head, watchers, synced, lagging, .. } = &mut *state;
@@ -272,7 +274,7 @@ impl WatchHub {
         }
         let is_caught_up = batch.revision >= *head;
         for id in &pass.ids {
-            // It may have been removed meanwhile.
+            // The watcher may have been removed since the pass started.
             let Some(watcher) = watchers.get_mut(id) else { continue };
             watcher.next_revision = watcher.next_revision.max(batch.revision.next());
             if is_caught_up {
@@ -283,7 +285,7 @@ impl WatchHub {
         is_caught_up
     }
 
-    /// History was compacted: ends those who wanted what is gone.
+    /// Cancels the watchers that need compacted revisions.
     pub(crate) fn cancel_compacted(&self, compacted: Revision) {
         let mut state = self.state();
         let WatchHubState { watchers, lagging, .. } = &mut *state;
@@ -298,18 +300,18 @@ impl WatchHub {
         });
     }
 
-    /// The store is gone, and with it everybody's stream.
+    /// Ends all streams with `error`, because the store has stopped.
     pub(crate) fn close(&self, error: Error) {
         let mut state = self.state();
         state.close_error = Some(error);
-        // Whoever comes now is told at once.
+        // Unblock `subscribe`, so that new clients get the error at once.
         self.head_active.send_replace(true);
         state.watchers.values().for_each(|watcher| watcher.outbox.close(error));
     }
 }
 
 impl WatchHubState {
-    /// Whether a watcher has seen everything up to the head, and the head is not before what it wants.
+    /// Returns whether a watcher is synced, and the head has reached its start revision.
     fn is_up_to_date(&self, id: u64) -> bool {
         !self.lagging.contains(&id)
             && self
@@ -319,8 +321,8 @@ impl WatchHubState {
     }
 }
 
-/// Gives a batch to those among `index` whom it concerns. Returns those whose clients have no room;
-/// they have got none of it.
+/// Delivers a batch to the matching watchers in `index`. Returns the watchers whose outboxes are
+/// full, which received none of the batch.
 fn distribute(
     keyspace: KeyspaceId,
     watchers: &mut HashMap<u64, RangeWatcher>,
@@ -343,7 +345,7 @@ fn distribute(
     }
     let mut blocked = Vec::new();
     for (id, events) in by_watcher {
-        let watcher = watchers.get_mut(&id).expect("it was found before");
+        let watcher = watchers.get_mut(&id).expect("the watcher was found above");
         if watcher.outbox.has_capacity() {
             watcher.had_events = true;
             watcher.outbox.send_events(id, events, batch.revision);

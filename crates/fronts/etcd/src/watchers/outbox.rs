@@ -1,8 +1,8 @@
-//! What waits to be sent to one client.
+//! The queue of watch responses for one client.
 //!
-//! An outbox *has room* until its events weigh [`BYTES_MAX`], and is *full* from then on. Once a watcher
-//! was turned away, its room is *awaited*: when half of it is free, the past reader is woken. Answers and
-//! ends of watchers are always taken.
+//! An outbox is full once its events reach [`BYTES_MAX`]. If a watcher finds it full, the history
+//! reader is woken after it has drained to half. Control responses and cancellations are always
+//! accepted.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
@@ -15,14 +15,13 @@ use super::change::SharedEvent;
 use crate::Error;
 use crate::sync::{Mutex, MutexGuard};
 
-/// Bytes of events that may wait for one client. It is what a slow client can cost.
+/// The limit on queued event bytes, which bounds the memory used by a slow client.
 const BYTES_MAX: usize = 8 << 20;
 
-/// Bytes of events that are told together if they have gathered. Some clients refuse responses of
-/// four megabytes.
+/// The size up to which queued events are merged into one response. Some clients reject responses
+/// of 4 MB.
 const MERGE_BYTES_MAX: usize = 64 << 10;
 
-/// The client's responses in order.
 #[derive(Debug, Default)]
 pub(crate) struct WatchOutbox {
     queue: Mutex<OutboxQueue>,
@@ -33,31 +32,30 @@ pub(crate) struct WatchOutbox {
 struct OutboxQueue {
     items: VecDeque<OutboxItem>,
     bytes: usize,
-    /// A watcher was turned away, and goes on when there is room.
+    /// Whether a watcher found the outbox full, and is waiting for it to drain.
     has_blocked_watcher: bool,
 }
 
 #[derive(Debug)]
 pub(crate) enum OutboxItem {
-    /// What happened to a watcher's keys.
     Events {
-        /// The watcher, by the hub's number: the client may have used its own for another since.
+        /// The hub id. The client may have reused its own watch id in the meantime.
         watcher: u64,
         /// Events of whole revisions.
         events: Vec<Arc<SharedEvent>>,
-        /// Everything up to here is in this parcel or was sent before.
+        /// All events up to this revision are in this item or an earlier one.
         revision: Revision,
     },
-    /// Nothing comes any more.
+    /// Ends the stream with an error.
     Closed(Error),
-    /// A watcher has ended, because history that it had yet to see was compacted.
+    /// A watcher was cancelled, because events that it needed were compacted.
     Compacted {
-        /// The watcher, by the hub's number.
+        /// The hub id.
         watcher: u64,
         /// The oldest revision that is left.
         compacted: Revision,
     },
-    /// A word about watchers, as of a revision.
+    /// A created, canceled or progress response, and the revision for its header.
     Control(WatchResponse, Revision),
 }
 
@@ -71,8 +69,8 @@ impl OutboxItem {
 }
 
 impl WatchOutbox {
-    /// Adds a word, for which there is always room: there is one for each request, and one for each
-    /// end of a watcher.
+    /// Queues a control response, even if the outbox is full. There is only one per request or
+    /// cancelled watcher.
     pub(crate) fn send_control(&self, response: WatchResponse, revision: Revision) {
         self.push(OutboxItem::Control(response, revision));
     }
@@ -82,7 +80,7 @@ impl WatchOutbox {
         self.push(OutboxItem::Closed(error));
     }
 
-    /// Adds a watcher's events. To be asked for [room](Self::has_room) first.
+    /// Queues a watcher's events. Check [`Self::has_capacity`] first.
     pub(super) fn send_events(
         &self,
         watcher: u64,
@@ -92,12 +90,12 @@ impl WatchOutbox {
         self.push(OutboxItem::Events { watcher, events, revision });
     }
 
-    /// Tells that a watcher was overtaken by compaction.
     pub(super) fn send_compacted(&self, watcher: u64, compacted: Revision) {
         self.push(OutboxItem::Compacted { watcher, compacted });
     }
 
-    /// Whether events are taken. If not, whoever takes parcels [hears](Self::next) when there is room.
+    /// Returns whether events may be queued. If not, [`Self::next`] reports when the outbox has
+    /// drained.
     pub(super) fn has_capacity(&self) -> bool {
         let mut queue = self.queue();
         queue.has_blocked_watcher |= queue.bytes >= BYTES_MAX;
@@ -112,7 +110,7 @@ impl WatchOutbox {
         self.item_added.notify_one();
     }
 
-    /// The next parcel, and whether someone awaits the room that there is now. Cancel safe.
+    /// Returns the next item, and whether blocked watchers should now resume. Cancel safe.
     pub(crate) async fn next(&self) -> (OutboxItem, bool) {
         loop {
             if let Some(next) = self.pop() {
@@ -138,7 +136,7 @@ impl WatchOutbox {
             queue.items.pop_front();
         }
         queue.bytes -= weight;
-        // Not at the first free byte: who comes back reads the history for it.
+        // Wait until half is free, because each resumption costs a read of the history.
         let should_resume = queue.has_blocked_watcher && queue.bytes <= BYTES_MAX / 2;
         queue.has_blocked_watcher &= !should_resume;
         Some((item, should_resume))

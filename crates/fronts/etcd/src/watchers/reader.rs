@@ -1,11 +1,11 @@
-//! The two who read the store's history for everybody: one at its head, one in the past.
+//! The two tasks that read the store's events for all watchers.
 //!
-//! | reader | while | until |
+//! | reader | activity | until |
 //! |---|---|---|
-//! | head | reads | no client is left |
-//! | | rests, and looks now and then for the newest revision | a client comes |
-//! | past | leads those who lag | nobody lags whose outbox has room |
-//! | | waits | a watcher wants the past, or one that lags has room again |
+//! | head | reads new events | no subscriber is left |
+//! | | pauses, and polls the newest revision | a client subscribes |
+//! | history | catches up lagging watchers | no lagging watcher has outbox capacity |
+//! | | waits | a watcher requests a past revision, or a full outbox drains |
 
 use std::future::pending;
 use std::sync::Arc;
@@ -26,14 +26,14 @@ const HEAD_READER: TaskKind = TaskKind::long_running("etcd-watch-head");
 const HISTORY_READER: TaskKind = TaskKind::long_running("etcd-watch-past");
 const SHUTDOWN: TaskKind = TaskKind::transient("etcd-watch-farewell").graceful();
 
-/// How long a busy store is left alone.
+/// The backoff after the store reports that it is busy.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// How old the newest revision that is known may be while nobody watches.
+/// The interval at which the paused head reader polls the newest revision.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl WatchHub {
-    /// A hub that follows `keyspace` from now on.
+    /// Starts a hub that watches `keyspace` from its current revision.
     pub(crate) async fn start(
         store: &Arc<dyn Store>,
         keyspace: KeyspaceId,
@@ -60,8 +60,7 @@ impl WatchHub {
     }
 }
 
-/// Ends all streams when the member is about to end: their clients go on elsewhere at once, and their
-/// connections can be closed.
+/// Ends all streams at shutdown, so that clients fail over at once and their connections can close.
 async fn close_on_shutdown(hub: Arc<WatchHub>, tasks: Tasks) {
     tasks.cancelled().await;
     hub.close(Error::Stopped);
@@ -83,8 +82,8 @@ async fn read_head(hub: Arc<WatchHub>, store: Arc<dyn Store>, mut watch: Watch) 
                     }
                 }
             }
-            // Events were lost to this reader, and perhaps to nobody else: each watcher finds out
-            // in the past.
+            // This reader missed events, but they may affect no watcher. The history reader decides
+            // that for each watcher.
             Err(StoreError::Rejected(Refusal::Compacted { .. })) => {
                 match hub.watch(&*store, None).await {
                     Ok(new_watch) => {
@@ -100,19 +99,19 @@ async fn read_head(hub: Arc<WatchHub>, store: Arc<dyn Store>, mut watch: Watch) 
     close_and_park(&hub, error).await;
 }
 
-/// Tells all watchers that the store is gone, and stays until the process ends, which it is about to.
+/// Fails all watchers with `error`, then waits for the process, which is about to exit.
 async fn close_and_park(hub: &WatchHub, error: StoreError) {
     hub.close(error.into());
     pending::<()>().await;
 }
 
-/// Waits until a client wants to watch, and looks meanwhile how far the others have come: answers
-/// name the newest revision. Returns a watch from then on.
+/// Waits for a subscriber, and returns a new watch. Meanwhile polls the newest revision, which
+/// response headers need.
 async fn wait_for_subscriber(hub: &WatchHub, store: &dyn Store) -> Result<Watch, StoreError> {
     while timeout(POLL_INTERVAL, hub.wake_head_reader.notified()).await.is_err() {
         match store.stats(hub.keyspace).await {
             Ok(stats) => hub.observe_revision(stats.revision),
-            // The next look will do.
+            // Retry at the next poll.
             Err(StoreError::Busy) => {}
             Err(error) => return Err(error),
         }

@@ -1,4 +1,4 @@
-//! What waits for a client is told in order, and not one by one.
+//! Tests of ordering and merging in the outbox.
 
 use std::iter::from_fn;
 use std::sync::Arc;

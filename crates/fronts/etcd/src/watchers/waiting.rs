@@ -1,4 +1,4 @@
-//! Waiting for a change of some keys, for calls that the server answers by watching itself.
+//! Lets a handler, such as `Lock`, wait until some keys change.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::outbox::{OutboxItem, WatchOutbox};
 use crate::Error;
 use crate::convert::revision_number;
 
-/// Watchers that end with their first event.
+/// Waits for the first event in any of several ranges.
 pub(crate) struct ChangeWaiter<'a> {
     hub: &'a Arc<WatchHub>,
     outbox: Arc<WatchOutbox>,
@@ -21,12 +21,12 @@ impl<'a> ChangeWaiter<'a> {
         Self { hub, outbox: Arc::default(), ids: Vec::new() }
     }
 
-    /// Waits for changes of `range` after `revision`, too.
+    /// Also waits for any change in `range` after `revision`.
     pub(crate) fn or_change(self, range: KeyRange, revision: Revision) -> Self {
         self.add(range, revision, true)
     }
 
-    /// Waits for deletions in `range` after `revision`, too.
+    /// Also waits for a deletion in `range` after `revision`.
     pub(crate) fn or_deletion(self, range: KeyRange, revision: Revision) -> Self {
         self.add(range, revision, false)
     }
@@ -46,7 +46,7 @@ impl<'a> ChangeWaiter<'a> {
         self
     }
 
-    /// Completes once there may be a change: whoever waits looks for it.
+    /// Completes once a change may have happened. The caller must read the keys again.
     pub(crate) async fn wait(self) -> Result<(), Error> {
         let _subscription = self.hub.subscribe().await;
         loop {

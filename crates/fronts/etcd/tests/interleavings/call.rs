@@ -1,4 +1,4 @@
-//! What a call works with, where everything is permitted.
+//! A stub of `CallContext` without access control.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The calls of a connection go on when they are woken, and their answers leave.
+//! Tests that the connection driver polls woken calls and sends their responses.
 
 use std::future::{Future, pending, poll_fn};
 use std::pin::pin;
@@ -22,7 +22,7 @@ fn wake_from_other_thread_sends_responses() {
         let (start_tx, start_rx) = oneshot::channel();
         spawn_queue.push(Box::pin(async move {
             start_rx.await.unwrap();
-            // This wakes the connection while the task is at work.
+            // This wakes the connection while the task is being polled.
             response_tx.send(b"done").await.unwrap();
             response_tx.send(b"more").await.unwrap();
             pending::<()>().await;

@@ -1,4 +1,4 @@
-//! A lock that is free has nobody waiting for it.
+//! Tests that no waiter stays blocked on a free lock.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -55,7 +55,7 @@ fn lock_is_exclusive_and_reaches_all_waiters() {
     });
 }
 
-/// Lets a future take some steps, and drops it if it is not done by then.
+/// Polls a future a random number of times, and drops it if it is still pending.
 async fn abandon<F: Future>(future: F) -> Option<F::Output> {
     let mut steps = thread_rng().next_u64() % 12;
     let mut future = pin!(future);
@@ -86,7 +86,7 @@ fn cancelled_call_does_not_block_waiters() {
     });
 }
 
-/// The client of the first call has left, and asks again elsewhere before anybody there knows.
+/// A client disconnects, and retries on another member before its first call is cancelled.
 #[test]
 fn retry_keeps_lock_after_first_call_is_cancelled() {
     explore(3000, || {
@@ -114,7 +114,7 @@ fn retry_keeps_lock_after_first_call_is_cancelled() {
             let found = ctx
                 .range(RangeRequest::new(SYNOD, KeyRange::Key(key)), Consistency::Linearizable)
                 .await;
-            assert_eq!(found.unwrap().kvs.len(), 1, "it has the lock");
+            assert_eq!(found.unwrap().kvs.len(), 1, "the retry holds the lock");
         });
     });
 }

@@ -1,10 +1,10 @@
-//! No wake-up is lost: the watch hub, the queue of locks and the calls of a connection, run by shuttle in
-//! one order of steps after the other.
+//! Checks the watch hub, the lock queue and the connection driver for lost wake-ups, under
+//! shuttle's random schedules.
 //!
-//! The files under test are those of the crate. They find shuttle's primitives in `sync`, and a store that
-//! is the state machine under a lock. A test that hangs in some order fails, and shuttle prints how to run
-//! that order again.
-#![allow(dead_code, unreachable_pub, reason = "the files have more than is used here")]
+//! The crate's source files are included by path. They use shuttle's primitives through `sync`, and
+//! a store that is the state machine behind a mutex. A test fails if any schedule hangs, and
+//! shuttle prints how to replay that schedule.
+#![allow(dead_code, unreachable_pub, reason = "the included files are only partly used")]
 
 mod call;
 mod calls;
@@ -28,7 +28,7 @@ mod wire;
 
 use error::Error;
 
-/// Runs a test in so many orders. Each run of the suite tries others.
+/// Runs `test` under random schedules, which differ on each run of the suite.
 fn explore(schedules: usize, test: fn()) {
     let mut config = shuttle::Config::new();
     config.stack_size = 1 << 20;

@@ -1,4 +1,4 @@
-//! How far the keyspace is known to be, without a member to ask.
+//! A stub of `StatusCache` that tracks only the revision.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

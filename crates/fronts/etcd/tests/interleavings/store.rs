@@ -1,4 +1,5 @@
-//! The store's port over the state machine, where others may come between any two steps.
+//! A `Store` over the state machine that yields between steps, so that shuttle can interleave other
+//! tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::sync::{Mutex, MutexGuard};
 
-/// Batches that a watch may lie behind its reader.
+/// Batches buffered per watch.
 const WATCH_BATCHES: usize = 2;
 
 #[derive(Clone)]
@@ -48,12 +49,12 @@ impl ModelStore {
             keyspaces.apply(index, &request)?
         };
         self.changed.send_replace(());
-        // The answer takes its time.
+        // Simulate the latency of the response.
         yield_now().await;
         Ok(applied.outcome)
     }
 
-    /// Moves events from the history to a watch until that is gone.
+    /// Forwards events from the history until the watch is dropped.
     async fn feed(self, mut cursor: WatchCursor, batches: mpsc::Sender<Result<WatchBatch, Error>>) {
         let mut changed = self.changed.subscribe();
         while let Ok(permit) = batches.reserve().await {
@@ -73,7 +74,9 @@ impl ModelStore {
 }
 
 fn unsupported<T>() -> BoxFuture<'static, Result<T, Error>> {
-    Box::pin(async { Err(Error::Unsupported { feature: "what no test needs".into() }) })
+    Box::pin(async {
+        Err(Error::Unsupported { feature: "this request in the model store".into() })
+    })
 }
 
 impl Store for ModelStore {
@@ -93,7 +96,7 @@ impl Store for ModelStore {
         Box::pin(async move {
             match self.apply(Command::Txn(txn)).await? {
                 CommandOutcome::Txn(response) => Ok(response),
-                other => unreachable!("a transaction answers a transaction, not {other:?}"),
+                other => unreachable!("expected a transaction outcome, got {other:?}"),
             }
         })
     }
@@ -144,7 +147,7 @@ impl Store for ModelStore {
                 CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl, remaining: ttl })
                 }
-                other => unreachable!("a grant answers a lease, not {other:?}"),
+                other => unreachable!("expected a granted lease, got {other:?}"),
             }
         })
     }

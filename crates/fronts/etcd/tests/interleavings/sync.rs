@@ -1,4 +1,4 @@
-//! Shuttle's primitives, by the names under which the crate knows its own.
+//! Shuttle versions of the primitives in the crate's `sync` module.
 
 use std::future::Future;
 use std::task::Waker;
@@ -10,7 +10,6 @@ pub(crate) use shuttle::sync::{Mutex, MutexGuard};
 use synod_task::{OnCancel, TaskKind};
 use tokio::sync::watch;
 
-/// Holds who is to be woken.
 #[derive(Default)]
 pub(crate) struct AtomicWaker(Mutex<Option<Waker>>);
 
@@ -27,7 +26,7 @@ impl AtomicWaker {
     }
 }
 
-/// Tasks that nobody waits for.
+/// A stub of `synod_task::Tasks` that spawns detached shuttle tasks.
 #[derive(Clone)]
 pub(crate) struct Tasks(watch::Sender<bool>);
 
@@ -59,7 +58,7 @@ impl Tasks {
     }
 }
 
-/// Time goes by or does not, but not for ever: who is not woken hangs.
+/// Randomly times out either at once or never, so that a lost wake-up hangs the test.
 pub(crate) async fn timeout<F: Future>(_: Duration, future: F) -> Result<F::Output, ()> {
     if thread_rng().next_u64().is_multiple_of(2) {
         shuttle::future::yield_now().await;

@@ -1,4 +1,4 @@
-//! The hub and all that belongs to it, but for the streams of clients.
+//! Includes the watch hub's source files, without the client streams.
 
 #[path = "../../src/watchers/change.rs"]
 mod change;

@@ -1,4 +1,4 @@
-//! Whoever waits for a change hears of it, whatever the hub does meanwhile.
+//! Tests that a waiter sees every change, whatever state the hub is in.
 
 use shuttle::future::{block_on, spawn};
 use synod_store::{Bytes, Consistency, DeleteRange, KeyRange, Op, Put, RangeRequest, SYNOD, Txn};
@@ -17,7 +17,7 @@ async fn delete(ctx: &CallContext, key: &'static str) {
     ctx.txn(Txn::new(vec![delete])).await.unwrap();
 }
 
-/// Waits as the queue of a lock does: reads, and then has the hub tell of what comes after that.
+/// Waits like a lock queue: reads the key, then watches for a later deletion.
 async fn wait_until_gone(ctx: &CallContext, key: &'static str) {
     let read = RangeRequest::new(SYNOD, KeyRange::key(key));
     loop {

@@ -1,4 +1,4 @@
-//! Users, roles, tokens, and who may do what.
+//! Tests of users, roles, tokens and permissions.
 
 use futures_util::Stream;
 use http_body_util::Full;
@@ -73,7 +73,7 @@ async fn token_is_valid_until_password_changes() {
     let value = format!("Bearer {token}").parse().unwrap();
     bearer.metadata_mut().insert("authorization", value);
     server.kv().put(bearer).await.unwrap();
-    // A front of another member has given it out as well as this one.
+    // Another front accepts the same token.
     let other = server.new_front(|store| store).await;
     let other = GrpcTestConnection::with_certificate(&other, "nobody").await;
     KvClient::with_origin(other, origin()).put(with_token(&token, put("key"))).await.unwrap();
@@ -119,7 +119,7 @@ async fn revoke_checks_concurrently_attached_keys() {
     root.put(PutRequest { lease: 1, ..put("z") }).await.unwrap();
     gate.open();
     assert_rejected(revoked.await.unwrap(), Code::PermissionDenied, DENIED);
-    root.put(put("z")).await.expect("the key is there, and leaves the lease");
+    root.put(put("z")).await.expect("the key is detached from the lease");
     root.put(PutRequest { lease: 1, ..put("a/1") }).await.unwrap();
     revoke(leases).await.unwrap().expect("only the user's own key is left");
     assert_eq!(root.range(get("\0", "\0")).await.unwrap().into_inner().count, 1);
@@ -140,11 +140,13 @@ fn create(key: &str, end: &str) -> impl Stream<Item = WatchRequest> + Send + 'st
 }
 
 async fn next(watch: &mut Streaming<WatchResponse>) -> WatchResponse {
-    let next = tokio::time::timeout(TIMEOUT, watch.message()).await.expect("a response is due");
-    next.unwrap().expect("the stream goes on")
+    let next = tokio::time::timeout(TIMEOUT, watch.message())
+        .await
+        .expect("timed out waiting for a response");
+    next.unwrap().expect("the stream is open")
 }
 
-/// E16, etcd GHSA-xg4h-6gfc-h4m8: who might read one key watched all behind it.
+/// E16, etcd GHSA-xg4h-6gfc-h4m8: a user who could read one key could watch all keys after it.
 #[tokio::test]
 async fn watch_requires_read_permission_throughout() {
     let mut secured = SecuredServer::new().await;
@@ -155,7 +157,7 @@ async fn watch_requires_read_permission_throughout() {
         let rejected = next(&mut watch(&secured, "k", end).await).await;
         assert_eq!((rejected.canceled, &rejected.cancel_reason), (true, &denied));
     }
-    // What two permissions allow together may be watched as one range.
+    // Two adjacent permissions can be watched as one range.
     secured.grant("one", Type::Read, "m", "n").await;
     secured.grant("one", Type::Read, "n", "o").await;
     let mut root = secured.kv("root").await;
@@ -170,7 +172,7 @@ async fn watch_requires_read_permission_throughout() {
     }
 }
 
-/// By this very text the Go client knows that it is to fetch a token and watch again.
+/// The Go client matches this exact text to refresh its token and watch again.
 #[tokio::test]
 async fn watch_reports_expired_token() {
     let secured = SecuredServer::new().await;
@@ -213,19 +215,19 @@ async fn revocation_rejects_in_flight_writes() {
         origin(),
     );
     let other = tokio::spawn(async move { other.put(put("k")).await });
-    // All were permitted, and are on their way.
+    // All three writes are authorized and in flight.
     gate.arrived(3).await;
     secured.revoke("a", "a", "b").await;
     gate.open();
     for call in calls {
         assert_rejected(call.await.unwrap(), Code::PermissionDenied, DENIED);
     }
-    other.await.unwrap().expect("nothing was taken from this one");
+    other.await.unwrap().expect("this user keeps its permission");
     let all = secured.kv("root").await.range(get("\0", "\0")).await.unwrap().into_inner();
     assert_eq!(all.count, 1);
 }
 
-/// E16, etcd CVE-2021-28235: passwords stood in the log.
+/// E16, etcd CVE-2021-28235: passwords were written to the log.
 #[tokio::test]
 async fn passwords_are_not_written_to_disk() {
     let mut secured = SecuredServer::new().await;
@@ -273,7 +275,7 @@ async fn manages_users_and_roles() {
     root.role_delete(AuthRoleDeleteRequest { role: "a".into() }).await.unwrap();
     root.role_add(AuthRoleAddRequest { name: "a".into() }).await.unwrap();
     let user = root.user_get(AuthUserGetRequest { name: "user".into() }).await.unwrap();
-    assert!(user.into_inner().roles.is_empty(), "a new role of the old name is nobody's");
+    assert!(user.into_inner().roles.is_empty(), "a recreated role has no users");
     root.user_delete(AuthUserDeleteRequest { name: "user".into() }).await.unwrap();
     let gone = root.user_delete(AuthUserDeleteRequest { name: "user".into() }).await;
     assert_rejected(gone, Code::FailedPrecondition, "etcdserver: user name not found");
@@ -281,7 +283,8 @@ async fn manages_users_and_roles() {
     assert!(status.enabled && status.auth_revision > 5, "{status:?}");
 }
 
-/// E16: behind etcd's gateway a certificate is the gateway's, so it speaks for nobody there.
+/// E16: in etcd, the certificate of a JSON request is the gateway's, so it must not identify a
+/// user.
 #[tokio::test]
 async fn json_api_ignores_client_certificate() {
     let mut secured = SecuredServer::new().await;
@@ -299,7 +302,7 @@ async fn json_api_ignores_client_certificate() {
     assert!(listed.starts_with("HTTP/1.1 200"), "{listed}");
 }
 
-/// The API beside etcd's gives out everything that the members hold.
+/// The admin API on etcd's port exposes all data.
 #[tokio::test]
 async fn admin_api_requires_root() {
     let server = EtcdTestServer::new().await;
@@ -311,7 +314,7 @@ async fn admin_api_requires_root() {
     let mut secured = SecuredServer::from_server(server).await;
     secured.add_role("a", Type::Readwrite, "a", "b").await;
     secured.add_user("user", "a").await;
-    // The answer is on the newest state, and the front has come to it then.
+    // `AuthStatus` waits until this front's cache has the newest state.
     let root = GrpcTestConnection::with_certificate(&front, "root").await;
     AuthClient::with_origin(root, origin()).auth_status(AuthStatusRequest {}).await.unwrap();
     for (name, expected) in [(None, "401"), (Some("user"), "403"), (Some("root"), "200")] {

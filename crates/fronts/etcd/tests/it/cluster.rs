@@ -1,4 +1,4 @@
-//! Fronts of several members.
+//! Tests against the fronts of a three-member cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,7 +38,7 @@ impl TestCluster {
     /// Each test passes its own peer port.
     async fn new(port: u16) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        // All of 127.0.0.0/8 is this machine, and each process has addresses of its own.
+        // All of 127.0.0.0/8 is loopback, so each test process derives its own addresses.
         let [low, high, ..] = std::process::id().to_le_bytes();
         let address = |name: &str| format!("127.{}.{low}.{}:{port}", high | 128, &name[1..]);
         let names = ["n1", "n2", "n3"];
@@ -62,7 +62,7 @@ impl TestCluster {
         Self { members: members.into(), fronts, tasks, _directory: directory }
     }
 
-    /// Waits until all members have applied the same, and compares their states.
+    /// Waits until all members reach the same applied index, then compares their digests.
     async fn converge(&self) {
         loop {
             let mut states = Vec::new();
@@ -79,8 +79,8 @@ impl TestCluster {
     }
 }
 
-/// E3, etcd #14571: each member decided by its own memory of users and roles whether an entry counts,
-/// so that the states went apart while authentication was switched on.
+/// E3, etcd #14571: each member authorized log entries against its own cache of users and roles, so
+/// states diverged while authentication was being enabled.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_agree_after_toggling_auth_under_load() {
     let cluster = TestCluster::new(2380).await;
@@ -121,7 +121,7 @@ async fn members_agree_after_toggling_auth_under_load() {
         (done, rejected) = (done + counts.0, rejected + counts.1);
     }
     assert!(done > 0 && rejected > 0, "{done} done, {rejected} refused");
-    tokio::time::timeout(TIMEOUT, cluster.converge()).await.expect("the members are level");
+    tokio::time::timeout(TIMEOUT, cluster.converge()).await.expect("the members converge");
 }
 
 /// kubeadm builds `--initial-cluster` from these lists.

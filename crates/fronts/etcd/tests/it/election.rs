@@ -1,4 +1,4 @@
-//! Elections that the server runs.
+//! Tests of the Election service.
 
 use synod_etcd_proto::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ResignRequest,
@@ -41,7 +41,7 @@ async fn first_candidate_leads_until_it_resigns() {
         },
         async {
             server.wait_for_watchers(4).await;
-            // Whoever stands in the middle goes first, and must not win.
+            // The second candidate's lease is revoked first, so it must not win.
             server.revoke(2).await;
             server.wait_for_watchers(2).await;
             let leader = Some(first.clone());
@@ -65,7 +65,9 @@ async fn observer_sees_leaders_and_proclamations() {
     server.grant(2).await;
     let mut stream = server.election().observe(name()).await.unwrap().into_inner();
     let mut next = async || {
-        let next = tokio::time::timeout(TIMEOUT, stream.message()).await.expect("there is news");
+        let next = tokio::time::timeout(TIMEOUT, stream.message())
+            .await
+            .expect("timed out waiting for an update");
         value(next.unwrap().unwrap())
     };
     let leader = campaign(&server, 1, "one").await.unwrap();

@@ -1,4 +1,4 @@
-//! Clients that compress what they send.
+//! Tests of gzip-compressed calls.
 
 use std::io::{Read, Write};
 
@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 use crate::test_server::{EtcdTestServer, TIMEOUT, bytes};
 
-/// Sends a compressed request, and returns the status that comes at once, or the first answer.
+/// Sends a compressed request. Returns the first response message, or the status in the headers.
 async fn call_compressed(
     server: &EtcdTestServer,
     call: &str,

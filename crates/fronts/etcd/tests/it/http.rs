@@ -1,4 +1,4 @@
-//! Plain HTTP/1.1 beside gRPC.
+//! Tests of the plain HTTP/1.1 endpoints.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use tokio::net::TcpStream;
 
 use crate::test_server::{EtcdTestServer, TIMEOUT, bytes};
 
-/// The whole answer to a request without a body.
+/// Sends a request without a body, and returns the raw response.
 pub(crate) async fn fetch(server: &EtcdTestServer, method: &str, target: &str) -> String {
     let request =
         format!("{method} {target} HTTP/1.1\r\nhost: etcd.test\r\nconnection: close\r\n\r\n");
     exchange(server.dial(), request.as_bytes()).await
 }
 
-/// The whole answer to these bytes.
+/// Sends raw bytes, and returns the raw response.
 pub(crate) async fn exchange(
     mut io: impl AsyncRead + AsyncWrite + Unpin,
     request: &[u8],
@@ -99,7 +99,7 @@ async fn closes_connection_after_ping_timeout() {
     let (preface, settings) = (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", [0, 0, 0, 4, 0, 0, 0, 0, 0]);
     io.write_all(&[&preface[..], &settings].concat()).await.unwrap();
     let end = tokio::time::timeout(TIMEOUT, io.read_to_end(&mut Vec::new())).await;
-    end.expect("the front hangs up").unwrap();
+    end.expect("the front closes the connection").unwrap();
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn metrics_use_etcd_names() {
     }
     let value =
         |name: &str| page.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
-    // The put's message has twelve bytes, after five that say so.
+    // The put is a 12-byte message with a 5-byte prefix.
     let received = value("etcd_network_client_grpc_received_bytes_total ");
     assert_eq!(received, Some(17.0), "{page}");
     let sent = value("etcd_network_client_grpc_sent_bytes_total ");

@@ -1,4 +1,4 @@
-//! The API as JSON.
+//! Tests of the JSON API.
 
 use std::convert::Infallible;
 
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::test_server::{EtcdTestServer, TIMEOUT};
 
-/// An answer that is still on its way.
+/// A streaming response, read line by line.
 struct JsonLines {
     status: StatusCode,
     body: Incoming,
@@ -21,15 +21,16 @@ struct JsonLines {
 }
 
 impl JsonLines {
-    /// The next line; `None` once the answer has ended.
+    /// Returns the next line, or `None` at the end of the body.
     async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<_> = self.buffer.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).unwrap());
             }
-            let frame =
-                tokio::time::timeout(TIMEOUT, self.body.frame()).await.expect("a line is due");
+            let frame = tokio::time::timeout(TIMEOUT, self.body.frame())
+                .await
+                .expect("timed out waiting for a line");
             self.buffer.extend(frame?.unwrap().into_data().unwrap());
         }
     }
@@ -51,7 +52,7 @@ async fn post(server: &EtcdTestServer, path: &str, body: impl ToString) -> JsonL
     send(server, request.body(Full::<Bytes>::from(body.to_string())).unwrap()).await
 }
 
-/// The status and the whole answer.
+/// Posts `body`, and returns the status and the parsed response.
 async fn call_json(server: &EtcdTestServer, path: &str, body: impl ToString) -> (u16, Value) {
     let JsonLines { status, body, .. } = post(server, path, body).await;
     let body = body.collect().await.unwrap().to_bytes();
@@ -68,7 +69,7 @@ fn without_header((status, mut response): (u16, Value)) -> Value {
 async fn responses_match_grpc_gateway() {
     let server = EtcdTestServer::new().await;
     let (_, put) = call_json(&server, "/v3/kv/put", r#"{"key": "Zm9v", "value": "YmFy"}"#).await;
-    assert_eq!(put["header"]["revision"], "2", "numbers of 64 bits are strings");
+    assert_eq!(put["header"]["revision"], "2", "64-bit integers are strings");
     assert!(put["header"]["member_id"].is_string(), "{put}");
     let kv = json!({
         "key": "Zm9v", "value": "YmFy", "create_revision": "2", "mod_revision": "2", "version": "1",
@@ -138,7 +139,7 @@ async fn errors_have_text_code_and_status() {
         let (status, rejected) = call_json(&server, "/v3/kv/range", body).await;
         assert_eq!((status, &rejected["code"]), (400, &json!(3)), "{body}");
         let text = rejected["message"].as_str().unwrap();
-        assert!(text.starts_with("the body is no RangeRequest: "), "{text}");
+        assert!(text.starts_with("the body is not a valid RangeRequest: "), "{text}");
     }
 }
 
@@ -150,7 +151,7 @@ async fn rejects_get_and_browser_requests() {
     assert_eq!(send(&server, get).await.status, StatusCode::METHOD_NOT_ALLOWED);
     let page = request(Method::POST).header("origin", "http://127.0.0.1:2379");
     let rejected = send(&server, page.body(Full::<Bytes>::default()).unwrap()).await;
-    assert_eq!(rejected.status, StatusCode::FORBIDDEN, "a page in a browser may ask nothing");
+    assert_eq!(rejected.status, StatusCode::FORBIDDEN, "requests from web pages are rejected");
 }
 
 #[tokio::test]
@@ -200,7 +201,7 @@ async fn reads_consecutive_stream_requests() {
     );
 }
 
-/// Whoever read the whole again with each part would need minutes.
+/// Rescanning the buffer for every chunk would take minutes.
 #[tokio::test]
 async fn scans_chunked_message_in_linear_time() {
     let server = EtcdTestServer::new().await;
@@ -211,7 +212,7 @@ async fn scans_chunked_message_in_linear_time() {
     let body = StreamBody::new(iter(parts));
     let request = Request::post("/v3/kv/range").header("host", "etcd.test").body(body).unwrap();
     let response = tokio::time::timeout(TIMEOUT, send(&server, request)).await;
-    assert_eq!(response.expect("it is read at once").status, StatusCode::BAD_REQUEST);
+    assert_eq!(response.expect("timed out reading the message").status, StatusCode::BAD_REQUEST);
 }
 
 #[tokio::test]

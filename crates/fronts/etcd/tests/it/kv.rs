@@ -36,7 +36,7 @@ async fn tracks_revisions_and_version() {
     server.kv().delete_range(delete).await.unwrap();
     let again = server.put("key", "3").await;
     let kv = server.range(range("key", "")).await.kvs.remove(0);
-    assert_eq!((kv.create_revision, kv.version), (again, 1), "a deleted key starts anew");
+    assert_eq!((kv.create_revision, kv.version), (again, 1), "a recreated key starts at version 1");
 }
 
 #[tokio::test]

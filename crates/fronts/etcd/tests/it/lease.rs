@@ -1,4 +1,4 @@
-//! Leases.
+//! Tests of the Lease service.
 
 use std::time::Duration;
 
@@ -77,9 +77,9 @@ async fn keep_alive_returns_zero_ttl_for_unknown_lease() {
     let mut responses = Box::pin(responses);
     for expected in [(7, 100), (8, 0), (7, 100)] {
         let next = tokio::time::timeout(Duration::from_secs(30), responses.message());
-        let response = next.await.expect("in time").unwrap().expect("one answer for each");
+        let response = next.await.expect("in time").unwrap().expect("one response per request");
         assert_eq!((response.id, response.ttl), expected);
         assert!(response.header.is_some());
     }
-    assert_eq!(responses.message().await.unwrap(), None, "the client sends no more");
+    assert_eq!(responses.message().await.unwrap(), None, "the stream ends after the last request");
 }

@@ -1,4 +1,4 @@
-//! Locks that the server takes.
+//! Tests of the Lock service.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::test_server::{
 
 type LockTask = JoinHandle<Result<LockResponse, Status>>;
 
-/// Asks for the lock `name`.
+/// Requests the lock `name` in a new task.
 fn lock(server: &EtcdTestServer, lease: i64) -> LockTask {
     let mut client = server.lock();
     let request = LockRequest { name: bytes("name"), lease };
@@ -37,10 +37,10 @@ async fn grants_lock_in_arrival_order() {
     }
     let first = lock(&server, 0xa).await.unwrap().unwrap();
     assert_eq!(text(&first.key), "name/a");
-    assert_eq!(first.header.unwrap().revision, 2, "whose revision fences off who had it before");
-    assert_eq!(key(lock(&server, 0xa)).await, "name/a", "who has it may ask again");
+    assert_eq!(first.header.unwrap().revision, 2, "the revision is the fencing token");
+    assert_eq!(key(lock(&server, 0xa)).await, "name/a", "the holder may lock again");
     let second = lock(&server, 0x3);
-    // Each watches the one before and itself.
+    // Each waiter watches its predecessor's key and its own.
     server.wait_for_watchers(2).await;
     let third = lock(&server, 0x7);
     server.wait_for_watchers(4).await;
@@ -51,7 +51,8 @@ async fn grants_lock_in_arrival_order() {
     assert_eq!(key(third).await, "name/7");
 }
 
-/// E15, etcd #11456: the lock went to someone whose key was gone, and to the next one as well.
+/// E15, etcd #11456: the lock was granted to a client whose key was deleted, and to the next client
+/// as well.
 #[tokio::test]
 async fn revoked_waiter_does_not_get_lock() {
     let server = EtcdTestServer::new().await;
@@ -66,7 +67,7 @@ async fn revoked_waiter_does_not_get_lock() {
     server.revoke(2).await;
     assert_rejected(second.await.unwrap(), Code::Unknown, "mutex: session is expired");
     server.wait_for_watchers(2).await;
-    assert!(!third.is_finished(), "the first still has it");
+    assert!(!third.is_finished(), "the first client still holds the lock");
     server.revoke(1).await;
     assert_eq!(key(third).await, "name/3");
     let none = lock(&server, 9).await.unwrap();
@@ -85,11 +86,11 @@ async fn cancelled_waiter_leaves_queue() {
     second.abort();
     server.wait_for_watchers(0).await;
     let removed = async { while server.get("name/2").await.is_some() {} };
-    tokio::time::timeout(TIMEOUT, removed).await.expect("its key goes at once");
+    tokio::time::timeout(TIMEOUT, removed).await.expect("the waiter's key is deleted");
     assert!(server.get("name/1").await.is_some());
 }
 
-/// A client that has lost its connection asks again before the member knows that it has.
+/// A client retries before the member notices that its first connection is lost.
 #[tokio::test]
 async fn retry_keeps_position_after_first_call_is_cancelled() {
     let server = EtcdTestServer::new().await;
@@ -104,7 +105,7 @@ async fn retry_keeps_position_after_first_call_is_cancelled() {
     server.wait_for_watchers(2).await;
     unlock(&server, "name/1").await;
     assert_eq!(key(again).await, "name/2");
-    assert!(server.get("name/2").await.is_some(), "it has the lock");
+    assert!(server.get("name/2").await.is_some(), "the retry holds the lock");
 }
 
 #[tokio::test]
@@ -116,10 +117,10 @@ async fn timed_out_waiter_leaves_queue() {
     let mut request = tonic::Request::new(LockRequest { name: bytes("name"), lease: 2 });
     request.set_timeout(Duration::from_millis(50));
     let result = tokio::time::timeout(TIMEOUT, server.lock().lock(request)).await;
-    let result = result.expect("it ends by itself");
+    let result = result.expect("the server enforces the deadline");
     assert_rejected(result, Code::DeadlineExceeded, "context deadline exceeded");
     let removed = async { while server.get("name/2").await.is_some() {} };
-    tokio::time::timeout(TIMEOUT, removed).await.expect("its key goes at once");
+    tokio::time::timeout(TIMEOUT, removed).await.expect("the waiter's key is deleted");
 }
 
 #[tokio::test]
@@ -132,14 +133,14 @@ async fn cancelling_during_join_leaves_no_key() {
     let request = LockRequest { name: bytes("name"), lease: 1 };
     let call = tokio::spawn(async move { client.lock(request).await });
     gate.arrived(1).await;
-    assert!(server.get("name/1").await.is_some(), "the place is taken");
+    assert!(server.get("name/1").await.is_some(), "the entry was written");
     call.abort();
     assert!(call.await.unwrap_err().is_cancelled());
     gate.open();
     let removed = async { while server.get("name/1").await.is_some() {} };
     tokio::time::timeout(TIMEOUT, removed)
         .await
-        .expect("nobody else has to wait for the lease's end");
+        .expect("the key is deleted before the lease expires");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The front as clients see it, over a member of its own for each case.
+//! Integration tests of the etcd front. Each test starts its own member.
 
 mod auth;
 mod cluster;

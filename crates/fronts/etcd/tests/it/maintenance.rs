@@ -1,4 +1,4 @@
-//! What operators ask: status, members, alarms, hashes, backups.
+//! Tests of status, members, alarms, hashes and backups.
 
 use synod_etcd::EtcdFrontOptions;
 use synod_etcd_proto::etcdserverpb::{
@@ -50,7 +50,7 @@ async fn no_space_alarm_is_raised_and_clears_itself() {
     let rejected = server.kv().put(put("c")).await;
     let expected = "etcdserver: mvcc: database space exceeded";
     assert_rejected(rejected, Code::ResourceExhausted, expected);
-    // Refused for one write, but there is room for smaller ones.
+    // One write was rejected, but smaller ones still fit.
     assert!(alarms().await.is_empty());
     let filling = PutRequest { value: bytes(&"v".repeat(17_000)), ..put("c") };
     server.kv().put(filling).await.unwrap();
@@ -60,7 +60,7 @@ async fn no_space_alarm_is_raised_and_clears_itself() {
 
     let delete = DeleteRangeRequest { key: bytes("a"), ..DeleteRangeRequest::default() };
     server.kv().delete_range(delete).await.unwrap();
-    // The deletion itself holds on to what it deleted, until it is past too.
+    // The deletion event retains the old value until it is compacted too.
     let past = server.put("e", "").await;
     let compact = CompactionRequest { revision: past, physical: true };
     server.kv().compact(compact).await.unwrap();

@@ -1,4 +1,4 @@
-//! Ranges in parts.
+//! Tests of `RangeStream`.
 
 use synod_etcd_proto::etcdserverpb::range_request::SortTarget;
 use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};

@@ -1,7 +1,7 @@
-//! Who may make which call: every call of the API × what it names × who asks, over gRPC and as JSON.
+//! Checks the authorization of every method, for each resource and caller, over gRPC and JSON.
 //!
-//! The rows are in `rights/table.rs`. A call without a row fails, and so does a field that names something
-//! and has no rows to show that it is asked about.
+//! The cases are in the `table` module. The `coverage` test fails if a method has no case, or if no
+//! cases show that a field that names a resource is authorized.
 
 mod coverage;
 mod table;
@@ -26,11 +26,11 @@ use crate::secured::SecuredServer;
 use crate::test_server::{GrpcTestConnection, TIMEOUT, bytes, origin};
 use table::{PermissionCase, RequiredPermission, cases};
 
-/// Who asks: somebody unknown, and users with the roles of their names.
+/// An anonymous client, and users that each have the role of the same name.
 const CALLERS: [Option<&str>; 6] =
     [None, Some("nothing"), Some("reads"), Some("writes"), Some("both"), Some("root")];
 
-/// What is said to those who may not, and to those who are not known.
+/// The error texts for unauthorized and for anonymous callers.
 const AUTH_ERRORS: [&str; 2] = ["permission denied", "user name is empty"];
 
 impl RequiredPermission {
@@ -86,8 +86,8 @@ async fn check_table(is_json: bool) {
             }
         }
     }
-    // The last row has turned authentication off, and nobody needs a name any more.
-    let [anonymous, ..] = &mut callers[..] else { unreachable!("there are six") };
+    // The last case disabled authentication, so anonymous calls are now allowed.
+    let [anonymous, ..] = &mut callers[..] else { unreachable!("there are six callers") };
     for case in all_cases.iter().filter(|case| !case.call.ends_with("AuthEnable")) {
         let response = anonymous.send(case).await;
         assert!(
@@ -98,11 +98,11 @@ async fn check_table(is_json: bool) {
     }
 }
 
-/// Puts everything back that the table's calls have changed.
+/// Restores the keys and leases that a case may have changed.
 async fn reset(secured: &SecuredServer) {
     let mut leases = LeaseClient::with_origin(secured.server.connect_as("root").await, origin());
     for id in 1..=3 {
-        // Most of them live still.
+        // The lease usually still exists.
         let _ = leases.lease_grant(LeaseGrantRequest { id, ttl: 60 }).await;
     }
     let puts = [("a/1", 0), ("a/leased", 1), ("a/e/1", 0), ("z", 2), ("z/e/1", 0)];
@@ -121,7 +121,7 @@ async fn reset(secured: &SecuredServer) {
 struct TestCaller {
     name: Option<&'static str>,
     connection: GrpcTestConnection,
-    /// For JSON, where a certificate counts for nothing.
+    /// Used for the JSON API, which ignores certificates.
     token: Option<String>,
     is_json: bool,
     pool: DescriptorPool,
@@ -150,7 +150,7 @@ impl TestCaller {
         Self { name, connection, token, is_json, pool }
     }
 
-    /// The refusal, or the beginning of the answer.
+    /// Sends a case's request, and returns the error text or the first response frame.
     async fn send(&mut self, case: &PermissionCase) -> String {
         let request = match (self.is_json, case.path) {
             (true, Some(path)) => {
@@ -187,7 +187,7 @@ impl TestCaller {
         };
         tokio::time::timeout(TIMEOUT, exchange)
             .await
-            .unwrap_or_else(|_| panic!("{case:?} is answered"))
+            .unwrap_or_else(|_| panic!("{case:?} timed out"))
     }
 
     fn method(&self, call: &str) -> MethodDescriptor {
@@ -197,7 +197,7 @@ impl TestCaller {
     }
 }
 
-/// A request as gRPC frames it.
+/// Encodes a request as a gRPC frame.
 fn framed(method: &MethodDescriptor, request: &serde_json::Value) -> Bytes {
     let message = DynamicMessage::deserialize(method.input(), request).unwrap().encode_to_vec();
     let len = u32::try_from(message.len()).unwrap().to_be_bytes();

@@ -1,4 +1,4 @@
-//! A world with users.
+//! A test server with authentication enabled.
 
 use synod_etcd_proto::authpb::permission::Type;
 use synod_etcd_proto::authpb::{Permission, UserAddOptions};
@@ -11,7 +11,6 @@ use synod_etcd_proto::etcdserverpb::{
 
 use crate::test_server::{EtcdTestServer, GrpcTestConnection, bytes, origin};
 
-/// A world in which authentication is on.
 pub(crate) struct SecuredServer {
     pub(crate) server: EtcdTestServer,
     pub(crate) root: AuthClient<GrpcTestConnection>,
@@ -30,7 +29,7 @@ impl SecuredServer {
         secured
     }
 
-    /// Makes a user without a password, who has one role.
+    /// Adds a user with one role and no password.
     pub(crate) async fn add_user(&mut self, name: &str, role: &str) {
         let options = Some(UserAddOptions { no_password: true });
         let user = AuthUserAddRequest { name: name.into(), options, ..Default::default() };

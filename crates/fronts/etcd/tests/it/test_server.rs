@@ -1,4 +1,4 @@
-//! A front over a fresh member, and connections to it that need no port.
+//! A front over a new member, with in-memory connections.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -35,17 +35,16 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::{Code, Status};
 
-/// How long something may take on a busy machine.
+/// Long enough for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes on their way between a client and the front.
 const PIPE_CAPACITY: usize = 64 << 10;
 
 pub(crate) struct EtcdTestServer {
     front: EtcdFront,
     tasks: Tasks,
     connection: GrpcTestConnection,
-    /// Those at a port.
+    /// Metrics of the TCP connections.
     connections: ConnectionMetrics,
     member: Mutex<Option<Member>>,
     directory: TempDir,
@@ -83,41 +82,44 @@ impl EtcdTestServer {
         Self { front, tasks, connection, connections, member: Mutex::new(Some(member)), directory }
     }
 
-    /// Shuts the member down under the front.
+    /// Shuts down the member, and leaves the front running.
     pub(crate) async fn stop_member(&self) {
         let member = self.member.lock().unwrap().take();
-        member.expect("it was not stopped before").shutdown().await;
+        member.expect("the member is running").shutdown().await;
     }
 
-    /// Waits until the member may be asked for all that this release brought.
+    /// Waits until the member has enabled this release's feature level.
     pub(crate) async fn wait_for_feature_level(&self) {
-        let cluster = self.member.lock().unwrap().as_ref().expect("it was not stopped").cluster();
+        let cluster =
+            self.member.lock().unwrap().as_ref().expect("the member is running").cluster();
         let reached = async {
             while cluster.status().await.unwrap().feature_level < synod_member::FEATURE_LEVEL {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(TIMEOUT, reached).await.expect("a member alone waits for nobody");
+        tokio::time::timeout(TIMEOUT, reached)
+            .await
+            .expect("timed out waiting for the feature level");
     }
 
-    /// Whether these bytes are in a file of the member's.
+    /// Returns whether any of the member's files contains `needle`.
     pub(crate) fn disk_contains(&self, needle: &[u8]) -> bool {
         let files = std::fs::read_dir(self.directory.path()).unwrap();
         let mut files = files.map(|file| std::fs::read(file.unwrap().path()).unwrap());
         files.any(|file| file.windows(needle.len()).any(|found| found == needle))
     }
 
-    /// Asks the front to end.
+    /// Starts the front's shutdown.
     pub(crate) fn cancel(&self) {
         self.tasks.cancel();
     }
 
-    /// The client's end of a fresh connection.
+    /// Opens a raw in-memory connection.
     pub(crate) fn dial(&self) -> DuplexStream {
         dial(&self.front, None)
     }
 
-    /// A port of this machine at which the front is served, too.
+    /// Also serves the front on a loopback port, and returns its address.
     pub(crate) async fn listen(&self) -> SocketAddr {
         let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = listener.address().unwrap();
@@ -127,7 +129,6 @@ impl EtcdTestServer {
         address
     }
 
-    /// How many watchers the front has.
     pub(crate) async fn watcher_count(&self) -> u64 {
         let page = crate::http::fetch(self, "GET", "/metrics").await;
         let count =
@@ -135,25 +136,25 @@ impl EtcdTestServer {
         count.expect("the metric is there").parse().unwrap()
     }
 
-    /// Another front over the same member, whose questions to the store go through `wrap`.
+    /// Starts another front on the same member, with its store wrapped by `wrap`.
     pub(crate) async fn new_front(
         &self,
         wrap: impl FnOnce(Arc<dyn Store>) -> Arc<dyn Store>,
     ) -> EtcdFront {
         let (store, cluster) = {
             let member = self.member.lock().unwrap();
-            let member = member.as_ref().expect("it was not stopped");
+            let member = member.as_ref().expect("the member is running");
             (wrap(Arc::new(member.store())), Arc::new(member.cluster()))
         };
         EtcdFront::new(store, cluster, EtcdFrontOptions::default(), &self.tasks).await.unwrap()
     }
 
-    /// The client's end of a fresh connection, whose client has shown a certificate of this name.
+    /// Opens a raw connection with a client certificate for `name`.
     pub(crate) fn dial_as(&self, name: &str) -> DuplexStream {
         dial(&self.front, Some(name))
     }
 
-    /// A connection whose client has shown a certificate of this name.
+    /// Opens an HTTP/2 connection with a client certificate for `name`.
     pub(crate) async fn connect_as(&self, name: &str) -> GrpcTestConnection {
         GrpcTestConnection::with_certificate(&self.front, name).await
     }
@@ -162,7 +163,7 @@ impl EtcdTestServer {
         AuthClient::with_origin(self.connection.clone(), origin())
     }
 
-    /// A connection of its own, for those who must not disturb the others.
+    /// Opens a separate HTTP/2 connection.
     pub(crate) async fn connect(&self) -> GrpcTestConnection {
         GrpcTestConnection::open(&self.front).await
     }
@@ -204,10 +205,13 @@ impl EtcdTestServer {
         self.lease().lease_revoke(LeaseRevokeRequest { id }).await.unwrap();
     }
 
-    /// Waits until there are so many watchers: until those who wait for each other do.
+    /// Waits until the front has exactly `count` watchers, which shows that lock waiters are
+    /// blocked.
     pub(crate) async fn wait_for_watchers(&self, count: u64) {
         let counted = async { while self.watcher_count().await != count {} };
-        tokio::time::timeout(TIMEOUT, counted).await.expect("the watchers come or go");
+        tokio::time::timeout(TIMEOUT, counted)
+            .await
+            .expect("timed out waiting for the watcher count");
     }
 
     /// Writes a key and returns the revision.
@@ -227,7 +231,7 @@ impl EtcdTestServer {
     }
 }
 
-/// The client's end of a connection to `front`, after it has shown a certificate of this name.
+/// Opens a raw connection to `front`, optionally with the name of a client certificate.
 pub(crate) fn dial(front: &EtcdFront, certified: Option<&str>) -> DuplexStream {
     let (client, server) = tokio::io::duplex(PIPE_CAPACITY);
     let anonymous = synod_serve::FrontConnection::new(ConnectionIo::Pipe(server));
@@ -242,7 +246,7 @@ pub(crate) fn origin() -> ::http::Uri {
     ::http::Uri::from_static("http://etcd.test")
 }
 
-/// An HTTP/2 connection as gRPC's clients want it.
+/// An HTTP/2 transport for the generated gRPC clients.
 #[derive(Clone)]
 pub(crate) struct GrpcTestConnection(SendRequest<Body>);
 
@@ -285,7 +289,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The refusal must have this code and etcd's text.
+/// Asserts that a call failed with this code and text.
 #[track_caller]
 pub(crate) fn assert_rejected<T: Debug>(result: Result<T, Status>, code: Code, text: &str) {
     let status = result.expect_err(text);

@@ -1,4 +1,4 @@
-//! Transactions.
+//! Tests of transactions.
 
 use synod_etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use synod_etcd_proto::etcdserverpb::request_op::Request;
@@ -84,7 +84,7 @@ async fn compares_choose_the_branch() {
         (when("none", Equal, Version, With::Version(0)), true),
         (when("none", Equal, Value, With::Value(bytes(""))), false),
         (when("none", NotEqual, Value, With::Value(bytes("x"))), false),
-        // All keys of a range must satisfy it.
+        // Every key in the range must satisfy the compare.
         (Compare { range_end: bytes("\0"), ..when("a", Equal, Version, With::Version(1)) }, true),
     ] {
         let description = format!("{compare:?}");
@@ -129,7 +129,7 @@ async fn rejects_duplicate_keys() {
     let rejected = run(&server, vec![put("a", "1"), nested(vec![put("a", "2")])]).await;
     assert_rejected(rejected, invalid, DUPLICATE);
     assert_eq!(server.get("a").await, None, "a refused transaction changes nothing");
-    // Either branch may write it.
+    // Both branches may write the same key.
     let txn = TxnRequest {
         compare: vec![],
         success: vec![put("a", "then")],
@@ -148,7 +148,7 @@ async fn enforces_operation_limit() {
     let response = run(&server, deletes(128)).await.unwrap();
     assert_eq!((response.responses.len(), response.header.unwrap().revision), (128, 1));
     assert_rejected(run(&server, gets(129)).await, Code::InvalidArgument, TOO_MANY);
-    // What is nested has what the outer list leaves.
+    // A nested transaction shares the limit with the outer list.
     assert!(run(&server, vec![nested(deletes(127))]).await.is_ok());
     let rejected = run(&server, vec![nested(gets(128))]).await;
     assert_rejected(rejected, Code::InvalidArgument, TOO_MANY);

@@ -1,4 +1,4 @@
-//! The front of a member of a PBFT store.
+//! Tests of the front on a PBFT member.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use crate::http::exchange;
 use crate::test_server::{EtcdTestServer, GrpcTestConnection, dial, origin};
 
-/// Four parties, and the front of the first.
+/// Starts four PBFT members, and a front on the first.
 async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PbftMember>, EtcdFront) {
     let key = |seed| SigningKey::from_seed([seed; 32]);
     let member = |seed: u8| {

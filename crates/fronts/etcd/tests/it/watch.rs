@@ -1,4 +1,4 @@
-//! Watches: the whole contract.
+//! Tests of the Watch service.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use crate::test_server::{EtcdTestServer, TIMEOUT, assert_rejected, bytes, origin
 
 struct TestWatchStream {
     requests: mpsc::UnboundedSender<WatchRequest>,
-    /// Before the first response: a server may wait for a request before it answers at all.
+    /// The pending call. A server may not respond until it has received a request.
     opening: Option<JoinHandle<Result<Response<Streaming<WatchResponse>>, Status>>>,
     responses: Option<Streaming<WatchResponse>>,
 }
@@ -57,28 +57,29 @@ impl TestWatchStream {
     }
 
     async fn next(&mut self) -> WatchResponse {
-        self.message().await.unwrap().expect("the stream goes on")
+        self.message().await.unwrap().expect("the stream is open")
     }
 
-    /// The next response, or how the stream ends.
+    /// Returns the next response, or the stream's end or error.
     async fn message(&mut self) -> Result<Option<WatchResponse>, Status> {
         let next = async {
             if let Some(opening) = self.opening.take() {
                 self.responses = Some(opening.await.unwrap()?.into_inner());
             }
-            self.responses.as_mut().expect("it is open").message().await
+            self.responses.as_mut().expect("the stream is open").message().await
         };
-        tokio::time::timeout(TIMEOUT, next).await.expect("a response is due")
+        tokio::time::timeout(TIMEOUT, next).await.expect("timed out waiting for a response")
     }
 
-    /// The next `count` events of one watcher, as `<revision> <key>=<value>` or `<revision> -<key>`.
+    /// Returns the next `count` events of one watcher, as `<revision> <key>=<value>` or
+    /// `<revision> -<key>`.
     async fn next_events(&mut self, watch_id: i64, count: usize) -> Vec<String> {
         let mut lines = Vec::new();
         while lines.len() < count {
             let response = self.next().await;
             assert_eq!((response.watch_id, response.canceled), (watch_id, false), "{response:?}");
             let events = events(&response);
-            let last = events.last().expect("nothing but events").kv.as_ref().unwrap();
+            let last = events.last().expect("the response has events").kv.as_ref().unwrap();
             assert!(response.header.unwrap().revision >= last.mod_revision);
             lines.extend(events.iter().map(format_event));
         }
@@ -117,8 +118,8 @@ async fn delete(server: &EtcdTestServer, key: &str) -> i64 {
     server.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap().revision
 }
 
-/// Asks for progress until all watchers have come to `revision`. As in etcd there is no answer while
-/// one of them lags, so Kubernetes asks again and again.
+/// Requests progress until all watchers reach `revision`. As in etcd, a request is ignored while a
+/// watcher lags, so Kubernetes also retries.
 async fn wait_for_progress(stream: &mut TestWatchStream, revision: i64) -> WatchResponse {
     let poll = async {
         loop {
@@ -131,7 +132,7 @@ async fn wait_for_progress(stream: &mut TestWatchStream, revision: i64) -> Watch
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, poll).await.expect("they come to the present")
+    tokio::time::timeout(TIMEOUT, poll).await.expect("the watchers catch up")
 }
 
 #[tokio::test]
@@ -169,14 +170,14 @@ async fn replays_history_before_new_events() {
     assert_eq!(stream.next_events(id, key_events.len()).await, key_events);
 }
 
-/// E5, etcd #20221: a watcher of revisions to come was told how far it was, and then what had been
-/// before.
+/// E5, etcd #20221: a watcher of a future revision got a progress notification, and then earlier
+/// events.
 #[tokio::test]
 async fn waits_for_future_start_revision() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
     let id = stream.create_watcher(WatchCreateRequest { start_revision: 4, ..all() }).await;
-    // There is nothing to tell of a watcher that does not watch yet.
+    // A watcher gets no progress notification before its start revision.
     stream.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     for n in 2..6 {
         assert_eq!(server.put("key", &n.to_string()).await, n);
@@ -184,8 +185,8 @@ async fn waits_for_future_start_revision() {
     assert_eq!(stream.next_events(id, 2).await, ["4 key=4", "5 key=5"]);
 }
 
-/// E7, etcd #17247: a read cache that merged what transactions wrote out of order gave some events
-/// twice. Who comes while others write is led from the past to the present, which is the place for it.
+/// E7, etcd #17247: a read cache merged transactions' writes out of order, and duplicated events.
+/// Here the risk is a watcher that catches up during concurrent writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn catch_up_during_writes_delivers_each_event_once() {
     let server = EtcdTestServer::new().await;
@@ -274,7 +275,7 @@ async fn cancels_watch_of_compacted_revision() {
     let canceled = stream.next().await;
     assert_eq!((canceled.watch_id, canceled.canceled, canceled.created), (lost, true, false));
     assert_eq!(canceled.compact_revision, 5);
-    // From the revision itself on, all is there.
+    // The compaction revision itself is still available.
     let whole = stream.create_watcher(WatchCreateRequest { start_revision: 5, ..key("key") }).await;
     assert_eq!(stream.next_events(whole, 2).await, ["5 key=3", "6 key=4"]);
 }
@@ -334,7 +335,7 @@ async fn fragments_large_responses_on_request() {
     assert!(!last.fragment && others.len() == 3 && others.iter().all(|part| part.fragment));
     assert!(parts.iter().all(|part| part.encoded_len() <= 10_000));
     stream.create_watcher(WatchCreateRequest { start_revision: 2, ..all() }).await;
-    assert_eq!(stream.next().await.events.len(), 10, "whoever did not ask gets it whole");
+    assert_eq!(stream.next().await.events.len(), 10, "responses are not fragmented by default");
 }
 
 #[tokio::test]
@@ -349,13 +350,13 @@ async fn progress_follows_earlier_events() {
     assert_eq!((response.watch_id, response.header.unwrap().revision), (-1, newest));
 }
 
-/// E5, etcd #15220: progress was told before events that it covered.
+/// E5, etcd #15220: a progress notification was sent before events that it covered.
 #[tokio::test]
 async fn progress_is_never_ahead_of_events() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
     stream.create_watcher(all()).await;
-    // More than may wait for the client, which takes nothing meanwhile.
+    // Overflow the outbox while the client is not reading.
     let value = "v".repeat(1 << 20);
     for _ in 0..20 {
         server.put("key", &value).await;
@@ -369,13 +370,16 @@ async fn progress_is_never_ahead_of_events() {
             assert_eq!(event.kv.unwrap().mod_revision, seen + 1);
             seen += 1;
         }
-        assert!(!response.events.is_empty() || reported <= seen, "told {reported} after {seen}");
+        assert!(
+            !response.events.is_empty() || reported <= seen,
+            "reported {reported} after {seen}"
+        );
     }
     wait_for_progress(&mut stream, 21).await;
 }
 
-/// E5, etcd #17507: a watcher whose past held nothing for it was never told that it had come to the
-/// present.
+/// E5, etcd #17507: a watcher without matching events in its history never got a progress
+/// notification.
 #[tokio::test]
 async fn reports_progress_after_empty_catch_up() {
     let server = EtcdTestServer::new().await;
@@ -406,8 +410,8 @@ async fn notifies_idle_watchers_of_progress() {
     }
 }
 
-/// E8, etcd #17529: a busy client's watchers lost events. Here a client that reads nothing costs the
-/// others nothing, and misses nothing when it goes on.
+/// E8, etcd #17529: a busy client's watchers lost events. A stalled client must neither delay other
+/// clients nor miss events when it resumes.
 #[tokio::test]
 async fn slow_client_catches_up_without_blocking_others() {
     let server = EtcdTestServer::new().await;
@@ -415,7 +419,7 @@ async fn slow_client_catches_up_without_blocking_others() {
     let slow_id = slow.create_watcher(all()).await;
     let mut quick = TestWatchStream::open(&server);
     let quick_id = quick.create_watcher(all()).await;
-    // More than may wait for one client.
+    // Overflow the slow client's outbox.
     let value = "v".repeat(1 << 20);
     for revision in 2..22 {
         assert_eq!(server.put("key", &value).await, revision);
@@ -428,8 +432,8 @@ async fn slow_client_catches_up_without_blocking_others() {
     assert_eq!(slow.next_events(slow_id, 1).await, ["22 key=new"]);
 }
 
-/// E8, etcd #17612: compaction took events that a slow client had yet to get, and the next that it got
-/// were later ones.
+/// E8, etcd #17612: compaction dropped events that a slow client still needed, and its watch
+/// continued after the gap.
 #[tokio::test]
 async fn compaction_leaves_no_gap_for_slow_client() {
     let server = EtcdTestServer::new().await;
@@ -454,8 +458,8 @@ async fn compaction_leaves_no_gap_for_slow_client() {
     }
 }
 
-/// E19, etcd #18784 and #20067: of clients that left while their watchers were being made, something
-/// remained.
+/// E19, etcd #18784 and #20067: watchers leaked if the client disconnected while they were being
+/// created.
 #[tokio::test]
 async fn disconnects_leak_no_watchers() {
     let server = EtcdTestServer::new().await;
@@ -483,7 +487,7 @@ async fn watch_ends_on_disconnect_or_store_shutdown() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
     stream.create_watcher(all()).await;
-    // A sender without a receiver takes the place of the client's. Who asks no more still listens.
+    // Drop the sender, which ends the request stream. Events must still arrive.
     stream.requests = mpsc::unbounded_channel().0;
     server.put("key", "value").await;
     assert_eq!(stream.next_events(0, 1).await, ["2 key=value"]);
@@ -512,9 +516,9 @@ async fn streams_end_on_shutdown() {
     server.cancel();
     let stopped = "etcdserver: server stopped";
     assert_rejected(stream.message().await, Code::Unavailable, stopped);
-    let renewal = tokio::time::timeout(TIMEOUT, renewals.message()).await.expect("it ends");
+    let renewal = tokio::time::timeout(TIMEOUT, renewals.message()).await.expect("the stream ends");
     assert_rejected(renewal, Code::Unavailable, stopped);
-    let health = tokio::time::timeout(TIMEOUT, health.message()).await.expect("it ends");
+    let health = tokio::time::timeout(TIMEOUT, health.message()).await.expect("the stream ends");
     assert_rejected(health, Code::Unavailable, stopped);
 }
 

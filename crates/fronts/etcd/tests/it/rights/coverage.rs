@@ -1,4 +1,4 @@
-//! Whether the table has a row for everything that a call can name.
+//! Checks that the permission table covers every method, and every field that names a resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,9 @@ use synod_etcd_proto::DESCRIPTORS;
 
 use super::table::{PermissionCase, RequiredPermission, cases};
 
-/// Fields that name nothing that somebody could lack the right to.
+/// Fields that do not affect authorization.
 const EXEMPT_FIELDS: &[&str] = &[
-    // how keys are read, compared and written
+    // Options of reads, compares and writes.
     "limit",
     "revision",
     "sort_order",
@@ -31,9 +31,9 @@ const EXEMPT_FIELDS: &[&str] = &[
     "compare.create_revision",
     "compare.mod_revision",
     "compare.value",
-    // A lease that the key is compared to have.
+    // This lease is only the operand of a compare.
     "compare.lease",
-    // how a client wants to be told
+    // Options that shape the response.
     "create_request.start_revision",
     "create_request.progress_notify",
     "create_request.filters",
@@ -44,15 +44,15 @@ const EXEMPT_FIELDS: &[&str] = &[
     "linearizable",
     "memberID",
     "alarm",
-    // proofs, which are compared with the key
+    // Proofs of leadership, which are checked against the key.
     "leader.name",
     "leader.rev",
     "Resign/leader.lease",
-    // A new lease, and one that is renewed: every user may.
+    // Every user may grant or renew a lease.
     "LeaseGrant/TTL",
     "LeaseGrant/ID",
     "LeaseKeepAlive/ID",
-    // who wants to become known, and what answers everybody
+    // Logins and health checks are open to anonymous clients.
     "Authenticate/name",
     "Authenticate/password",
     "service",
@@ -83,11 +83,11 @@ fn table_covers_every_method_and_field() {
             }
         }
     }
-    assert!(missing.is_empty(), "no rows show who may: {missing:#?}");
+    assert!(missing.is_empty(), "missing permission cases: {missing:#?}");
 }
 
-/// The fields of a request with those of its parts. What a transaction does has the rows of the calls that
-/// do the same.
+/// Returns a request's fields, including nested ones. A transaction's operations are skipped,
+/// because they reuse the cases of the standalone methods.
 fn fields(message: &MessageDescriptor) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for field in message.fields() {
@@ -95,7 +95,7 @@ fn fields(message: &MessageDescriptor) -> BTreeSet<String> {
             Kind::Message(part) if part.name() == "RequestOp" => {
                 let kinds: Vec<_> = part.fields().map(|field| field.name().to_owned()).collect();
                 let known = ["request_range", "request_put", "request_delete_range", "request_txn"];
-                assert_eq!(kinds, known, "the table has rows for each kind of operation");
+                assert_eq!(kinds, known, "the table has cases for each kind of operation");
             }
             Kind::Message(part) => {
                 found.extend(fields(&part).iter().map(|inner| format!("{}.{inner}", field.name())));
@@ -108,7 +108,7 @@ fn fields(message: &MessageDescriptor) -> BTreeSet<String> {
     found
 }
 
-/// Whether two rows differ in this field only, and in who may.
+/// Returns whether two cases differ only in `field`, and require different permissions.
 fn affects_authorization(cases: &[&PermissionCase], field: &str) -> bool {
     let cases: Vec<_> = cases.iter().map(|case| (flatten(&case.request), case.required)).collect();
     cases.iter().any(|(one, required)| {
@@ -120,7 +120,7 @@ fn affects_authorization(cases: &[&PermissionCase], field: &str) -> bool {
     })
 }
 
-/// The fields of a request that are set, by their full names.
+/// Returns the fields that are set in a request, by dotted path.
 fn flatten(request: &Value) -> BTreeMap<String, Value> {
     let mut found = BTreeMap::new();
     for (name, value) in request.as_object().into_iter().flatten() {

@@ -1,24 +1,21 @@
-//! The table. Users have a right to what is below `a`; `z` is others'.
+//! The permission table. The test users have permissions on the prefix `a`, and none on `z`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-/// Who may.
+/// The permission that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequiredPermission {
-    /// Anybody, known or not.
+    /// Anonymous clients are allowed.
     Public,
-    /// Every user.
     AnyUser,
-    /// The user of this name, about whom it is.
+    /// Only the user of this name, or root.
     OnlyUser(&'static str),
-    /// Who reads what is below `a`.
+    /// Read permission on the prefix `a`.
     Read,
     Write,
-    /// Who does both.
     ReadWrite,
-    /// The role root.
     Root,
 }
 
@@ -26,23 +23,24 @@ use RequiredPermission::{AnyUser, OnlyUser, Public, Read, ReadWrite, Root, Write
 
 #[derive(Clone, Debug)]
 pub(super) struct PermissionCase {
-    /// The call, as gRPC names it.
+    /// The gRPC method, as `service/method`.
     pub(super) call: &'static str,
-    /// Where JSON finds it, if it does.
+    /// The JSON API path, if the method has one.
     pub(super) path: Option<&'static str>,
     /// The request as JSON.
     pub(super) request: Value,
     pub(super) required: RequiredPermission,
 }
 
-/// Bytes, as JSON has them.
+/// Encodes a bytes field for JSON.
 fn b64(text: &str) -> Value {
     STANDARD.encode(text).into()
 }
 
 type MethodCases = Vec<(Value, RequiredPermission)>;
 
-/// Leases: 1 holds a key below `a`, 2 one of `z`, and 3 is empty. An empty one is nobody's.
+/// Returns all cases. Lease 1 holds a key under `a`, and lease 2 a key under `z`. Lease 3 is empty,
+/// so every user may use it.
 pub(super) fn cases() -> Vec<PermissionCase> {
     let reads = || -> MethodCases {
         vec![
@@ -85,7 +83,7 @@ pub(super) fn cases() -> Vec<PermissionCase> {
             txns.push((json!({"success": [{"request_txn": {"failure": op}}]}), required));
         }
     }
-    // The key of a place in a queue is attached to the lease.
+    // A queue entry's key is attached to the lease.
     let queues: MethodCases = vec![
         (json!({"name": b64("a/q")}), ReadWrite),
         (json!({"name": b64("z/q")}), Root),
@@ -113,7 +111,7 @@ pub(super) fn cases() -> Vec<PermissionCase> {
         ("etcdserverpb.KV/Txn", "kv/txn", txns),
         ("etcdserverpb.Watch/Watch", "watch", watches.collect()),
         ("etcdserverpb.Lease/LeaseGrant", "lease/grant", vec![(json!({"TTL": 60}), AnyUser)]),
-        // Whoever knows a lease may keep it alive, as in etcd.
+        // As in etcd, any user may renew a lease.
         ("etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", vec![(json!({"ID": 2}), AnyUser)]),
         ("etcdserverpb.Lease/LeaseLeases", "lease/leases", all(AnyUser)),
         (
@@ -196,7 +194,7 @@ pub(super) fn cases() -> Vec<PermissionCase> {
         ("etcdserverpb.Auth/UserGrantRole", "auth/user/grant", all(Root)),
         ("etcdserverpb.Auth/UserList", "auth/user/list", all(Root)),
         ("etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", all(Root)),
-        // The last one: root may, and then everybody may do everything.
+        // This must come last, because root's call disables authentication.
         ("etcdserverpb.Auth/AuthDisable", "auth/disable", all(Root)),
     ];
     let cases = calls.into_iter().flat_map(|(call, path, requests)| {
