@@ -1,4 +1,4 @@
-//! The API as a value: what it speaks to.
+//! Shared state of the admin API's handlers.
 
 use std::sync::Arc;
 
@@ -21,49 +21,43 @@ use tokio::sync::{Notify, RwLock};
 
 use crate::cluster::ClusterApi;
 
-/// Connections that a front of the API needs room for: twice as many as may wait, so that a plain
-/// request always finds a place.
+/// The API's connection limit. It is twice the limit on blocking requests, so that those cannot
+/// starve ordinary ones.
 pub const CONNECTIONS_MAX: usize = 2 * WAITS_MAX;
 
 #[derive(Clone)]
 pub struct AdminDependencies {
-    /// The store, for what apps keep there themselves.
+    /// The store, for access to the apps' own data.
     pub store: Arc<dyn Store>,
-    /// The apps.
     pub jobs: Jobs,
-    /// Who is told of events.
     pub subscriptions: Subscriptions,
-    /// What several services do together.
     pub sagas: Sagas,
-    /// Who offers what.
     pub registry: Registry,
-    /// What instances printed.
+    /// Reads the instances' output.
     pub logs: LogReader,
     /// Spans, logs, metrics and events of this node.
     pub telemetry: Telemetry,
-    /// What callers leave for the instances of their apps.
+    /// Stores the caller environments that instances inherit.
     pub environments: EnvironmentStore,
-    /// Where services and routes are reached.
+    /// The addresses of services and routes.
     pub addresses: AddressStore,
-    /// The members behind the store.
     pub cluster: ClusterApi,
-    /// What the daemon says of itself.
     pub daemon_info: DaemonInfo,
-    /// What the gateway does not apply now.
+    /// Returns the configuration objects that the gateway currently rejects.
     pub rejected: Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync>,
-    /// What services were asked since the daemon began.
+    /// Returns per-service request statistics since the daemon started.
     pub request_stats: Arc<dyn Fn() -> TrafficTotals + Send + Sync>,
-    /// What instances take of the machine.
+    /// Reads the instances' resource usage.
     pub usages: UsageReader,
-    /// The connections of all fronts.
+    /// Connection metrics of all fronts.
     pub connections: ConnectionMetrics,
-    /// Whether the daemon runs for its apps only, and may be asked to end with the last one.
+    /// Whether the daemon honours requests to exit after its last app is removed.
     pub exits_when_idle: bool,
-    /// What those who may use this API find beside it, in words of others.
+    /// Routes of other fronts, served under the same access policy.
     pub extra_routes: Router,
 }
 
-/// The admin API. Clones are the same one.
+/// The admin API. Clones share state.
 #[derive(Clone)]
 pub struct AdminApi {
     shared: Arc<AdminState>,
@@ -74,13 +68,14 @@ struct AdminState {
     tasks: Tasks,
     app: AppApi,
     shutdown: Notify,
-    /// Whether the daemon ends for want of apps. Whoever applies one holds this meanwhile.
+    /// Whether the daemon is exiting because it has no apps. An apply holds the read lock while it
+    /// runs.
     is_exiting: RwLock<bool>,
 }
 
 impl AdminApi {
-    /// An API over `parts`. Listeners and connections become tasks of `tasks`; cancelling it stops
-    /// accepting, ends streams and blocking queries, and lets other requests finish.
+    /// Creates the API. Listeners and connections run in `tasks`. Cancelling `tasks` stops
+    /// accepting, closes streams and blocking queries, and lets other requests finish.
     #[must_use]
     pub fn new(deps: AdminDependencies, tasks: Tasks) -> Self {
         let app = AppApi::new(
@@ -94,7 +89,7 @@ impl AdminApi {
         Self { shared: Arc::new(AdminState { deps, tasks, app, shutdown, is_exiting }) }
     }
 
-    /// Completes once a client has asked for the daemon's end. Cancel safe.
+    /// Waits until a client requests shutdown. Cancel safe.
     pub async fn shutdown_requested(&self) {
         self.shared.shutdown.notified().await;
     }
@@ -177,7 +172,7 @@ impl AdminApi {
         &self.shared.deps.environments
     }
 
-    /// The apps, for one whose surroundings came along.
+    /// Returns a `Jobs` handle that uses the caller's environment, if the request included one.
     pub(crate) fn jobs_for(&self, caller: Option<SuppliedEnvironment>) -> Result<Jobs, Problem> {
         let Some(environment) = caller else {
             return Ok(self.jobs().on_node(&self.daemon_info().node));

@@ -1,4 +1,4 @@
-//! The body of plan and apply.
+//! Validates the body of plan and apply requests.
 
 use synod_agent::{EnvReference, SuppliedEnvironment, references};
 use synod_api::ApplyBody;
@@ -7,7 +7,8 @@ use synod_jobs::format::NEWEST;
 use synod_rest::{Problem, ProblemKind, is_valid_name};
 use synod_spec::App;
 
-/// What is to be applied, and for whom. Who sends no surroundings has the daemon's `own`.
+/// Validates `body` and splits it into the app and the caller's environment. Without the latter,
+/// variable references are checked against `daemon_env`.
 pub(crate) fn validate(
     body: ApplyBody,
     daemon_env: &SuppliedEnvironment,
@@ -16,8 +17,8 @@ pub(crate) fn validate(
         body;
     if let Some(format) = format.filter(|format| *format > NEWEST) {
         let detail = format!(
-            "the manifest says what only a newer daemon understands (format {format}, and this \
-                 one reads up to {NEWEST}); `synod daemon restart` finishes the upgrade"
+            "the manifest needs a newer daemon (it has format {format}, and this daemon supports \
+             up to {NEWEST}); `synod daemon restart` finishes the upgrade"
         );
         return Err(Problem::new(ProblemKind::Unsupported, detail));
     }
@@ -67,7 +68,7 @@ fn check(app: &App) -> Result<(), String> {
     Ok(())
 }
 
-/// What a manifest takes from its caller, the caller has to send.
+/// Checks that the caller sent every variable and env file that the manifest refers to.
 fn check_environment(app: &App, environment: &SuppliedEnvironment) -> Result<(), String> {
     for (name, service) in &app.services {
         let unset = references(service).find(|reference| environment.value(*reference).is_none());
@@ -79,7 +80,8 @@ fn check_environment(app: &App, environment: &SuppliedEnvironment) -> Result<(),
         }
         if !service.env_files.is_empty() && !environment.env_files.contains_key(name) {
             return Err(format!(
-                "service {name} has an env_file; send what it says in `surroundings.env_files.{name}`"
+                "service {name} has an env_file; send its variables in \
+                 `surroundings.env_files.{name}`"
             ));
         }
     }
@@ -90,19 +92,19 @@ fn check_name(kind: &str, name: &str) -> Result<(), String> {
     if is_valid_name(name) {
         return Ok(());
     }
-    Err(format!("{name:?} is no {kind} name: use lower-case letters, digits and hyphens"))
+    Err(format!("{name:?} is not a valid {kind} name: use lower-case letters, digits and hyphens"))
 }
 
 fn check_key_matches_name(kind: &str, key: &str, name: &str) -> Result<(), String> {
     if key == name {
         return Ok(());
     }
-    Err(format!("{kind} {key} calls itself {name:?}"))
+    Err(format!("{kind} {key} has the mismatched name {name:?}"))
 }
 
 fn check_service_exists(app: &App, service: &str, referrer: &str) -> Result<(), String> {
     if app.services.contains_key(service) {
         return Ok(());
     }
-    Err(format!("{referrer} {service:?}, which is no service of the app"))
+    Err(format!("{referrer} {service:?}, which is not a service of the app"))
 }

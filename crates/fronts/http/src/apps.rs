@@ -1,4 +1,4 @@
-//! Apps: planned, applied, shown, followed, restarted, taken down.
+//! Handlers that plan, apply, show, watch, restart and remove apps.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ fn accepted(services: Vec<String>) -> AcceptedResponse {
     (StatusCode::ACCEPTED, Json(AffectedServices { services }))
 }
 
-/// What is to be applied, and for whom, if this machine can run it.
+/// Validates the request and checks that this machine can run the app.
 async fn validate_apply(
     api: &AdminApi,
     body: ApplyBody,
@@ -57,9 +57,10 @@ pub(crate) async fn apply(
     let (apply, caller) = validate_apply(&api, body).await?;
     let is_exiting = api.is_exiting().read().await;
     if *is_exiting {
-        // From then on another daemon can be started.
+        // Respond only once a new daemon can be started, so that the client's retry works.
         api.tasks().cancelled().await;
-        let detail = "the daemon ended with its last app, and nothing was changed; try again";
+        let detail =
+            "the daemon exited after its last app was removed, and nothing was changed; try again";
         return Err(Problem::new(ProblemKind::DaemonStopped, detail));
     }
     let name = &apply.app.name;
@@ -73,7 +74,8 @@ pub(crate) async fn apply(
     }
     let notes = notes(&api, &apply.app).await;
     let plan = ApplyPlan { notes, ..api.jobs_for(caller)?.apply(&apply).await? };
-    // Before the answer: whatever is published after it reaches those who are new.
+    // Start new subscriptions before responding, so that they receive every event published
+    // afterwards.
     api.subscriptions().activate(&apply.app).await?;
     if has_keyspace || apply.app.sagas.values().any(|saga| saga.on.is_some()) {
         api.sagas().sync_triggers(name, api.keyspaces().get_or_create(name).await?).await?;
@@ -92,7 +94,7 @@ pub(crate) async fn status(
     Ok(Json(api.jobs().status(&app).await?))
 }
 
-/// What the app's manifest said: it may have changed since, or be gone.
+/// Returns the manifest as last applied. The file may have changed since.
 pub(crate) async fn manifest(
     State(api): State<AdminApi>,
     AppName(app): AppName,
@@ -100,7 +102,7 @@ pub(crate) async fn manifest(
     Ok(Json(AppliedManifest { app: api.jobs().app(&app).await? }))
 }
 
-/// Where the app's services are reached, in the variables that they themselves get.
+/// Returns the environment variables with which the app's services find each other.
 pub(crate) async fn environment(
     State(api): State<AdminApi>,
     AppName(app): AppName,
@@ -110,7 +112,7 @@ pub(crate) async fn environment(
     Ok(Json(service_environment(&record, &addresses)))
 }
 
-/// Where each port of the app's services is reached, by service and port.
+/// Returns the app's URLs, by service and port.
 pub(crate) async fn addresses(
     State(api): State<AdminApi>,
     AppName(app): AppName,
@@ -148,7 +150,7 @@ pub(crate) async fn restart(
     ))
 }
 
-/// The first release read no body, so any other one means nothing.
+/// Parses a restart body. An invalid one is ignored, because the first release accepted any body.
 fn parse_restart_body(body: &[u8]) -> AppFingerprints {
     let body = serde_json::from_slice(body).ok();
     body.map(|RestartBody { builds, sources }| AppFingerprints { builds, sources })
@@ -163,7 +165,7 @@ pub(crate) async fn stop(
     Ok(accepted(vec![name.service]))
 }
 
-/// The status as it is, and again on each change until the app is gone.
+/// Streams the current status, then each change until the app is removed.
 pub(crate) async fn watch(
     State(api): State<AdminApi>,
     AppName(app): AppName,
@@ -172,13 +174,12 @@ pub(crate) async fn watch(
     let mut watch = api.jobs().watch_status(&app).await?;
     let first = match watch.next().await? {
         Some(status) => status,
-        // Fails for an app that is not there, naming the nearest, which the watch cannot.
+        // Unlike the watch, `status` fails for an unknown app and suggests a similar name.
         None => api.jobs().status(&app).await?,
     };
     Ok(ndjson_response(api.tasks(), permit, StatusStream { first: Some(first), watch }))
 }
 
-/// How an app stands, again and again.
 struct StatusStream {
     first: Option<AppStatus>,
     watch: StatusWatch,

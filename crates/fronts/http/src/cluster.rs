@@ -1,6 +1,6 @@
-//! The cluster behind the store: its members, and how the one that is asked stands.
+//! Cluster routes: membership and member status.
 //!
-//! This part needs neither apps nor a gateway, so a member that serves nothing else serves it alone.
+//! They need neither apps nor a gateway, so a store-only member can serve them alone.
 
 mod health_check;
 pub(crate) mod revision;
@@ -33,10 +33,10 @@ use synod_sys::clock::unix_time;
 
 use revision::ClientKeyspace;
 
-/// How long a join token is good: long enough to start a machine.
+/// The lifetime of a join token: long enough to start a machine.
 const JOIN_TOKEN_TTL: Duration = Duration::from_secs(3600);
 
-/// The cluster's part of the API. Clones are the same.
+/// The cluster routes of the admin API. Clones share state.
 #[derive(Clone)]
 pub struct ClusterApi {
     cluster: Arc<dyn Cluster>,
@@ -45,20 +45,20 @@ pub struct ClusterApi {
 }
 
 impl ClusterApi {
-    /// The API of a cluster's member, which runs the release `version`.
+    /// Creates the API for a member that runs release `version`.
     #[must_use]
     pub fn new(cluster: Arc<dyn Cluster>, version: &str) -> Self {
         Self { cluster, version: version.into(), client_keyspace: None }
     }
 
-    /// The same API, which also moves the revisions of `keyspace` on, the one that clients see.
+    /// Adds the route that skips revisions of `keyspace`, the keyspace that clients use.
     #[must_use]
     pub fn with_client_keyspace(self, store: Arc<dyn Store>, keyspace: KeyspaceId) -> Self {
         Self { client_keyspace: Some(ClientKeyspace { store, keyspace }), ..self }
     }
 
-    /// What answers a request, for a front that serves other things too. It takes requests that name
-    /// one of `hosts`, or this machine.
+    /// Returns a request handler to embed in another front. It accepts requests whose `Host` is one
+    /// of `hosts` or this machine.
     pub fn service(
         &self,
         hosts: &[String],
@@ -96,9 +96,9 @@ routes! {
     #[cfg(test)]
     ClusterApi;
     "cluster" {
-        /// Show the status of the member that answers
+        /// Show this member's status
         show_status: get "/v1/status" => status;
-        /// Ask all members how they stand
+        /// Check the health of all members
         show_checkup: get "/v1/checkup" => health_check::show;
         /// List the members
         list_members: get "/v1/members" => list;
@@ -108,11 +108,11 @@ routes! {
         update_member: put "/v1/members/{member}" => update;
         /// Remove a member
         remove_member: delete "/v1/members/{member}" => remove;
-        /// Hand the authority that signs certificates to a member
+        /// Share the certificate authority with a member
         share_authority: post "/v1/members/{member}/authority" => share_authority;
         /// Promote a learner to a voter
         promote_member: post "/v1/members/{member}/promote" => promote;
-        /// List the keys that are watched on the member that answers
+        /// List the keys that are watched on this member
         list_watchers: get "/v1/watchers" => watchers::list;
         /// Transfer leadership
         transfer_leadership: post "/v1/leader" => transfer;
@@ -227,7 +227,7 @@ async fn snapshot(State(api): State<ClusterApi>) -> Result<Response, Problem> {
     backup_response(api.cluster).await
 }
 
-/// The member of the path.
+/// Extracts the member id from the path.
 struct MemberIdPath(MemberId);
 
 #[cfg(test)]

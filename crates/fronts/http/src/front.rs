@@ -1,4 +1,4 @@
-//! The admin API on its listeners.
+//! Builds the fronts that serve the admin API.
 
 use synod_rest::{AccessPolicy, AdminToken, LocalFront};
 use synod_serve::OriginGuard;
@@ -9,15 +9,15 @@ use crate::cluster::ClusterApi;
 use crate::router::router;
 
 impl AdminApi {
-    /// The API for those who can open its unix socket.
+    /// Returns the front for the unix socket, which needs no token.
     #[must_use]
     pub fn unix_front(&self) -> LocalFront {
         let policy = AccessPolicy { guard: OriginGuard::for_unix_socket(), token: None };
         LocalFront::new(router(self, policy), self.tasks().clone())
     }
 
-    /// The API for those who have the token. Whoever does not connect over loopback is hung up on: without
-    /// TLS the token would be readable on the way.
+    /// Returns the front that requires `token`. It closes non-loopback connections, because without
+    /// TLS they would expose the token.
     #[must_use]
     pub fn token_front(&self, token: AdminToken) -> LocalFront {
         let policy = AccessPolicy { guard: OriginGuard::default(), token: Some(token) };
@@ -26,7 +26,8 @@ impl AdminApi {
 }
 
 impl ClusterApi {
-    /// The cluster's part alone for those who can open its unix socket, until `tasks` are cancelled.
+    /// Returns a front that serves only the cluster routes on a unix socket, until `tasks` is
+    /// cancelled.
     #[must_use]
     pub fn unix_front(&self, tasks: &Tasks) -> LocalFront {
         let policy = AccessPolicy { guard: OriginGuard::for_unix_socket(), token: None };

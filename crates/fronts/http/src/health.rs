@@ -1,4 +1,4 @@
-//! The daemon itself: how it is, which version, and its end.
+//! Handlers for the daemon's health, version and shutdown.
 
 use axum::extract::State;
 use http::StatusCode;
@@ -23,18 +23,19 @@ pub(crate) async fn shutdown(
 ) -> Result<(StatusCode, Json<ShutdownResponse>), Problem> {
     let stopping = !query.if_idle || mark_exiting_if_idle(&api).await?;
     if stopping {
-        tracing::info!("shutdown was asked for");
+        tracing::info!("shutdown requested");
         api.request_shutdown();
     } else if api.exits_when_idle() {
-        // The last apps may be on their way out, and then nobody asks again.
+        // The last apps may still be stopping, and the client will not repeat its request.
         api.tasks().spawn(TaskKind::transient("idle-end"), exit_after_last_app(api.clone()));
     }
     Ok((StatusCode::ACCEPTED, Json(ShutdownResponse { stopping })))
 }
 
-/// Whether the daemon runs for its apps only, and has none. Then it takes none any more.
+/// Marks the daemon as exiting if it exits when idle and has no apps, and returns the mark. An
+/// exiting daemon rejects new apps.
 async fn mark_exiting_if_idle(api: &AdminApi) -> Result<bool, AppReadError> {
-    // No app comes between the look and the end.
+    // The write lock prevents an apply between the check and the mark.
     let mut is_exiting = api.is_exiting().write().await;
     *is_exiting |= api.exits_when_idle() && api.jobs().apps().await?.is_empty();
     if *is_exiting {
@@ -43,7 +44,7 @@ async fn mark_exiting_if_idle(api: &AdminApi) -> Result<bool, AppReadError> {
     Ok(*is_exiting)
 }
 
-/// Has the daemon end when the apps that are being taken down have gone, unless others stay.
+/// Shuts the daemon down once the stopping apps are gone, unless other apps remain.
 async fn exit_after_last_app(api: AdminApi) -> Result<(), AppReadError> {
     for app in api.jobs().apps().await? {
         let mut watch = api.jobs().watch_status(&app.app).await?;

@@ -1,4 +1,4 @@
-//! What instances printed.
+//! Handler for service logs.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use synod_rest::{AppName, Problem, ProblemKind, QueryParams, is_valid_name, log_
 
 use crate::api::AdminApi;
 
-/// The lines of an app. There need be no such app any more: logs outlive it.
+/// Streams an app's log lines. The app need not exist, since logs outlive it.
 pub(crate) async fn read(
     State(api): State<AdminApi>,
     AppName(app): AppName,
@@ -44,7 +44,7 @@ pub(crate) async fn read(
         batch_delay: Duration::ZERO,
     };
     let lines = api.logs().query(query).map_err(|error| {
-        Problem::new(ProblemKind::Internal, format!("the logs cannot be read: {error}"))
+        Problem::new(ProblemKind::Internal, format!("failed to read the logs: {error}"))
     })?;
     Ok(log_response(api.tasks(), permit, lines))
 }

@@ -33,7 +33,8 @@ fn write_requests(page: &mut MetricsPage, served: &[RouteStats]) {
     for stats in served {
         for (status, count) in &stats.responses {
             let status = match status % 100 {
-                // All that have no number of their own.
+                // A status of x99 stands for all statuses of its class that have no counter of
+                // their own.
                 99 => format!("{}xx", status / 100),
                 _ => status.to_string(),
             };
@@ -41,14 +42,15 @@ fn write_requests(page: &mut MetricsPage, served: &[RouteStats]) {
         }
     }
     let name = "synod_request_duration_seconds";
-    page.family(name, "histogram", "How long answers took to begin.");
+    page.family(name, "histogram", "Time until the start of the response.");
     for stats in served {
         let bounds = LATENCY_BOUNDS_US.map(seconds);
         page.histogram(name, &labels(stats), bounds, &stats.latencies, seconds(stats.sum_us));
     }
 }
 
-/// Both are empty for requests that reached no service, and the route for those at its own address.
+/// Returns the labels. App and service are empty for requests that reached no service, and the
+/// route is empty for requests to a service address.
 fn labels(served: &RouteStats) -> [(&'static str, &str); 3] {
     let (app, service) = served.service.split_once('/').unwrap_or_default();
     [("app", app), ("service", service), ("route", &served.route)]
@@ -57,16 +59,16 @@ fn labels(served: &RouteStats) -> [(&'static str, &str); 3] {
 fn write_instances(page: &mut MetricsPage, usage: &UsageSnapshot) {
     type MetricGetter = fn(&InstanceUsageReport) -> Option<f64>;
     let metrics: [(_, _, _, MetricGetter); 5] = [
-        ("ready", "gauge", "Whether it takes requests.", |instance| {
+        ("ready", "gauge", "Whether the instance accepts requests.", |instance| {
             Some(f64::from(u8::from(instance.ready)))
         }),
         (
             "restarts_total",
             "counter",
-            "How often its slot was started again after a failure.",
+            "Restarts of the instance's slot after a failure.",
             |instance| Some(instance.restarts.into()),
         ),
-        ("cpu_seconds_total", "counter", "CPU time, with all that it has started.", |instance| {
+        ("cpu_seconds_total", "counter", "CPU time, including child processes.", |instance| {
             instance.cpu_us.map(seconds)
         }),
         ("memory_bytes", "gauge", "Resident memory.", |instance| {
@@ -102,12 +104,12 @@ async fn write_store(page: &mut MetricsPage, api: &AdminApi) -> Result<(), Error
     let applied = status.applied.get();
     page.counter("synod_store_applied_total", "The last entry applied.", applied);
     let stats = api.store().stats(SYNOD).await?;
-    page.gauge("synod_store_keys", "Keys of Synod's own.", stats.keys);
+    page.gauge("synod_store_keys", "Number of Synod's internal keys.", stats.keys);
     let bytes = stats.live_bytes + stats.history_bytes;
-    page.gauge("synod_store_bytes", "Bytes that they and their history take.", bytes);
+    page.gauge("synod_store_bytes", "Size of the internal keys and their history.", bytes);
     if let Some(measured) = cluster.metrics() {
         let (name, syncs) = ("synod_store_sync_duration_seconds", measured.log_syncs);
-        page.family(name, "histogram", "How long syncs of the log took.");
+        page.family(name, "histogram", "Duration of log syncs.");
         let bounds = DurationHistogram::BOUNDS.map(|bound| bound.as_secs_f64());
         page.histogram(name, &[], bounds, &syncs.counts, syncs.sum.as_secs_f64());
     }

@@ -1,7 +1,7 @@
-//! `docs/openapi.json`, made from the tables of routes. Only tests compile this module.
+//! Generates `docs/openapi.json` from the route tables. Only tests compile this module.
 //!
-//! `UPDATE_OPENAPI=1 cargo test -p synod-http --lib openapi` rewrites the file; read the difference
-//! before keeping it. `tests/it/openapi.rs` compares the file with what a running API answers.
+//! `UPDATE_OPENAPI=1 cargo test -p synod-http --lib openapi` rewrites the file; review the diff
+//! before committing it. `tests/it/openapi.rs` checks the file against a running API.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ const DESCRIPTION: &str = "The admin API of a Synod daemon, and the app API that
     `$SYNOD_URL`. Operations whose id begins with `admin_` are the app API's as the admin API serves \
     them. Within `/v1`, responses only gain fields: ignore those that you do not know.";
 
-/// The members of an OpenAPI document, in the order in which people read them.
+/// An OpenAPI document, with its fields in the conventional order.
 #[derive(Serialize)]
 struct OpenApiDocument {
     openapi: &'static str,
@@ -78,7 +78,8 @@ fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     all
 }
 
-/// The console's front serves these beside the admin API, so no table of this crate has them.
+/// Returns the console's operations. The console front serves them, so they are in none of this
+/// crate's tables.
 fn console(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     vec![
         ApiOperation::new(schemas, "post", "/v1/console")
@@ -106,7 +107,7 @@ fn openapi_file_is_current() {
         let text = serde_json::to_string_pretty(&document).expect("JSON");
         fs::write(&path, text + "\n").expect("the file is writable");
     }
-    let file = fs::read(&path).expect("the file is there");
+    let file = fs::read(&path).expect("read openapi.json");
     assert!(
         serde_json::from_slice::<Value>(&file).ok() == Some(json!(document)),
         "docs/openapi.json is stale: UPDATE_OPENAPI=1 cargo test -p synod-http --lib openapi"

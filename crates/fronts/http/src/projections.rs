@@ -1,4 +1,4 @@
-//! Read models: shown, rebuilt, and rid of what is left of the last rebuild.
+//! Handlers that list, rebuild and prune read models.
 
 use axum::extract::State;
 use http::StatusCode;
@@ -29,7 +29,7 @@ pub(crate) async fn abort(
     State(api): State<AdminApi>,
     name: ServiceName,
 ) -> Result<Json<ProjectionChange>, Problem> {
-    let reason = "`synod projection abort` ended it";
+    let reason = "aborted by `synod projection abort`";
     let done = api.jobs().abort_rebuild(&name.app, &name.service, reason).await?;
     Ok(Json(ProjectionChange { done, removed_before: None }))
 }

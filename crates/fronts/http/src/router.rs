@@ -58,7 +58,7 @@ routes! {
         show_pending_work: get "/v1/apps/{app}/pending" => pending::show;
         /// Show how much of its quota an app uses
         show_quota: get "/v1/apps/{app}/quota" => quota::show;
-        /// Stream what an app's instances printed
+        /// Stream the output of an app's instances
         read_logs: get "/v1/apps/{app}/logs" => logs::read, lines::<synod_logs::LogLine>();
         /// Replace the instances of every service
         restart_app: post "/v1/apps/{app}/restart" => apps::restart_all,
@@ -102,7 +102,7 @@ routes! {
         list_log_records: get "/v1/logs" => traces::logs;
         /// Search the metrics of SDKs and of Synod
         list_metrics: get "/v1/metrics" => traces::metrics;
-        /// List what happened on this node
+        /// List this node's timeline events
         show_timeline: get "/v1/timeline" => traces::timeline;
     }
 }

@@ -1,4 +1,4 @@
-//! Who offers which service where, as a blocking query.
+//! Blocking query for service registrations.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use synod_store::Revision;
 
 use crate::api::AdminApi;
 
-/// The answer's index, to be given as `index` next time.
+/// The response's index, which the client passes as `index` in its next request.
 const INDEX: HeaderName = HeaderName::from_static("x-synod-index");
 const WAIT_DEFAULT: Duration = Duration::from_secs(60);
 
@@ -30,7 +30,7 @@ pub(crate) async fn list(
         tokio::select! {
             listing = api.registry().changed_since(&filter, since, wait.min(WAIT_MAX)) => listing?,
             () = api.tasks().cancelled() => {
-                return Err(Problem::new(ProblemKind::Busy, "the daemon is ending"));
+                return Err(Problem::new(ProblemKind::Busy, "the daemon is shutting down"));
             }
         }
     };

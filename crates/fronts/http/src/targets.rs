@@ -1,4 +1,4 @@
-//! The instances that offer metrics, as Prometheus' discovery by HTTP wants them.
+//! Prometheus HTTP service discovery for instances that expose metrics.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use crate::api::AdminApi;
 
-/// How long an instance may take to begin its answer.
+/// The timeout for an instance's response headers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
@@ -27,7 +27,7 @@ pub(crate) struct TargetParams {
     app: Option<String>,
 }
 
-/// An instance's port, with the labels of all that is read there.
+/// An instance's address, with the labels for the metrics scraped from it.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PrometheusTarget"))]
 pub(crate) struct PrometheusTarget {
@@ -35,7 +35,7 @@ pub(crate) struct PrometheusTarget {
     labels: BTreeMap<&'static str, String>,
 }
 
-/// Asks each port where HTTP is spoken for `/metrics`, and lists those that have it.
+/// Probes each HTTP port for `/metrics`, and lists the ports that serve it.
 pub(crate) async fn list(
     State(api): State<AdminApi>,
     QueryParams(query): QueryParams<TargetParams>,
@@ -48,7 +48,6 @@ pub(crate) async fn list(
     Ok(Json(join_all(probes).await.into_iter().flatten().collect()))
 }
 
-/// Where an instance speaks HTTP.
 fn http_endpoints(instance: &Registration) -> Vec<(Registration, SocketAddr)> {
     let http = instance.ports.values().filter(|port| port.protocol == Protocol::Http);
     let port =
@@ -73,7 +72,7 @@ impl PrometheusTarget {
     }
 }
 
-/// Whether what is there is a page of metrics. Only the head of the answer is read.
+/// Returns whether `/metrics` serves a metrics page, judging by the response headers.
 async fn serves_metrics(address: SocketAddr) -> Option<bool> {
     let stream = TcpStream::connect(address).await.ok()?;
     let request =
@@ -81,7 +80,7 @@ async fn serves_metrics(address: SocketAddr) -> Option<bool> {
     let request = request.body(ClientBody::empty()).ok()?;
     let (head, _) = send_once(Box::new(stream), request).await.ok()?.into_parts();
     let content_type = head.headers.get(CONTENT_TYPE)?.to_str().ok()?;
-    // Pages for browsers answer to every path.
+    // Single-page apps return HTML for every path.
     let is_metrics = ["text/plain", "application/openmetrics-text"]
         .iter()
         .any(|prefix| content_type.starts_with(prefix));

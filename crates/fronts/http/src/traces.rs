@@ -1,4 +1,4 @@
-//! What happened: traces, log records and metrics of SDKs, and the timeline.
+//! Telemetry queries: traces, SDK logs and metrics, and the timeline.
 
 use axum::extract::{Path, State};
 use synod_api::{
@@ -13,7 +13,7 @@ use synod_telemetry::{
 
 use crate::api::AdminApi;
 
-/// So many log records come with a trace.
+/// The maximum number of log records returned with a trace.
 const TRACE_LOGS_MAX: usize = 1000;
 
 pub(crate) async fn list(
@@ -60,13 +60,12 @@ pub(crate) async fn show(
     });
     let TelemetryJson(TelemetryResult { data, retained: kept }) = found.await?;
     let Some((trace, logs)) = data else {
-        let detail = format!(
-            "there is no trace {id}: it has no span yet, was not sampled, or is kept no longer"
-        );
+        let detail =
+            format!("there is no trace {id}: it has no span yet, was not sampled, or has expired");
         return Err(Problem::new(ProblemKind::TraceNotFound, detail));
     };
     let printed = synod_correlate::trace_lines(api.logs(), &trace).await.map_err(|error| {
-        Problem::new(ProblemKind::Internal, format!("the logs cannot be read: {error}"))
+        Problem::new(ProblemKind::Internal, format!("failed to read the logs: {error}"))
     })?;
     Ok(TelemetryJson(TelemetryResult {
         data: TraceDetails { trace, logs, printed },
@@ -116,7 +115,7 @@ pub(crate) async fn timeline(
     .await
 }
 
-/// Asks on a thread that may wait for the disk.
+/// Runs `query` on a blocking thread, since it reads from disk.
 async fn run_query<T: Send + 'static>(
     api: &AdminApi,
     share: SignalKind,
@@ -134,10 +133,10 @@ async fn run_query<T: Send + 'static>(
     match task.await {
         Ok(Ok(response)) => Ok(TelemetryJson(response)),
         Ok(Err(QueryError::Unreadable(error))) => {
-            Err(Problem::new(ProblemKind::Internal, format!("telemetry cannot be read: {error}")))
+            Err(Problem::new(ProblemKind::Internal, format!("failed to read telemetry: {error}")))
         }
         Err(error) => {
-            Err(Problem::new(ProblemKind::Internal, format!("the search ended early: {error}")))
+            Err(Problem::new(ProblemKind::Internal, format!("the telemetry query failed: {error}")))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What services are asked, and what their instances take of the machine.
+//! Request counts of services and resource usage of their instances.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,7 +19,7 @@ pub(crate) async fn usage(
     Ok(Json(read(&api, query.app.as_deref(), &api.request_stats()).await?))
 }
 
-/// How all services stand, or those of an app.
+/// Returns the usage of all services, or only those of one app.
 pub(crate) async fn read(
     api: &AdminApi,
     app_filter: Option<&str>,
@@ -28,7 +28,7 @@ pub(crate) async fn read(
     let reader = api.usages().clone();
     let read = tokio::task::spawn_blocking(move || reader.read()).await;
     let (sampled_at, running) = read.map_err(std::io::Error::other).flatten().map_err(|error| {
-        Problem::new(ProblemKind::Internal, format!("instances can't be read: {error}"))
+        Problem::new(ProblemKind::Internal, format!("failed to read instance usage: {error}"))
     })?;
     let running: BTreeMap<_, _> =
         running.iter().map(|entry| ((&*entry.app, &*entry.instance), entry)).collect();
@@ -39,7 +39,7 @@ pub(crate) async fn read(
         }
         let status = match api.jobs().status(&app).await {
             Ok(status) => status,
-            // It has gone meanwhile.
+            // The app was removed in the meantime.
             Err(AppReadError::NotFound(_)) => continue,
             Err(error) => return Err(error.into()),
         };
@@ -88,7 +88,6 @@ fn instance_use(report: &InstanceReport, running: Option<&InstanceUsage>) -> Ins
     }
 }
 
-/// Whether it has not ended.
 fn is_alive(report: &InstanceReport) -> bool {
     report.status.as_ref().is_none_or(|status| status.exit.is_none())
 }

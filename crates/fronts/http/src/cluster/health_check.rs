@@ -1,4 +1,4 @@
-//! The health of all members, as the one that is asked hears it from the others.
+//! Reports the health of all members, as seen by this one.
 
 use axum::extract::State;
 use synod_api::{CertificateExpiry, CheckedMember, ClusterHealth, DiskSpace, MemberHealthReport};

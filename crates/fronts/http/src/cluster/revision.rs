@@ -1,4 +1,4 @@
-//! Where the revisions of a keyspace go on: asked for when another store's content moves in.
+//! Skips a keyspace's revisions forward during a migration from another store.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use synod_keyspace::{Command, RequestOrigin};
 use synod_rest::{JsonBody, Problem, ProblemKind, routes};
 use synod_store::{KeyspaceId, Revision, Store};
 
-/// Clients of etcd count revisions with a sign, and there must be room to go on.
+/// etcd clients use signed 64-bit revisions, and later writes need headroom.
 const SKIP_REVISION_MAX: u64 = 1 << 62;
 
 /// The keyspace that clients see.
@@ -42,7 +42,7 @@ async fn skip(
     JsonBody(RevisionSkip { past }): JsonBody<RevisionSkip>,
 ) -> Result<StatusCode, Problem> {
     if past > SKIP_REVISION_MAX {
-        let detail = format!("revisions go on past {SKIP_REVISION_MAX} at most");
+        let detail = format!("`past` must be at most {SKIP_REVISION_MAX}");
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
     }
     let command = Command::SkipRevisions { keyspace, past: Revision::new(past) };

@@ -1,4 +1,4 @@
-//! Which keys are watched on a member.
+//! Lists the keys that are watched on this member.
 
 use axum::extract::State;
 use synod_api::{WatchList, WatchedRange};

@@ -41,7 +41,7 @@ struct AppWork {
     quota: QuotaUsage,
 }
 
-/// Leaves out an app that cannot be read, so that it does not hide the metrics of the others.
+/// Writes the metrics. Skips unreadable apps, so that they do not hide the others.
 pub(super) async fn write(page: &mut MetricsPage, api: &AdminApi, usage: &UsageSnapshot) {
     let names: BTreeSet<&str> = usage.services.iter().map(|status| status.app.as_str()).collect();
     let results = join_all(names.iter().map(|app| read(api, app))).await;

@@ -8,7 +8,7 @@ use synod_spec::App;
 /// A note names this many sagas and counts the rest.
 const NAMED_MAX: usize = 5;
 
-/// Describes all of them.
+/// Describes all unfinished sagas and the whole backlog.
 pub(super) fn pending(running: &[RunningSaga], backlog: &TriggerBacklog) -> Vec<String> {
     let mut notes = describe(running.iter(), backlog, |_| true);
     if backlog.is_partial && backlog.events.is_empty() {

@@ -1,4 +1,4 @@
-//! What an app's programs find at `$SYNOD_URL`.
+//! Tests of the front at `$SYNOD_URL`.
 
 use axum::Router;
 use axum::extract::Request as Asked;
@@ -29,7 +29,7 @@ async fn serves_http2_and_authenticates_extra_routes() {
     let (client, server) = tokio::io::duplex(4096);
     tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));
     let connected = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;
-    let (mut requests, connection) = connected.expect("HTTP/2 is spoken");
+    let (mut requests, connection) = connected.expect("HTTP/2 handshake");
     tokio::spawn(connection);
     let token = format!("Bearer {token}");
     for (path, authorization, status, text) in [
@@ -40,9 +40,9 @@ async fn serves_http2_and_authenticates_extra_routes() {
         let request = Request::get(format!("http://synod{path}"));
         let request = request.header("authorization", authorization);
         let request = request.body(Full::<Bytes>::default()).expect("well-formed");
-        let response = requests.send_request(request).await.expect("an answer");
+        let response = requests.send_request(request).await.expect("a response");
         assert_eq!(response.status(), status, "{path}");
-        let body = response.into_body().collect().await.expect("a whole answer").to_bytes();
+        let body = response.into_body().collect().await.expect("read body").to_bytes();
         assert!(String::from_utf8_lossy(&body).contains(text), "{body:?}");
     }
 }

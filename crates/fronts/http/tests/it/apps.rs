@@ -1,4 +1,4 @@
-//! Apps through the API.
+//! Tests of the app routes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -74,7 +74,7 @@ async fn stops_and_restarts_services() {
     assert_eq!(stopped.json(), json!({ "services": ["web"] }));
     assert_eq!(desired(&fixture.get("/v1/apps/shop").await.json(), "web"), "stop");
     let all = fixture.send(Method::POST, "/v1/apps/shop/restart").await.json();
-    assert_eq!(all, json!({ "services": ["stock"] }), "what is stopped stays so");
+    assert_eq!(all, json!({ "services": ["stock"] }), "a stopped service stays stopped");
     let one = fixture.send(Method::POST, "/v1/apps/shop/services/web/restart").await.json();
     assert_eq!(one, json!({ "services": ["web"] }));
     assert_eq!(desired(&fixture.get("/v1/apps/shop").await.json(), "web"), "run");
@@ -120,7 +120,7 @@ async fn watch_streams_changes_until_removal() {
     let mut watch = fixture.open(empty_request(Method::GET, "/v1/apps/shop/watch")).await;
     assert_eq!(watch.status, StatusCode::OK);
     assert_eq!(watch.headers["content-type"], "application/x-ndjson");
-    let first = watch.next_json().await.expect("the state as it is");
+    let first = watch.next_json().await.expect("initial status");
     assert_eq!(desired(&first, "web"), "run");
     fixture.jobs().stop("shop", "web").await.expect("stopped");
     let second = watch.next_json().await.expect("a change");
@@ -137,7 +137,7 @@ async fn shutdown_aborts_watch() {
     let fixture = ApiFixture::new().await;
     fixture.apply_shop().await;
     let mut watch = fixture.open(empty_request(Method::GET, "/v1/apps/shop/watch")).await;
-    watch.next_json().await.expect("the state as it is");
+    watch.next_json().await.expect("initial status");
     let overdue = fixture.shutdown().await;
     assert_eq!(overdue.0, Vec::<&str>::new());
     assert_eq!(watch.next_json().await, Err(BodyEnd::Aborted));

@@ -1,4 +1,4 @@
-//! The cluster's part of the API, above a member that is alone.
+//! Tests of the cluster routes on a single member.
 
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -54,10 +54,10 @@ async fn snapshot_has_content_length() {
     let response = fixture.get("/v1/snapshot").await;
     assert_eq!(response.status, StatusCode::OK);
     let len: usize = response.headers["content-length"].to_str().unwrap().parse().unwrap();
-    assert!(len > 100 && response.body.len() == len, "{len} bytes are told");
+    assert!(len > 100 && response.body.len() == len, "content-length is {len}");
 }
 
-/// The member has told nobody what it understands, so its cluster has the first feature level.
+/// The member has not announced its feature level, so the cluster is at level 1.
 #[tokio::test(flavor = "multi_thread")]
 async fn revision_skip_requires_feature_level_2() {
     let fixture = ApiFixture::new().await;

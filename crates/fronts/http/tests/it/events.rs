@@ -1,4 +1,4 @@
-//! Events, streams and keys of an app, through the API.
+//! Tests of an app's events, streams and keys.
 
 mod input;
 mod retries;
@@ -52,7 +52,7 @@ async fn publish(fixture: &ApiFixture, to: &str, event: &Value) -> BufferedRespo
     call(fixture, &format!("POST {to}"), &[("content-type", EVENT)], &event.to_string()).await
 }
 
-/// The ids of the events of an answer.
+/// Returns the ids of the events in a response.
 fn ids(response: &Value) -> Vec<&str> {
     let events = response["events"].as_array().expect("events");
     events.iter().map(|event| event["id"].as_str().expect("an id")).collect()
@@ -75,7 +75,7 @@ async fn publishes_in_all_modes_and_filters() {
     let batch = json!([event("3", "stock.low", "x"), event("1", "order.placed", "order-7")]);
     let headers = [("content-type", "application/cloudevents-batch+json")];
     let response = call(&fixture, "POST /events", &headers, &batch.to_string()).await;
-    assert_eq!(response.json(), json!({ "positions": [3, 1] }), "one was there already");
+    assert_eq!(response.json(), json!({ "positions": [3, 1] }), "the second event is a duplicate");
     call(&fixture, "POST /events", &[], "{}").await.problem(400, "invalid-event");
 
     let get = async |query: &str| call(&fixture, &format!("GET /events{query}"), &[], "").await;
@@ -105,7 +105,7 @@ async fn publishes_in_all_modes_and_filters() {
     get("?after=x").await.problem(400, "bad-query");
     fixture.get("/v1/apps/shpo/events").await.problem(404, "app-not-found");
 
-    // Who waits is told as soon as there is something.
+    // A blocking query returns as soon as a matching event arrives.
     let (waited, _) = tokio::join!(get("?after=3&wait=30s&type=t"), async {
         publish(&fixture, "/events", &event("4", "other", "x")).await;
         publish(&fixture, "/events", &event("5", "t", "x")).await;
@@ -122,7 +122,7 @@ async fn rejects_reused_event_id() {
     };
     let placed = with(event("1", "order.placed", "order-7"), "data", json!({ "total": 12 }));
     assert_eq!(publish(&fixture, "/events", &placed).await.json(), json!({ "position": 1 }));
-    // Whoever sends it again may have made it anew.
+    // A retry may rebuild the event with a new timestamp.
     let again = with(placed.clone(), "time", json!("2026-01-31T08:30:00Z"));
     let known = json!({ "position": 1, "duplicate": true });
     assert_eq!(publish(&fixture, "/events", &again).await.json(), known);
@@ -136,7 +136,7 @@ async fn rejects_reused_event_id() {
         let taken = publish(&fixture, "/events", &other).await.problem(409, "event-id-taken");
         assert_eq!(taken["position"], 1, "{name}");
     }
-    // Of several, all are stored or none, whichever are known.
+    // A batch is atomic, even if it contains duplicates.
     let batch = async |events: Vec<Value>| {
         let headers = [("content-type", "application/cloudevents-batch+json")];
         call(&fixture, "POST /events", &headers, &json!(events).to_string()).await
@@ -161,11 +161,11 @@ async fn lists_and_cancels_timers() {
         later["notbefore"] = json!(format!("{year}-01-01T00:00:00Z"));
         assert_eq!(publish(&fixture, "/events", &later).await.json(), json!({ "position": null }));
     }
-    // One of the two would never come.
+    // With two timers for one id, one would never fire.
     let mut moved = event("1", "remind", "x");
     moved["notbefore"] = json!("2996-01-01T00:00:00Z");
     publish(&fixture, "/events", &moved).await.problem(409, "event-id-taken");
-    // Nor the one that comes second.
+    // The same holds for an immediate event with a timer's id.
     let now = event("1", "remind", "x");
     publish(&fixture, "/events", &now).await.problem(409, "event-id-taken");
     let headers = [("content-type", "application/cloudevents-batch+json")];
@@ -185,8 +185,8 @@ async fn lists_and_cancels_timers() {
     call(&fixture, cancel, &[], "").await.problem(404, "timer-not-found");
     assert_eq!(ids(&call(&fixture, "GET /timers", &[], "").await.json()), ["3", "1"]);
     let published = publish(&fixture, "/events", &event("2", "remind", "x")).await;
-    assert_eq!(published.json(), json!({ "position": 1 }), "its name is free again");
-    // Many write these for `never`.
+    assert_eq!(published.json(), json!({ "position": 1 }), "the id is free again");
+    // Clients often use these dates to mean "never".
     for time in ["9999-01-01T00:00:00Z", "9999-12-31T23:59:59Z"] {
         let mut never = event("never", "remind", "x");
         never["notbefore"] = json!(time);
@@ -243,7 +243,7 @@ async fn stream_append_checks_revision() {
     assert_eq!(first.json(), json!({ "position": 1, "revision": 1 }));
     let again = publish(&fixture, "/streams/order-7?revision=0", &placed).await;
     let expect = json!({ "position": 1, "revision": 1, "duplicate": true });
-    assert_eq!(again.json(), expect, "the answer was lost, and it is asked again");
+    assert_eq!(again.json(), expect, "a retry is a duplicate");
     publish(&fixture, "/streams/x", &event("2", "t", "x")).await.json();
     let late =
         publish(&fixture, "/streams/order-7?revision=0", &event("3", "paid", "order-7")).await;
@@ -275,7 +275,11 @@ async fn stream_append_checks_revision() {
     assert_eq!(get("order-7?backwards=true&before=2").await.0, "1");
     assert_eq!(get("order-7?backwards=true&before=9").await.0, "41");
     let ahead = call(&fixture, "GET /streams/order-7?after=3", &[], "").await;
-    assert_eq!(ahead.problem(400, "bad-query")["revision"], 2, "what comes now would be missed");
+    assert_eq!(
+        ahead.problem(400, "bad-query")["revision"],
+        2,
+        "the reader would miss the next event"
+    );
     assert_eq!(get("nothing").await, (String::new(), Some(0), Some(3)));
 }
 
@@ -294,7 +298,7 @@ async fn deduplicates_after_events_expire() {
     publish(&fixture, "/events", &event("2", "placed", "b")).await.json();
 
     let keyspaces = synod_events::AppKeyspaces::new(Arc::new(fixture.store.clone()));
-    let keyspace = keyspaces.get_or_create("shop").await.expect("it is there");
+    let keyspace = keyspaces.get_or_create("shop").await.expect("keyspace exists");
     let (from, below) = (Position::ZERO, Position::new(4));
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
     fixture.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
@@ -365,7 +369,8 @@ async fn idempotency_key_replays_response() {
     let count = async || {
         call(&fixture, "GET /events", &[], "").await.json()["events"].as_array().map(Vec::len)
     };
-    // Each attempt makes new ids, and the second finds what the first has written.
+    // Each attempt uses new event ids, and the first one's writes make the conditions fail for the
+    // second.
     let order = |attempt: &str| {
         json!({
             "if": [{ "key": { "key": "stock", "revision": 0 } }, { "stream": { "stream": "o", "revision": 0 } }],
@@ -433,11 +438,15 @@ async fn prefetched_pages_are_consistent() {
     assert_eq!((ids(&second), &second["position"]), (vec!["3", "4"], &json!(4)));
     assert_eq!(ids(&get("after=4").await.json()), ["5", "6"]);
     add(8).await;
-    assert_eq!(ids(&get("after=6").await.json()), ["7", "8"], "one came meanwhile");
+    assert_eq!(
+        ids(&get("after=6").await.json()),
+        ["7", "8"],
+        "event 8 was published after the prefetch"
+    );
 
     get("after=0").await.json();
     let keyspaces = synod_events::AppKeyspaces::new(Arc::new(fixture.store.clone()));
-    let keyspace = keyspaces.get_or_create("shop").await.expect("it is there");
+    let keyspace = keyspaces.get_or_create("shop").await.expect("keyspace exists");
     let (from, below) = (Position::ZERO, Position::new(4));
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
     fixture.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");

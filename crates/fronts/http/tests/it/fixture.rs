@@ -1,4 +1,4 @@
-//! An API with its sockets for one test, and a client that sees every byte of an answer's head.
+//! An admin API on real sockets, and a low-level HTTP client for it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
 pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
-/// The longest that anything awaited may take on a busy machine.
+/// Long enough for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct ApiFixture {
@@ -46,22 +46,20 @@ pub(crate) struct ApiFixture {
     pub(crate) sagas: Sagas,
     /// The port of the TCP listener.
     pub(crate) port: u16,
-    /// The member that the cluster's part of the API speaks of.
+    /// The member behind the cluster routes.
     _member: Member,
 }
 
 impl ApiFixture {
-    /// The API of a daemon that was started for its apps' sake.
+    /// Starts the API of a daemon that exits when idle.
     pub(crate) async fn new() -> Self {
         Self::with_idle_exit(true).await
     }
 
-    /// The API of a daemon that ends when idle, or does not.
     pub(crate) async fn with_idle_exit(exits_when_idle: bool) -> Self {
         Self::on_node("here", exits_when_idle).await
     }
 
-    /// The same for a node of this name.
     pub(crate) async fn on_node(node: &str, exits_when_idle: bool) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (store, tasks) = (MemoryStore::new(), Tasks::new());
@@ -121,7 +119,7 @@ impl ApiFixture {
         let api = AdminApi::new(deps, tasks.clone());
         let unix = FrontListener::unix(&dir.path().join("data/api.sock")).expect("a socket");
         let tcp = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.expect("a free port");
-        let shared_store = tcp.address().expect("it is none of a file").port();
+        let shared_store = tcp.address().expect("TCP address").port();
         let token = AdminToken::new(SECRET).expect("long enough");
         let limit = ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
         for (listener, front) in [(unix, api.unix_front()), (tcp, api.token_front(token))] {
@@ -153,7 +151,7 @@ impl ApiFixture {
         self.dir.path().join("data/api.sock")
     }
 
-    /// Sends a request over the unix socket and waits for the head of the answer.
+    /// Sends a request over the unix socket and waits for the response headers.
     pub(crate) async fn open(&self, request: Request<Full<Bytes>>) -> StreamingResponse {
         let stream = UnixStream::connect(self.socket()).await.expect("the API listens");
         send(stream, request).await
@@ -191,7 +189,7 @@ impl ApiFixture {
         assert_eq!(applied.status, StatusCode::OK, "{applied:?}");
     }
 
-    /// Deletes an app with its jobs, as the loop does once all has stopped.
+    /// Deletes an app and its jobs, as the control loop does after all instances stop.
     pub(crate) async fn delete_app(&self, app: &str) {
         let ops = [format!("apps/{app}"), format!("jobs/{app}/")]
             .map(|prefix| Op::Delete(DeleteRange::new(SYNOD, KeyRange::prefix(prefix))));
@@ -203,7 +201,7 @@ impl ApiFixture {
     }
 }
 
-/// The JSON of an app of two services, `stock` and `web`.
+/// Returns the JSON of an app with two services, `stock` and `web`.
 pub(crate) fn shop() -> Value {
     let text = r#"
 app = "shop"
@@ -220,7 +218,7 @@ to = "web"
     app_json(text)
 }
 
-/// The JSON of the app that a manifest describes.
+/// Converts a manifest to an app's JSON.
 pub(crate) fn app_json(text: &str) -> Value {
     let app =
         synod_manifest::parse(text, Path::new("/srv/shop/app.toml"), &ManifestOptions::default());
@@ -241,11 +239,11 @@ where
         hyper::client::conn::http1::handshake(TokioIo::new(io)).await.expect("a connection");
     tokio::spawn(connection);
     let response = tokio::time::timeout(TIMEOUT, sender.send_request(request)).await;
-    let (head, body) = response.expect("an answer in time").expect("an answer").into_parts();
+    let (head, body) = response.expect("a response in time").expect("a response").into_parts();
     StreamingResponse { status: head.status, headers: head.headers, body, buffer: Vec::new() }
 }
 
-/// An answer whose body is still to come.
+/// A response whose body has not been read yet.
 #[derive(Debug)]
 pub(crate) struct StreamingResponse {
     pub(crate) status: StatusCode,
@@ -267,13 +265,13 @@ impl StreamingResponse {
         BufferedResponse { status: self.status, headers: self.headers, body }
     }
 
-    /// The next line of a stream of JSON, or how it ended.
+    /// Reads the next line as JSON.
     pub(crate) async fn next_json(&mut self) -> Result<Value, BodyEnd> {
         let line = self.next_line().await?;
         Ok(serde_json::from_str(&line).expect("a line is JSON"))
     }
 
-    /// The next line as it is, without its end.
+    /// Reads the next line, without its newline.
     pub(crate) async fn next_line(&mut self) -> Result<String, BodyEnd> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
@@ -292,7 +290,6 @@ impl StreamingResponse {
     }
 }
 
-/// A whole answer.
 #[derive(Debug)]
 pub(crate) struct BufferedResponse {
     pub(crate) status: StatusCode,
@@ -307,7 +304,7 @@ impl BufferedResponse {
         serde_json::from_slice(&self.body).expect("the body is JSON")
     }
 
-    /// The problem document, whose status and code must be these.
+    /// Asserts that the response is a problem document with this status and code, and returns it.
     #[track_caller]
     pub(crate) fn problem(&self, status: u16, code: &str) -> Value {
         assert_eq!(self.status.as_u16(), status, "{self:?}");

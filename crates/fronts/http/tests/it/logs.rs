@@ -1,4 +1,4 @@
-//! Logs through the API.
+//! Tests of the log route.
 
 use std::fs;
 use std::io::Write;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::fixture::{ApiFixture, BodyEnd, StreamingResponse, empty_request};
 
-/// The newest segment of a slot, in the agent's format.
+/// Opens the log segment of a service's slot 0 for appending.
 fn segment(fixture: &ApiFixture, service: &str) -> fs::File {
     let slot: PathBuf = fixture.dir.path().join("data/logs/shop").join(service).join("0");
     fs::create_dir_all(&slot).expect("a directory");

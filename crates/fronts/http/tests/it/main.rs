@@ -1,4 +1,4 @@
-//! The admin API over real sockets, above an in-memory store.
+//! Tests of the admin API over real sockets, with an in-memory store.
 
 mod app_front;
 mod apps;

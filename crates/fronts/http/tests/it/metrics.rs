@@ -1,4 +1,4 @@
-//! What is measured, for Prometheus and for `synod top`.
+//! Tests of the metrics for Prometheus and `synod top`.
 
 use http::StatusCode;
 use serde_json::json;
@@ -64,7 +64,7 @@ async fn reports_service_usage() {
     assert_eq!(fixture.get("/v1/usage?app=other").await.json()["services"], json!([]));
 }
 
-/// An instance that answers every path with a page of this type.
+/// Starts a server that responds to every path with `content_type`, and returns its port.
 pub(crate) async fn spawn_instance(content_type: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("its address").port();

@@ -1,4 +1,4 @@
-//! A tour of every operation of `docs/openapi.json`: each is served, and answers as it is described.
+//! Calls every operation in `docs/openapi.json` and checks the responses against the document.
 
 mod contract;
 
@@ -40,14 +40,14 @@ on = "account.opened"
 steps = [{ name = "boss", approval = "Refund it?" }, { name = "pay", call = "list:/refunds" }]
 "#;
 
-/// The operations that the home cannot bring to a success.
+/// The operations that cannot succeed in this fixture.
 const UNCOVERED: [&str; 7] = [
-    // Always refused: the app of an instance is not down.
+    // Always rejected, because an instance's own app is running.
     "clear_events",
     // The console's front serves these two.
     "create_console_link",
     "revoke_console",
-    // These need a real cluster. The tour sees their handlers refuse.
+    // These need a real cluster. Only their error responses are checked.
     "create_invitation",
     "promote_member",
     "share_authority",
@@ -74,13 +74,13 @@ async fn operations_match_openapi() {
     app_routes(&mut checker).await;
     checker.call("DELETE /events", 409).await;
 
-    assert_eq!(contract.uncovered(), UNCOVERED.into(), "call each operation in this tour");
+    assert_eq!(contract.uncovered(), UNCOVERED.into(), "call each operation in this test");
 }
 
 async fn apps(checker: &mut ContractChecker<'_>) {
     released::fill(&checker.fixture).await;
     logs::write_line(&checker.fixture, "web", 1, r#"{"level":"warn","msg":"low","left":2}"#);
-    // Looking for metrics connects to instances, so it gets an app whose instance is this test's.
+    // Target discovery connects to instances, so register one that this test serves.
     let mut instance = registration("list", "list-0-1");
     instance.app = "bank".into();
     instance.ports.get_mut("http").expect("a port").number =
@@ -167,7 +167,7 @@ async fn cluster(checker: &mut ContractChecker<'_>) {
     checker.call(&format!("DELETE /members/{id}"), 204).await;
 }
 
-/// What both the admin API and `$SYNOD_URL` serve.
+/// Checks the routes that both the admin API and `$SYNOD_URL` serve.
 async fn app_routes(checker: &mut ContractChecker<'_>) {
     events(checker).await;
     subscriptions(checker).await;
@@ -236,16 +236,16 @@ async fn sagas(checker: &mut ContractChecker<'_>) {
     checker.call(&format!("GET /sagas/{id}"), 202).await;
     checker.call("GET /sagas?limit=5", 200).await;
     checker.call("POST /restored-sagas/retry", 200).await;
-    // Whether it has ended by the time of the answer is a race, and both statuses are described.
+    // The saga may or may not finish before the response. Both statuses are documented.
     let (status, _) = checker.exchange(&format!("POST /sagas/{id}/give-up"), &Value::Null).await;
     assert!(matches!(status, 200 | 202), "{status}");
 }
 
-/// A client whose every exchange is judged by the contract.
+/// A client that checks each request and response against the contract.
 struct ContractChecker<'a> {
     contract: &'a mut OpenApiContract,
     fixture: ApiFixture,
-    /// What each path begins with.
+    /// The prefix of each path.
     base: &'static str,
     token: String,
     /// Set when requests go to `$SYNOD_URL`, and not to the admin API's port.
@@ -253,7 +253,7 @@ struct ContractChecker<'a> {
 }
 
 impl<'a> ContractChecker<'a> {
-    /// In a new home, where the app `bank` is applied, its events delivered and its sagas driven.
+    /// Starts a fixture that runs the app `bank` with its deliveries and sagas.
     async fn new(contract: &'a mut OpenApiContract) -> Self {
         let fixture = ApiFixture::new().await;
         let accepted =
@@ -289,7 +289,7 @@ impl<'a> ContractChecker<'a> {
         response
     }
 
-    /// Sends a line such as `GET /health`. A body that is null is none.
+    /// Sends a request such as `GET /health`. A null `body` is omitted.
     async fn exchange(&mut self, line: &str, body: &Value) -> (u16, Value) {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         let request = Request::builder()

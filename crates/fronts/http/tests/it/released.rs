@@ -1,4 +1,4 @@
-//! The requests of the first release's command line, answered as its own daemon did:
+//! Replays requests of the first release's CLI, and compares the responses with
 //! `testdata/released`.
 
 use std::fs;
@@ -15,7 +15,7 @@ fn released(name: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Where the store stands is no promise.
+/// Removes store revisions, which may differ between releases.
 fn without_revision(mut response: Value) -> Value {
     if let Value::Object(fields) = &mut response {
         fields.remove("revision");
@@ -24,7 +24,8 @@ fn without_revision(mut response: Value) -> Value {
     response
 }
 
-/// An apply tries at once what has failed. The first release left that waiting, and said that it stayed.
+/// Hides a deliberate change: an apply now retries failed services, which the first release
+/// reported as unchanged.
 fn without_retries(mut response: Value) -> Value {
     let rows = response.get_mut("rows").and_then(Value::as_array_mut);
     for row in rows.into_iter().flatten() {
@@ -48,7 +49,7 @@ fn without_text(value: Value) -> Value {
     }
 }
 
-/// Fills the store with the app `shop`, as the first release had it while it ran.
+/// Fills the store with the running app `shop`, as the first release stored it.
 pub(crate) async fn fill(fixture: &ApiFixture) {
     for line in released("running.txt").lines() {
         let (key, value) = line.split_once(' ').expect("a key and a value");
@@ -64,7 +65,7 @@ async fn responses_match_first_release() {
     let fixture = ApiFixture::on_node("local-a8c7b35f", true).await;
     fill(&fixture).await;
     let text = released("rest.txt");
-    // In this order: the last ones change the app.
+    // Order matters, because the last requests change the app.
     for request in [
         "GET /v1/apps 200",
         "GET /v1/apps/shop 200",

@@ -1,4 +1,4 @@
-//! Requests that are not what they should be.
+//! Tests of invalid requests, health and version.
 
 use http::{Method, Request};
 use http_body_util::Full;
@@ -66,12 +66,15 @@ async fn rejects_invalid_apps() {
     }
     let fixture = ApiFixture::new().await;
     for (app, expected) in [
-        (app(|app| app["name"] = json!("../up")), "\"../up\" is no app name"),
-        (app(|app| app["name"] = json!("a/b")), "\"a/b\" is no app name"),
-        (app(|app| app["services"]["web"]["name"] = json!("other")), "calls itself \"other\""),
+        (app(|app| app["name"] = json!("../up")), "\"../up\" is not a valid app name"),
+        (app(|app| app["name"] = json!("a/b")), "\"a/b\" is not a valid app name"),
+        (app(|app| app["services"]["web"]["name"] = json!("other")), "mismatched name \"other\""),
         (app(|app| app["services"]["web"]["dir"] = json!("here")), "absolute path"),
         (app(|app| app["services"]["web"]["run"] = json!([])), "must run something"),
-        (app(|app| app["services"]["web"]["ports"][0]["name"] = json!("")), "no port name"),
+        (
+            app(|app| app["services"]["web"]["ports"][0]["name"] = json!("")),
+            "not a valid port name",
+        ),
         (
             app(|app| app["services"]["web"]["needs"][0]["service"] = json!("gone")),
             "service web needs \"gone\"",

@@ -1,4 +1,4 @@
-//! Sagas through the API. Nobody drives them here: they stand where requests leave them.
+//! Tests of the saga routes. No orchestrator runs, so only requests change a saga's state.
 
 use bytes::Bytes;
 use http::Request;
@@ -42,7 +42,7 @@ async fn starts_inline_saga_once_per_key() {
     assert_eq!((&view["id"], &view["state"]), (&json!("refund.7"), &json!("running")));
     assert!(
         String::from_utf8_lossy(&started.body).contains("12345678901234567890123"),
-        "each digit stays"
+        "large numbers keep their precision"
     );
     let again = call(&fixture, "POST ", "7", REFUND).await;
     assert_eq!(again.json(), view);
@@ -80,7 +80,7 @@ async fn rejects_invalid_sagas() {
     ] {
         let status = if code == "malformed-body" { 400 } else { 422 };
         let problem = call(&fixture, "POST ", "", body).await.problem(status, code);
-        let detail = problem["detail"].as_str().expect("it says more");
+        let detail = problem["detail"].as_str().expect("problem has a detail");
         assert!(detail.contains(part), "{body}: {detail}");
     }
     call(&fixture, "POST /checkout", "", "").await.problem(404, "saga-not-found");
@@ -110,7 +110,7 @@ async fn validates_manual_decisions() {
     assert_eq!(
         call(&fixture, "POST /refund.1/undo", "", "{}").await.json(),
         undone,
-        "it is, already"
+        "undo is idempotent"
     );
 }
 

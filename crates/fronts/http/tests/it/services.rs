@@ -1,4 +1,4 @@
-//! The registry as a blocking query.
+//! Tests of blocking queries on the registry.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -65,7 +65,7 @@ async fn blocking_query_ignores_unrelated_changes() {
     let target = format!("/v1/services?app=shop&service=web&index={index}&wait=10m");
     let waiting = fixture.open(empty_request(Method::GET, &target));
     let changing = async {
-        // Another service's change must not wake it; this one must.
+        // Only the change to `web` may wake the query.
         for (service, instance) in [("stock", "stock-0-1"), ("web", "web-1-2")] {
             let registration = registration(service, instance);
             fixture.registry().register(lease, &registration).await.expect("registered");
@@ -132,7 +132,7 @@ async fn limits_only_blocking_queries() {
     refused.problem(503, "busy");
     fixture.get("/v1/services?index=1").await.problem(503, "busy");
     assert_eq!(instances(&fixture.get("/v1/services").await).len(), 0);
-    // Closing one makes room: its permit comes back when the daemon has noticed.
+    // Closing a watch releases its permit once the server notices.
     drop(open.pop());
     let deadline = tokio::time::Instant::now() + crate::fixture::TIMEOUT;
     while fixture.open(empty_request(Method::GET, "/v1/apps/shop/watch")).await.status.as_u16()

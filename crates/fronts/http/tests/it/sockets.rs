@@ -1,4 +1,4 @@
-//! Who may connect.
+//! Tests of access control and shutdown.
 
 use http::{Method, Request};
 use http_body_util::Full;
@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::fixture::{ApiFixture, SECRET};
 
-/// What the TCP listener answers to these headers: a status and a code.
+/// Sends `headers` over TCP, and returns the status and problem code.
 async fn tcp_status(fixture: &ApiFixture, headers: &[(&str, &str)]) -> (u16, String) {
     let mut request = Request::builder().method(Method::GET).uri("/v1/version");
     for (name, value) in headers {
@@ -61,11 +61,14 @@ async fn extra_routes_require_token() {
 async fn closes_non_loopback_connections() {
     let fixture = ApiFixture::new().await;
     let (mut client, server) = tokio::io::duplex(4096);
-    client.write_all(b"GET /v1/version HTTP/1.1\r\nhost: localhost\r\n\r\n").await.expect("room");
+    client
+        .write_all(b"GET /v1/version HTTP/1.1\r\nhost: localhost\r\n\r\n")
+        .await
+        .expect("write request");
     let front = fixture.api.token_front(AdminToken::new(SECRET).expect("long enough"));
     tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));
     let read = tokio::time::timeout(crate::fixture::TIMEOUT, client.read(&mut [0])).await;
-    assert_eq!(read.expect("it is hung up on").expect("a clean end"), 0, "nothing is answered");
+    assert_eq!(read.expect("connection closes").expect("a clean end"), 0, "expected no response");
 }
 
 #[tokio::test]
@@ -92,7 +95,7 @@ async fn shutdown_request_notifies_daemon() {
     assert_eq!(response.status.as_u16(), 202);
     let notified =
         tokio::time::timeout(crate::fixture::TIMEOUT, fixture.api.shutdown_requested()).await;
-    notified.expect("the daemon hears it");
+    notified.expect("shutdown is requested");
     assert_eq!(fixture.shutdown().await.0, Vec::<&str>::new());
 }
 
@@ -107,7 +110,7 @@ async fn idle_shutdown_requires_no_apps() {
     assert_eq!(response, serde_json::json!({ "stopping": true }));
     let notified =
         tokio::time::timeout(crate::fixture::TIMEOUT, fixture.api.shutdown_requested()).await;
-    notified.expect("the daemon hears it");
+    notified.expect("shutdown is requested");
 }
 
 #[tokio::test]
@@ -120,7 +123,7 @@ async fn idle_shutdown_waits_for_stopping_app() {
     fixture.delete_app("shop").await;
     let notified =
         tokio::time::timeout(crate::fixture::TIMEOUT, fixture.api.shutdown_requested()).await;
-    notified.expect("the daemon ends by itself");
+    notified.expect("the daemon exits by itself");
 }
 
 #[tokio::test]
@@ -128,7 +131,7 @@ async fn exiting_daemon_rejects_apply() {
     let fixture = ApiFixture::new().await;
     fixture.send(Method::POST, "/v1/shutdown?if_idle=true").await.json();
     let apply = serde_json::json!({ "app": crate::fixture::shop() });
-    // It is answered when another daemon can be started. Connections are served in turn.
+    // The apply blocks until shutdown. Connections are accepted in order, so it arrives first.
     let (response, _) = tokio::join!(fixture.post("/v1/apply", &apply), async {
         fixture.get("/v1/version").await.json();
         fixture.shutdown().await

@@ -1,4 +1,4 @@
-//! Subscriptions through the API, where nobody delivers.
+//! Tests of the subscription routes, without a delivery task.
 
 use bytes::Bytes;
 use http::Request;

@@ -1,4 +1,4 @@
-//! What is kept of requests, and how it is asked for.
+//! Tests of the telemetry queries.
 
 use std::fs;
 use std::io::Write;
@@ -10,7 +10,7 @@ use crate::fixture::ApiFixture;
 
 pub(crate) const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-/// A trace of one span that took 2 ms and failed.
+/// Stores a trace with one failed span of 2 ms.
 pub(crate) fn fill(fixture: &ApiFixture) {
     let spans = json!([{ "resource": { "attributes": [] }, "scopeSpans": [{ "spans": [{
         "traceId": TRACE, "spanId": "00f067aa0ba902b7", "name": "GET /orders", "kind": 2,

@@ -1,4 +1,4 @@
-//! Judges requests and their answers by `docs/openapi.json`.
+//! Validates requests and responses against `docs/openapi.json`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use crate::fixture::StreamingResponse;
 
 const URL: &str = "http://synod.invalid/openapi.json";
 
-/// The document, and which of its operations have been seen to succeed.
+/// The OpenAPI document, and the operations that have succeeded so far.
 pub(super) struct OpenApiContract {
     document: Value,
     compiler: Compiler,
@@ -31,15 +31,15 @@ impl OpenApiContract {
         Self { document, compiler, schemas: Schemas::new(), succeeded: BTreeSet::new() }
     }
 
-    /// The ids of the operations that have not succeeded so far.
+    /// Returns the ids of the operations that have not succeeded yet.
     pub(super) fn uncovered(&self) -> BTreeSet<&str> {
         let operations = values(&self.document["paths"]).flat_map(values);
         let ids = operations.filter_map(|operation| operation["operationId"].as_str());
         ids.filter(|id| !self.succeeded.contains(*id)).collect()
     }
 
-    /// Panics unless the document describes the answer and, if it is a success, the request.
-    /// Returns the answer's JSON; of a stream, the first line.
+    /// Asserts that the document describes the response and, on success, the request. Returns the
+    /// response's JSON, or the first line of a stream.
     pub(super) async fn check(
         &mut self,
         request: &Request<Bytes>,
@@ -100,7 +100,7 @@ impl OpenApiContract {
         }
     }
 
-    /// The JSON pointer of the request's operation.
+    /// Returns the JSON pointer of the request's operation.
     fn operation_pointer(&self, request: &Request<Bytes>) -> String {
         let parts: Vec<_> = request.uri().path().split('/').collect();
         let fits = |template: &&String| {
@@ -127,7 +127,8 @@ impl OpenApiContract {
     }
 }
 
-/// Clients must accept fields that come later. This test must not: it would miss an undescribed one.
+/// Forbids additional properties, so that an undocumented field fails the test. Real clients must
+/// accept unknown fields.
 fn close_objects(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(close_objects),
@@ -145,7 +146,7 @@ fn values(object: &Value) -> impl Iterator<Item = &Value> {
     object.as_object().expect("an object").values()
 }
 
-/// A name as a part of a JSON pointer, RFC 6901 §3.
+/// Escapes a JSON pointer segment (RFC 6901 §3).
 fn escape(name: &str) -> String {
     name.replace('/', "~1")
 }
