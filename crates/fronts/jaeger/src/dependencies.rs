@@ -1,4 +1,4 @@
-//! Which services call which, as far as the newest traces tell.
+//! Derives the service dependency graph from the newest traces.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,10 +8,10 @@ use synod_telemetry::{QueryError, Telemetry, TraceQuery};
 use crate::error::JaegerError;
 use crate::params::parse_number;
 
-/// Who calls whom is the same in most traces.
+/// A sample is enough, because most traces have the same call graph.
 const SAMPLE_SIZE: usize = 200;
 
-/// How often one service called another.
+/// The number of calls from one service to another.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Dependency {
@@ -20,7 +20,8 @@ pub(crate) struct Dependency {
     call_count: u64,
 }
 
-/// Reads the time that is meant: its end and its length, in milliseconds unlike all others.
+/// Parses the end and length of the time range. Unlike the API's other times, these are in
+/// milliseconds.
 pub(crate) fn parse_query(parameters: &[(String, String)]) -> Result<TraceQuery, JaegerError> {
     let read = |name: &str| {
         let given = parameters.iter().find(|(known, value)| known == name && !value.is_empty());

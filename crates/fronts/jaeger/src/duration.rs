@@ -1,6 +1,5 @@
-//! Durations as Go's programs write them: `1.5s`, `100ms`, `1h30m`.
+//! Parses Go durations, such as `1.5s`, `100ms` and `1h30m`.
 
-/// Microseconds; `None` when the text is no duration.
 pub(crate) fn parse_micros(text: &str) -> Option<u64> {
     let (mut rest, mut micros) = (text.trim(), 0.0);
     if rest.is_empty() {

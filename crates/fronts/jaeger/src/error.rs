@@ -1,4 +1,4 @@
-//! Why there is no answer, in Jaeger's words.
+//! Error responses in Jaeger's format.
 
 use std::fmt::Display;
 
@@ -15,24 +15,23 @@ pub(crate) struct JaegerError {
 }
 
 impl JaegerError {
-    /// The question can't be understood.
     pub(crate) fn bad_request(text: impl Into<String>) -> Self {
         Self { status: StatusCode::BAD_REQUEST, text: text.into() }
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "the shape that map_err wants")]
+    #[expect(clippy::needless_pass_by_value, reason = "passed to map_err")]
     pub(crate) fn invalid_id(error: ParseIdError) -> Self {
         Self::bad_request(error.to_string())
     }
 
     pub(crate) fn not_found(id: TraceId) -> Self {
         let text =
-            format!("trace not found: {id} has no span yet, was not sampled, or is kept no longer");
+            format!("trace not found: {id} has no spans yet, was not sampled, or has expired");
         Self { status: StatusCode::NOT_FOUND, text }
     }
 
     pub(crate) fn internal(error: &dyn Display) -> Self {
-        tracing::warn!(%error, "a question about traces has no answer");
+        tracing::warn!(%error, "Jaeger query failed");
         Self { status: StatusCode::INTERNAL_SERVER_ERROR, text: error.to_string() }
     }
 }

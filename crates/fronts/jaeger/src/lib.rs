@@ -1,16 +1,16 @@
-//! The part of Jaeger's query API that Grafana's data source uses, so that dashboards made for Jaeger show what Synod
-//! keeps.
+//! The part of Jaeger's query API that Grafana's data source uses, so that dashboards made for
+//! Jaeger work with Synod's traces.
 //!
-//! Jaeger documents this API as internal and has kept it for years. Parameters that it knows and this front does not
-//! are passed over, as Jaeger does.
+//! Jaeger documents this API as internal and has kept it stable for years. Like Jaeger, this front
+//! ignores parameters that it does not know.
 //!
-//! | request | answer |
+//! | request | response |
 //! |---|---|
-//! | `GET /api/services` | the names of services that have spans; the data source's health check asks for them |
+//! | `GET /api/services` | the names of services that have spans; also the data source's health check |
 //! | `GET /api/services/{service}/operations` | the names of its spans |
 //! | `GET /api/traces?service=&operation=&tags=&minDuration=&maxDuration=&start=&end=&limit=` | whole traces |
-//! | `GET /api/traces/{trace}` | one |
-//! | `GET /api/dependencies?endTs=&lookback=` | which services call which |
+//! | `GET /api/traces/{trace}` | one trace |
+//! | `GET /api/dependencies?endTs=&lookback=` | the calls between services |
 
 mod dependencies;
 mod duration;
@@ -33,10 +33,10 @@ use error::JaegerError;
 use response::JaegerResponse;
 use trace::JaegerTrace;
 
-/// Panels of a dashboard all ask at once, and whole traces are large.
+/// A dashboard's panels all query at once, and whole traces are large.
 const CONCURRENT_QUERIES_MAX: usize = 2;
 
-/// Traces of one answer have so many spans together, but for the last one.
+/// No more traces are added to a response once it has this many spans.
 const SPANS_MAX: usize = 20_000;
 
 #[derive(Clone)]
@@ -45,7 +45,7 @@ struct JaegerState {
     permits: Arc<Semaphore>,
 }
 
-/// The routes. Who may ask is checked by whoever serves them.
+/// Returns the routes. The caller must add authentication.
 pub fn router(telemetry: Telemetry) -> Router {
     Router::new()
         .route("/api/services", get(services))
@@ -78,7 +78,7 @@ async fn search(
     let find = move |telemetry: &Telemetry| {
         let TracePage { mut traces, searched_since_us, .. } = telemetry.traces(&query)?;
         if query.limit > 0 {
-            // A page may have more, and no other one follows here.
+            // A page may exceed the limit, and this API has no paging.
             traces.truncate(query.limit);
         }
         let (mut found, mut spans) = (Vec::new(), 0);
@@ -95,11 +95,10 @@ async fn search(
         }
         let mut response = JaegerResponse::new(found);
         if remaining > 0 {
-            response
-                .warn(format!("{remaining} older traces are left out: there are too many spans"));
+            response.warn(format!("{remaining} older traces were omitted: too many spans"));
         }
         if searched_since_us.is_some() {
-            response.warn("time was up before all was searched; ask for a shorter time".to_owned());
+            response.warn("the search timed out; use a shorter time range".to_owned());
         }
         Ok(response)
     };
@@ -110,7 +109,7 @@ async fn show(
     State(state): State<JaegerState>,
     Path(trace): Path<String>,
 ) -> Result<JaegerResponse<JaegerTrace>, JaegerError> {
-    // Jaeger leaves out the zeros with which an id begins.
+    // Jaeger omits the leading zeros of ids.
     let id: TraceId = format!("{trace:0>32}").parse().map_err(JaegerError::invalid_id)?;
     let found = state.query(move |telemetry| telemetry.trace(id)).await?;
     let trace = found.ok_or_else(|| JaegerError::not_found(id))?;
@@ -129,15 +128,16 @@ async fn dependencies(
 }
 
 impl JaegerState {
-    /// Asks on a thread that may wait for the disk, when it is this question's turn.
+    /// Runs `query` on a blocking thread once a permit is available.
     async fn query<T: Send + 'static>(
         &self,
         query: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, JaegerError> {
-        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed");
+        let permit =
+            Arc::clone(&self.permits).acquire_owned().await.expect("semaphore is never closed");
         let telemetry = self.telemetry.clone();
         let task = spawn_blocking(move || {
-            // Also when nobody waits for the answer any more.
+            // Hold the permit until the query ends, even if the request is cancelled.
             let _permit = permit;
             query(&telemetry)
         });

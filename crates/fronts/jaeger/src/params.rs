@@ -1,4 +1,4 @@
-//! What a search is asked for.
+//! Parses the query parameters of a trace search.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,8 @@ use synod_telemetry::{SpanStatus, TraceQuery};
 use crate::duration::parse_micros;
 use crate::error::JaegerError;
 
-/// So many traces are found when nobody says.
 const DEFAULT_LIMIT: usize = 100;
 
-/// Reads the parameters of a search.
 pub(crate) fn parse_query(parameters: Vec<(String, String)>) -> Result<TraceQuery, JaegerError> {
     let mut query = TraceQuery { limit: DEFAULT_LIMIT, ..TraceQuery::default() };
     for (name, value) in parameters.into_iter().filter(|(_, value)| !value.is_empty()) {
@@ -26,7 +24,7 @@ pub(crate) fn parse_query(parameters: Vec<(String, String)>) -> Result<TraceQuer
             "minDuration" => query.duration_us_min = Some(duration()?),
             "maxDuration" => query.duration_us_max = Some(duration()?),
             "start" => query.since_us = Some(number()?),
-            // Jaeger counts the end in.
+            // Jaeger's end time is inclusive.
             "end" => query.until_us = Some(number()?.saturating_add(1)),
             "limit" => query.limit = usize::try_from(number()?).unwrap_or(usize::MAX),
             "tag" => {
@@ -54,7 +52,7 @@ pub(crate) fn parse_number(name: &str, value: &str) -> Result<u64, JaegerError> 
     value.parse().map_err(|_| JaegerError::bad_request(format!("{name}={value} is not a number")))
 }
 
-/// Some of Jaeger's tags are no attributes in OpenTelemetry.
+/// Adds a tag condition. Some Jaeger tags are span fields in OpenTelemetry, not attributes.
 fn add_tag(query: &mut TraceQuery, name: &str, value: String) -> Result<(), JaegerError> {
     match (name, &*value) {
         ("error", "true") | ("otel.status_code", "ERROR") => query.status = Some(SpanStatus::Error),

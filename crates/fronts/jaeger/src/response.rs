@@ -1,10 +1,9 @@
-//! The frame that all answers have.
+//! Jaeger's response envelope.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-/// An answer as Jaeger frames it.
 #[derive(Debug, Serialize)]
 pub(crate) struct JaegerResponse<T> {
     data: Option<Vec<T>>,
@@ -25,7 +24,7 @@ impl<T> JaegerResponse<T> {
         Self { data: Some(data), total: 0, limit: 0, offset: 0, errors: None }
     }
 
-    /// The same with its length, which Jaeger tells of names alone.
+    /// Like [`Self::new`], but sets `total`, which Jaeger does only for lists of names.
     pub(crate) fn list(data: Vec<T>) -> Self {
         Self { total: data.len(), ..Self::new(data) }
     }
@@ -35,7 +34,7 @@ impl<T> JaegerResponse<T> {
         Self { data: None, total: 0, limit: 0, offset: 0, errors }
     }
 
-    /// Says that something is missing in what was found.
+    /// Adds a warning that the result is incomplete.
     pub(crate) fn warn(&mut self, msg: String) {
         self.errors.get_or_insert_default().push(ErrorEntry { code: 206, msg });
     }

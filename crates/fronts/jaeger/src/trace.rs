@@ -1,5 +1,5 @@
-//! Traces in Jaeger's words, as OpenTelemetry translates them: a sender is a process, an attribute a tag, an event a
-//! log, and how a span ended stands in tags.
+//! Converts traces to Jaeger's model by OpenTelemetry's mapping: a sender becomes a process, an
+//! attribute a tag, an event a log, and the span status a set of tags.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use synod_telemetry::{Span as OtelSpan, TraceId, view};
 
-/// JavaScript rounds larger integers, so Jaeger sends them as texts.
+/// JavaScript rounds larger integers, so Jaeger sends them as strings.
 const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
 
 #[derive(Debug, Serialize)]
@@ -149,7 +149,7 @@ fn tags(attributes: Map<String, Value>) -> Vec<JaegerTag> {
 }
 
 impl JaegerTag {
-    /// Jaeger has no lists and no maps, which become their JSON.
+    /// Creates a tag. Jaeger has no list or map types, so those become JSON strings.
     fn new(key: impl Into<String>, value: impl Into<Value>) -> Self {
         let (r#type, value) = match value.into() {
             value @ Value::Bool(_) => ("bool", value),

@@ -1,4 +1,5 @@
-//! What Grafana's data source asks, in the order in which people come to it, and what it reads in the answers.
+//! Replays the requests of Grafana's Jaeger data source in their usual order, and checks the fields
+//! that it reads.
 
 use axum::Router;
 use axum::body::Body;
@@ -14,13 +15,13 @@ const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 async fn get(router: &Router, target: &str) -> (StatusCode, Value) {
     let request = Request::get(target).body(Body::empty()).expect("well-formed");
     let service = TowerToHyperService::new(router.clone());
-    let response = service.call(request).await.expect("routers always answer");
+    let response = service.call(request).await.expect("routers are infallible");
     let (head, body) = response.into_parts();
     let body = body.collect().await.expect("a whole body").to_bytes();
     (head.status, serde_json::from_slice(&body).expect("JSON"))
 }
 
-/// A failed request to `web`, which asked `stock`.
+/// Records a failed request to `web`, which called `stock`.
 fn record_failed_request(telemetry: &Telemetry) {
     let spans = [
         ("web", "00f067aa0ba902b7", "", "GET /orders", 2, "1000000000", "1002000000"),
@@ -54,9 +55,9 @@ fn record_failed_request(telemetry: &Telemetry) {
 
 #[tokio::test]
 async fn finds_services_operations_and_traces() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let telemetry =
-        Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
+    let directory = tempfile::tempdir().expect("create temp dir");
+    let telemetry = Telemetry::open(directory.path(), TelemetryOptions::default())
+        .expect("open telemetry store");
     let router = synod_jaeger::router(telemetry.clone());
     let names = |names: Value| {
         let total = names.as_array().map(Vec::len);
@@ -109,13 +110,13 @@ async fn finds_services_operations_and_traces() {
 
 #[tokio::test]
 async fn errors_use_jaeger_format() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let telemetry =
-        Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
+    let directory = tempfile::tempdir().expect("create temp dir");
+    let telemetry = Telemetry::open(directory.path(), TelemetryOptions::default())
+        .expect("open telemetry store");
     let router = synod_jaeger::router(telemetry);
     for (target, status, message) in [
         ("/api/traces/4bf9", 404, "trace not found: 00000000000000000000000000004bf9"),
-        ("/api/traces/a%2Fb", 400, "is no id"),
+        ("/api/traces/a%2Fb", 400, "is not a valid id"),
         ("/api/traces", 400, "parameter 'service' is required"),
         ("/api/traces?service=web&minDuration=7", 400, "minDuration=7 is not a duration"),
         ("/api/dependencies?endTs=now", 400, "endTs=now is not a number"),
@@ -129,9 +130,9 @@ async fn errors_use_jaeger_format() {
 
 #[tokio::test]
 async fn encodes_links_and_large_integers() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let telemetry =
-        Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
+    let directory = tempfile::tempdir().expect("create temp dir");
+    let telemetry = Telemetry::open(directory.path(), TelemetryOptions::default())
+        .expect("open telemetry store");
     let other = "5b8efff798038103d269b633813fc60c";
     let integer = |name: &str, value: &str| json!({ "key": name, "value": { "intValue": value } });
     let attributes = [integer("a", "9007199254740991"), integer("b", "-9007199254740993")];
@@ -154,7 +155,7 @@ async fn encodes_links_and_large_integers() {
         { "key": "b", "type": "int64", "value": "-9007199254740993" },
     ]);
     assert_eq!((&span["references"], &span["tags"]), (&json!([link]), &tags));
-    // Both began at the same time, and Jaeger has no pages.
+    // Both traces have the same start time, and the limit still applies.
     let found = get(&router, "/api/traces?service=web&limit=1").await.1;
     assert_eq!(found["data"].as_array().map(Vec::len), Some(1));
 }
