@@ -1,11 +1,11 @@
-//! Signed statements, of which a client makes a receipt under Raft.
+//! Signs the statements from which a client builds a receipt under Raft.
 
 use synod_remote::wire::{KeyStatement, SignedStatement};
 use synod_store::{Bytes, Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision};
 
 use crate::shared::NativeFrontState;
 
-/// Signs what `key` holds at `revision`, or at the newest.
+/// Signs the value of `key` at `revision`, or its latest value.
 pub(crate) async fn attest(
     shared: &NativeFrontState,
     keyspace: KeyspaceId,

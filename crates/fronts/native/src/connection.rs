@@ -23,44 +23,45 @@ use crate::dispatch::{NativeResponse, dispatch};
 use crate::shared::NativeFrontState;
 use crate::stream::{OutgoingStream, StreamHandle, StreamPart, split_batch};
 
-/// Calls of one connection that may be under way: twice as many as our client makes. More are not
-/// read, nor are others while so many bytes of requests wait for their answers.
+/// Maximum number of in-flight calls per connection, twice the native client's limit. The
+/// connection stops reading at this limit or at `CALLS_BYTES_MAX`.
 const CALLS_MAX: usize = 2048;
 const CALLS_BYTES_MAX: usize = 64 << 20;
 
-/// Answers that are put into one message to the system: more at a time save nothing.
+/// Maximum number of responses per socket write. Larger batches save nothing.
 const COMPLETIONS_MAX: usize = 256;
 
-/// Watches, snapshots and readers who wait that one connection may have open.
+/// Maximum number of watches, snapshots and long polls per connection.
 const STREAMS_MAX: usize = 1 << 16;
 
-/// The same where anyone may connect. Our client has a few requests open, and one call for each keyspace
-/// that it watches.
+/// The lower limit for the unauthenticated PBFT port. The PBFT client needs a few requests, plus
+/// one call per watched keyspace.
 const PUBLIC_LONG_POLLS_MAX: usize = 512;
 
-/// Bytes of the calls that wait. More are refused and not left unread, so that a close is noticed.
+/// Maximum total size of long polls. Further ones are rejected rather than left unread, so that a
+/// close is still noticed.
 const LONG_POLL_BYTES_MAX: usize = 32 << 20;
 
-/// How long a client may take nothing of what was sent, or say nothing: ours speaks every 2 seconds.
+/// The time a client may go without reading.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time a client may go without sending. The native client pings every 2 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the last words have to leave.
+/// The time allowed for delivering the `Closing` message.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Something that was waited for.
+/// The output of one of a connection's in-flight futures.
 enum CallCompletion {
     Call {
         id: u64,
         len: usize,
         response: NativeResponse,
     },
-    /// A call was answered that may have waited for long.
     LongPoll {
         id: u64,
         response: NativeResponse,
     },
-    /// The client closed the flow.
+    /// The client cancelled the stream or long poll.
     Closed,
     StreamPart {
         id: u64,
@@ -70,19 +71,19 @@ enum CallCompletion {
     },
 }
 
-/// What a client has asked and not been told yet.
+/// The in-flight calls and streams of one client.
 pub(crate) struct NativeServerConnection {
     shared: Arc<NativeFrontState>,
     in_flight: FuturesUnordered<Pin<Box<dyn Future<Output = CallCompletion> + Send>>>,
     calls: usize,
     calls_bytes: usize,
     streams: HashMap<u64, StreamHandle>,
-    /// Calls that wait for something. They don't count as under way: others go on beside them.
+    /// Not counted in `calls`, so that long polls do not block other calls.
     long_polls: HashMap<u64, LongPollHandle>,
     long_poll_bytes: usize,
 }
 
-/// A call that waits. Dropping it ends the call.
+/// Cancels a long poll on drop.
 struct LongPollHandle {
     abort: AbortHandle,
     len: usize,
@@ -107,7 +108,7 @@ impl NativeServerConnection {
         }
     }
 
-    /// Serves the client until one side has enough, and answers why.
+    /// Serves the client until either side closes the connection. Returns the reason.
     pub(crate) async fn run(
         mut self,
         stream: impl AsyncRead + AsyncWrite,
@@ -120,14 +121,14 @@ impl NativeServerConnection {
             (pin!(outbox.run_writer(writer, WRITE_TIMEOUT)), pin!(cancelled));
         let mut ticks = tokio::time::interval(IDLE_TIMEOUT / 3);
         let mut last_received = Instant::now();
-        // The client may have sent calls right behind its hello.
+        // The client may have sent calls right after its hello.
         let mut step = self.handle_frames(&mut inbox);
         while step.is_ok() {
             let is_full = outbox.is_full();
             let is_busy = self.calls >= CALLS_MAX || self.calls_bytes >= CALLS_BYTES_MAX;
             step = tokio::select! {
-                // Sending first, so that what the last turn brought leaves at once. Answers come
-                // before new calls, because they free what the calls take.
+                // Poll the writer first, so that queued frames are sent immediately. Completions
+                // come before new calls, because they free capacity.
                 biased;
                 error = &mut sending => return error.to_string(),
                 () = &mut cancelled => Err("the member is shutting down".into()),
@@ -142,27 +143,28 @@ impl NativeServerConnection {
                 () = outbox.drained(), if is_full => Ok(()),
                 _ = ticks.tick() => match last_received.elapsed() < IDLE_TIMEOUT || is_busy || is_full {
                     true => Ok(()),
-                    false => Err(format!("the client said nothing for {IDLE_TIMEOUT:?}")),
+                    false => Err(format!("the client sent nothing for {IDLE_TIMEOUT:?}")),
                 },
             };
         }
-        let reason = step.expect_err("only an error ends it");
+        let reason = step.expect_err("the loop exits only on an error");
         let closing = ToClient::Closing { reason: reason.clone() };
-        outbox.put(|out| push(out, &closing)).expect("it is short");
+        outbox.put(|out| push(out, &closing)).expect("the message fits in a frame");
         let close = async {
             tokio::select! {
                 _ = &mut sending => {}
                 () = outbox.flushed() => {}
             }
-            // What is left unread when a connection closes takes the last words with it.
+            // Drain the input: closing with unread data resets the connection, which can discard
+            // the `Closing` message.
             tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
         };
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, close).await;
         reason
     }
 
-    /// Waits until something is done, and answers all that is: what was written to disk together leaves together.
-    /// What the calls bring to the store is brought together, too. Cancel safe.
+    /// Waits for a completion and returns all that are ready, so that writes committed together
+    /// share one socket write. The calls' submissions to the store are batched too. Cancel safe.
     async fn next_completions(&mut self) -> Vec<CallCompletion> {
         poll_fn(|context| {
             let mut done = Vec::new();
@@ -178,12 +180,12 @@ impl NativeServerConnection {
         .await
     }
 
-    /// Takes all messages that are here.
+    /// Handles all complete frames in the buffer.
     fn handle_frames(&mut self, inbox: &mut FrameBuffer) -> Result<(), String> {
         while let Some(frame) = inbox.next_frame().map_err(|error| error.to_string())? {
             let len = frame.len();
             let message = synod_base::decode_all(frame)
-                .map_err(|error| format!("a message can't be understood: {error}"))?;
+                .map_err(|error| format!("failed to decode a message: {error}"))?;
             self.on_message(message, len)?;
         }
         Ok(())
@@ -204,9 +206,9 @@ impl NativeServerConnection {
                 self.remove_long_poll(id);
             }
             ToMember::Credit { id, parts } => {
-                // A flow that ended by itself needs none.
+                // Ignore credit for a stream that has already ended.
                 if self.streams.get(&id).is_some_and(|handle| !handle.add_credit(parts)) {
-                    return Err("more credit was given than there is use for".into());
+                    return Err("the client exceeded the stream credit limit".into());
                 }
             }
         }
@@ -221,9 +223,8 @@ impl NativeServerConnection {
         }));
     }
 
-    /// Has a call answered that may take long.
     fn start_long_poll(&mut self, id: u64, call: NativeCall, len: usize) {
-        // A client that uses an id twice loses the call it had there.
+        // Reusing an id cancels the earlier call.
         self.remove_long_poll(id);
         let (abort, registration) = AbortHandle::new_pair();
         let shared = Arc::clone(&self.shared);
@@ -246,12 +247,12 @@ impl NativeServerConnection {
         self.long_poll_bytes += len;
     }
 
-    /// Answers whether the call was waiting.
+    /// Cancels a long poll. Returns whether it existed.
     fn remove_long_poll(&mut self, id: u64) -> bool {
         self.long_polls.remove(&id).inspect(|wait| self.long_poll_bytes -= wait.len).is_some()
     }
 
-    /// Whether the client may have one more flow, or wait once more.
+    /// Returns whether the client may start another stream or long poll.
     fn has_capacity(&self) -> bool {
         let max = self.shared.pbft.as_ref().map_or(STREAMS_MAX, |_| PUBLIC_LONG_POLLS_MAX);
         self.streams.len() + self.long_polls.len() < max
@@ -274,7 +275,7 @@ impl NativeServerConnection {
                 }
             }
             CallCompletion::Closed => {}
-            // It was closed when this part was on its way already.
+            // The stream was closed after this part had been produced.
             CallCompletion::StreamPart { id, credit, .. } if !self.is_open(id, &credit) => {}
             CallCompletion::StreamPart { id, stream, credit, part } => {
                 let (messages, continues) = match part {
@@ -283,7 +284,7 @@ impl NativeServerConnection {
                     StreamPart::End(error) => (vec![ToClient::Ended { id, error }], false),
                 };
                 for message in messages {
-                    push(out, &message).expect("parts are cut to size");
+                    push(out, &message).expect("parts fit in a frame");
                 }
                 match continues {
                     true => self.schedule_next_part(id, stream, credit),
@@ -293,7 +294,6 @@ impl NativeServerConnection {
         }
     }
 
-    /// Waits for the next part of a flow.
     fn schedule_next_part(&mut self, id: u64, mut stream: OutgoingStream, credit: Arc<Semaphore>) {
         let (abort, registration) = AbortHandle::new_pair();
         let next = {
@@ -316,7 +316,7 @@ impl NativeServerConnection {
         if !self.has_capacity() {
             return Err(Error::Busy.into());
         }
-        // A client that uses an id twice loses the flow it had there.
+        // Reusing an id cancels the earlier stream.
         self.streams.remove(&id);
         let credit = Arc::new(Semaphore::new(0));
         self.schedule_next_part(id, stream, credit);
@@ -326,10 +326,10 @@ impl NativeServerConnection {
 
 fn push_response(out: &mut Vec<u8>, id: u64, result: Result<NativeReply, ClusterChangeError>) {
     if let Err(OversizedFrameError { len }) = push(out, &ToClient::Response { id, result }) {
-        let what = format!("answers of {len} bytes; ask for less at a time");
+        let what = format!("responses of {len} bytes; read less at a time");
         let error = Error::Unsupported { feature: what.into() };
         let result = ToClient::Response { id, result: Err(error.into()) };
-        push(out, &result).expect("it is short");
+        push(out, &result).expect("the message fits in a frame");
     }
 }
 

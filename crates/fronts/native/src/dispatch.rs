@@ -1,4 +1,4 @@
-//! Which call of the ports answers what.
+//! Dispatches calls to the `Store` and `Cluster` traits.
 
 use synod_keyspace::Command;
 use synod_remote::wire::{NativeCall, NativeReply};
@@ -9,14 +9,12 @@ use crate::pbft;
 use crate::shared::NativeFrontState;
 use crate::stream::OutgoingStream;
 
-/// What comes of a call.
 pub(crate) struct NativeResponse {
     pub(crate) reply: Result<NativeReply, ClusterChangeError>,
-    /// What follows the reply, part by part.
+    /// The watch or snapshot stream that follows the reply.
     pub(crate) stream: Option<OutgoingStream>,
 }
 
-/// Has the store or the cluster answer.
 pub(crate) async fn dispatch(shared: &NativeFrontState, call: NativeCall) -> NativeResponse {
     if let Some(pbft) = shared.pbft.as_deref() {
         let reply = pbft::dispatch(pbft, &*shared.store, call).await;
@@ -87,16 +85,16 @@ async fn dispatch_unary(
             NativeReply::Attested(attest(shared, keyspace, key, revision).await?)
         }
         NativeCall::WaitForRevision(..) | NativeCall::Order(_) | NativeCall::Overview(_) => {
-            let what = "the calls of PBFT: it runs Raft, so connect without a roster";
+            let what = "PBFT calls: it runs Raft, so connect without a roster";
             return Err(Error::Unsupported { feature: what.into() }.into());
         }
         NativeCall::Snapshot | NativeCall::Watch(_) => {
-            unreachable!("they are answered with a flow")
+            unreachable!("`dispatch` handles streaming calls")
         }
     })
 }
 
-/// Some commands are a matter between members.
+/// Rejects internal commands, which only members may issue.
 fn check_command(command: &Command) -> Result<(), Error> {
     match command {
         Command::Compact { .. }
@@ -114,7 +112,7 @@ fn check_command(command: &Command) -> Result<(), Error> {
         | Command::LeaseExpire { .. }
         | Command::Noop
         | Command::RaiseFeatures { .. } => {
-            Err(Error::Unsupported { feature: "commands that only members give".into() })
+            Err(Error::Unsupported { feature: "internal commands from clients".into() })
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who may connect, and the tasks that serve them.
+//! Accepts connections and performs the handshake.
 
 use std::io;
 use std::sync::Arc;
@@ -18,13 +18,12 @@ use crate::connection::NativeServerConnection;
 use crate::pbft;
 use crate::shared::NativeFrontState;
 
-/// How long a client may take to say what it wants.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a client that is refused has to read why.
+/// The time a rejected client has to read the reason.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The native protocol over a store. Clones are the same front.
+/// Serves a store over the native protocol. Clones share their state.
 #[derive(Clone)]
 pub struct NativeFront {
     shared: Arc<NativeFrontState>,
@@ -32,10 +31,11 @@ pub struct NativeFront {
 }
 
 impl NativeFront {
-    /// A front over `store`, whose members `cluster` speaks for. It runs below `tasks`.
+    /// Creates a front for `store` and `cluster`, running as a child of `tasks`.
     ///
     /// # Errors
-    /// When the member can't say who it is, or runs PBFT, which needs [`Self::for_pbft`].
+    /// Fails if the member's status cannot be read, or if the member runs PBFT, which needs
+    /// [`Self::for_pbft`].
     pub async fn new(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
@@ -50,7 +50,7 @@ impl NativeFront {
     /// Creates the front of a PBFT member, which accepts only signed requests.
     ///
     /// # Errors
-    /// If the member's status cannot be read.
+    /// Fails if the member's status cannot be read.
     pub async fn for_pbft(
         store: Arc<dyn Store>,
         pbft: Arc<dyn PbftService>,
@@ -78,21 +78,21 @@ impl NativeFront {
         Ok(Self { shared: Arc::new(shared), tasks: tasks.child() })
     }
 
-    /// The same front, which signs statements for receipts with `key`. Only a Raft store needs it.
+    /// Sets the key that signs statements for receipts. Only a Raft store needs it.
     #[must_use]
     pub fn with_signer(mut self, key: impl Signer + 'static) -> Self {
         Arc::make_mut(&mut self.shared).signer = Some(Arc::new(key));
         self
     }
 
-    /// Says who is here, if the client speaks this protocol and looks for this cluster.
+    /// Validates the client's preface and hello, and responds with this member's identity.
     async fn handshake(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> Result<FrameBuffer, String> {
         let lost = |error: io::Error| format!("the connection was lost: {error}");
         let mut preface = [0; PREFACE.len()];
-        // A byte first: who speaks something else may not send eight.
+        // Read one byte first: a client of another protocol may send fewer than eight.
         stream.read_exact(&mut preface[..1]).await.map_err(lost)?;
         if preface[0] == PREFACE[0] {
             stream.read_exact(&mut preface[1..]).await.map_err(lost)?;
@@ -122,10 +122,11 @@ impl NativeFront {
         }
         match hello.cluster {
             Some(wanted) if wanted != id => {
-                // It may know what no backup has, and must not take the apps of another for its own.
+                // The client may have state that the backup lacks, and must not mistake another
+                // cluster's apps for its own.
                 Err(format!(
-                    "this is cluster {id}, and the client looks for {wanted}; if it was restored from a \
-                     backup, `synod daemon restart` has the client take it"
+                    "this is cluster {id}, but the client expects {wanted}; if it was restored \
+                     from a backup, run `synod daemon restart` to accept the new cluster"
                 ))
             }
             _ => Ok(()),
@@ -156,7 +157,7 @@ impl NativeFront {
                 tracing::debug!(reason, "a client was refused");
                 let _ = tokio::time::timeout(CLOSE_TIMEOUT, reject(stream, reason)).await;
             }
-            Err(_) => tracing::debug!("a client did not say what it wants"),
+            Err(_) => tracing::debug!("timed out waiting for a client's hello"),
         }
     }
 }
@@ -168,8 +169,8 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), welcome: &HelloResponse) 
     stream.flush().await
 }
 
-/// Says why, and waits until the client has closed: a connection that ends while something is unread
-/// takes the last words with it.
+/// Sends the rejection and waits for the client to close. Closing with unread data would reset the
+/// connection and could discard the message.
 async fn reject(mut stream: impl AsyncRead + AsyncWrite + Unpin, reason: String) -> io::Result<()> {
     write(&mut stream, &HelloResponse::Rejected { reason }).await?;
     stream.shutdown().await?;

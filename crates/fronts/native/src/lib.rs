@@ -1,12 +1,12 @@
-//! The native protocol's server: the store's port for clients elsewhere.
+//! The server of the native protocol, which exposes the store to remote clients.
 //!
-//! The protocol is described where the client is, in [`synod_remote::wire`]. A connection is one task.
-//! It reads a call, has the store answer it, and sends answers in the order in which they are ready.
-//! When a client does not take what it asked for, its connection stops reading and ends after a while;
-//! nobody else notices, and the store holds nothing for it but the place of its watches in the history.
+//! [`synod_remote::wire`] describes the protocol. Each connection is one task, which reads calls,
+//! dispatches them to the store and sends responses in completion order. If a client stops reading,
+//! its connection stops accepting calls and eventually times out. Other clients are unaffected, and
+//! the store retains only the positions of that client's watches.
 //!
-//! A member of a PBFT store serves only signed requests and what anyone may know (`party`), so its port
-//! needs no TLS to keep strangers from reading and writing.
+//! A member of a PBFT store serves only signed requests and public information (`pbft`), so its
+//! port needs no TLS for access control.
 
 mod attest;
 mod connection;

@@ -1,4 +1,4 @@
-//! What a member of a PBFT store serves: signed requests, and what anyone may know.
+//! The calls that a PBFT member serves: signed requests and public information.
 
 use synod_party::PbftService;
 use synod_remote::wire::{NativeCall, NativeReply, PbftMemberReport};
@@ -6,7 +6,8 @@ use synod_store::{
     Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision, Store, WatchRequest,
 };
 
-/// The longest frame that a party takes: a request that fills a batch, and the call around it.
+/// Returns the largest frame that a PBFT member accepts: a request that fills a batch, plus the
+/// call header.
 pub(crate) fn frame_max() -> usize {
     synod_pbft::PbftOptions::default().batch_bytes_max + 64
 }
@@ -29,20 +30,20 @@ pub(crate) async fn dispatch(
             Ok(NativeReply::Report(Box::new(PbftMemberReport::new(overview, &epochs, known))))
         }
         _ => {
-            let what = "unsigned calls: it runs PBFT and takes only signed requests";
+            let what = "unsigned calls: it runs PBFT and accepts only signed requests";
             Err(Error::Unsupported { feature: what.into() })
         }
     }
 }
 
-/// Waits until this member has the keyspace above a revision. A stranger may ask, so nothing is ordered
-/// for it.
+/// Waits until the keyspace's local revision exceeds `known`. The caller is unauthenticated, so
+/// this must not go through consensus.
 async fn wait_for_revision(
     store: &dyn Store,
     keyspace: KeyspaceId,
     known: Revision,
 ) -> Result<Revision, Error> {
-    // Any key will do: the answer has the keyspace's revision.
+    // Any key will do: the response has the keyspace's revision.
     let probe =
         RangeRequest { count_only: true, ..RangeRequest::new(keyspace, KeyRange::key("?")) };
     let mut newest = store.range(probe, Consistency::Serializable).await?.revision;

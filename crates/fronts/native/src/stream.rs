@@ -1,4 +1,4 @@
-//! Watches and snapshots: parts that leave when the client has room for them.
+//! Watch and snapshot streams with credit-based flow control.
 
 use std::sync::Arc;
 
@@ -7,19 +7,18 @@ use synod_remote::wire::ToClient;
 use synod_store::{Bytes, Error, Event, Watch, WatchBatch};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Events are sent in messages of about so many bytes, however many one revision has.
+/// The approximate size of an events message. A larger revision is split.
 const EVENTS_BYTES: usize = 256 << 10;
 
-/// Credit that a client may have given and not used. It has no use for more.
+/// Maximum unused credit per stream.
 const CREDIT_MAX: usize = 1024;
 
-/// Where the parts come from.
+/// The source of a stream's parts.
 pub(crate) enum OutgoingStream {
     Snapshot(mpsc::Receiver<Result<Bytes, Error>>),
     Watch(Watch),
 }
 
-/// A part, or the end.
 pub(crate) enum StreamPart {
     Batch(WatchBatch),
     Bytes(Bytes),
@@ -27,9 +26,9 @@ pub(crate) enum StreamPart {
 }
 
 impl OutgoingStream {
-    /// The next part, once there is credit for it.
+    /// Waits for credit, then returns the next part.
     pub(crate) async fn next(&mut self, credit: &Semaphore) -> StreamPart {
-        credit.acquire().await.expect("it is never closed").forget();
+        credit.acquire().await.expect("the semaphore is never closed").forget();
         match self {
             Self::Snapshot(parts) => match parts.recv().await {
                 Some(Ok(bytes)) => StreamPart::Bytes(bytes),
@@ -44,14 +43,14 @@ impl OutgoingStream {
     }
 }
 
-/// The client's end of a flow. Dropping it ends the flow.
+/// Holds a stream's credit. Dropping it cancels the stream.
 pub(crate) struct StreamHandle {
     pub(crate) credit: Arc<Semaphore>,
     pub(crate) abort: AbortHandle,
 }
 
 impl StreamHandle {
-    /// Lets so many more parts through. Answers whether the client may have that many.
+    /// Adds credit for `parts` more parts. Returns `false` if that would exceed the limit.
     pub(crate) fn add_credit(&self, parts: u32) -> bool {
         let is_allowed = self.credit.available_permits() + parts as usize <= CREDIT_MAX;
         if is_allowed {
@@ -67,7 +66,7 @@ impl Drop for StreamHandle {
     }
 }
 
-/// The messages of a batch.
+/// Splits a watch batch into messages.
 pub(crate) fn split_batch(id: u64, batch: WatchBatch) -> Vec<ToClient> {
     let WatchBatch { events, revision } = batch;
     let mut messages = Vec::new();
@@ -90,5 +89,5 @@ pub(crate) fn split_batch(id: u64, batch: WatchBatch) -> Vec<ToClient> {
 
 fn weight(event: &Event) -> usize {
     let weight = event.kv.weight() + event.prev.as_ref().map_or(0, |prev| prev.weight());
-    usize::try_from(weight).expect("it is in memory")
+    usize::try_from(weight).expect("an in-memory size fits in usize")
 }

@@ -1,4 +1,4 @@
-//! Bytes that make no sense, and clients that take nothing.
+//! Tests malformed input and clients that do not read.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ async fn rejects_invalid_handshake_with_reason() {
     assert!(later.contains("version 2") && later.contains("same release"), "{later:?}");
     let other =
         text(&send_and_read_to_end(&server, &hello_bytes(VERSION, Some(ClusterId::new(1)))).await);
-    assert!(other.contains("the client looks for 0000000000000001"), "{other:?}");
+    assert!(other.contains("the client expects 0000000000000001"), "{other:?}");
     let mut long = PREFACE.to_vec();
     u32::MAX.encode(&mut long);
     let long = text(&send_and_read_to_end(&server, &long).await);
@@ -55,7 +55,10 @@ async fn malformed_message_closes_connection_with_reason() {
     let mut bad = hello_bytes(VERSION, None);
     push_frame(&mut bad, 16, &0xffff_u16).unwrap();
     let bad = text(&send_and_read_to_end(&server, &bad).await);
-    assert!(bad.contains("can't be understood: expected a message's tag (0 to 2)"), "{bad:?}");
+    assert!(
+        bad.contains("failed to decode a message: expected a message's tag (0 to 2)"),
+        "{bad:?}"
+    );
     let client = server.client().await;
     assert!(client.status().await.unwrap().leader.is_some(), "others are served");
 }
@@ -79,7 +82,7 @@ async fn stalled_client_does_not_block_others() {
     for _ in 0..20 {
         assert_eq!(client.range(range.clone(), Default::default()).await.unwrap().count, 1);
     }
-    // All was asked for in time, so all of it is there for whoever begins to read.
+    // The stalled client still receives every response once it starts reading.
     let mut inbox = FrameBuffer::new(2 * VALUE_BYTES);
     let welcome = inbox.receive(&mut stalled).await.unwrap();
     assert!(matches!(decode_all(&welcome), Ok(HelloResponse::Accepted { .. })));

@@ -1,4 +1,4 @@
-//! The port's conformance suite, against a member behind a connection.
+//! Runs the `Store` conformance suite against a remote member.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! Connections that break in the middle: nothing is done twice, nothing is missed.
+//! Tests that broken connections cause no duplicate writes and no missed events.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ async fn writes_apply_once_across_disconnects() {
     while let Some(writer) = writers.join_next().await {
         writer.unwrap();
     }
-    assert!(proxy.disconnects() > 10, "{} cuts", proxy.disconnects());
+    assert!(proxy.disconnects() > 10, "{} disconnects", proxy.disconnects());
     let all = RangeRequest::new(SYNOD, KeyRange::prefix("key-"));
     let kvs = server.member.store().range(all, Default::default()).await.unwrap().kvs;
     // A version counts how often its key was put.
@@ -50,10 +50,10 @@ async fn watch_has_no_gaps_or_duplicates_across_disconnects() {
     let store = connect([one.address, two.address]).await;
     let request = WatchRequest { keyspace: SYNOD, range: KeyRange::key("key"), from: None };
     let mut watch = store.watch(request).await.unwrap();
-    // The watch alone keeps the client going.
+    // The watch alone keeps the client alive.
     drop(store);
     let direct = server.member.store();
-    // The writer is a few events ahead at most: what is missed has to fit between two cuts.
+    // Limit the writer's lead: the backlog must fit into the bytes between two disconnects.
     let ahead = Arc::new(Semaphore::new(8));
     let permits = Arc::clone(&ahead);
     let writer = tokio::spawn(async move {
@@ -73,7 +73,7 @@ async fn watch_has_no_gaps_or_duplicates_across_disconnects() {
     assert_eq!(seen, expected);
     assert!(
         one.disconnects() > 3 && two.disconnects() > 3,
-        "{} and {} cuts",
+        "{} and {} disconnects",
         one.disconnects(),
         two.disconnects()
     );

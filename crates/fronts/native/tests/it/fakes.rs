@@ -1,4 +1,5 @@
-//! Four parties behind real fronts. They share one store in place of a protocol, and misbehave as told.
+//! Four fake PBFT members behind real fronts. They share one store instead of running the protocol,
+//! and misbehave on demand.
 
 use std::collections::BTreeMap;
 use std::future::{pending, ready};
@@ -29,14 +30,14 @@ use crate::fixtures::{self, WRITER, key, listen, member, options, roster};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FakeBehavior {
     Honest,
-    /// Signs that the call has failed.
+    /// Signs a false failure result.
     Lying,
-    /// Passes its lie off as that of this other member.
+    /// Sends a false result in the name of this other member.
     Impersonating(u8),
     Rejecting(PbftRequestError),
-    /// Sends its reply to the first request, whatever is asked.
+    /// Always returns its reply to the first request.
     Replaying,
-    /// Says nothing until its manner changes.
+    /// Holds requests until its behavior changes.
     Silent,
 }
 
@@ -46,7 +47,7 @@ pub(crate) struct FakePbftCluster {
     pub(crate) backend: Arc<FakeBackend>,
 }
 
-/// What all parties have executed.
+/// The store and the executed requests that all fake members share.
 pub(crate) struct FakeBackend {
     store: Arc<MemoryStore>,
     results: tokio::sync::Mutex<BTreeMap<Hash, (Sequence, Bytes)>>,
@@ -59,7 +60,7 @@ pub(crate) struct FakePbftMember {
     epochs: EpochChain,
     backend: Arc<FakeBackend>,
     behavior: watch::Sender<FakeBehavior>,
-    /// How many requests it is silent about.
+    /// The number of requests held while silent.
     held: watch::Sender<usize>,
     pub(crate) evidence: Arc<Mutex<Vec<Evidence>>>,
     pub(crate) address: SocketAddr,
@@ -97,7 +98,7 @@ impl FakePbftCluster {
         PbftClient::connect(options(&self.epochs, WRITER)).await.unwrap()
     }
 
-    /// For calls that are meant to run out of time.
+    /// Returns a client for calls that are expected to time out.
     pub(crate) async fn short_timeout_client(&self) -> PbftClient {
         let timeout = Duration::from_millis(500);
         loop {
@@ -153,7 +154,7 @@ impl FakePbftMember {
         self.behavior.send_replace(behavior);
     }
 
-    /// Completes when it is silent about so many requests.
+    /// Waits until the member holds exactly `count` requests.
     pub(crate) async fn wait_for_held(&self, count: usize) {
         self.held.subscribe().wait_for(|held| *held == count).await.unwrap();
     }
@@ -168,7 +169,7 @@ impl FakePbftMember {
     }
 
     fn sign(&self, by: u8, request: Hash, (sequence, result): (Sequence, Bytes)) -> SignedReply {
-        // Another client's result stands beside it, so that the reply has a path.
+        // Add a second result, so that the reply has a Merkle path.
         let results = vec![(request, result), (Hash::ZERO, Bytes::default())];
         SignedReply::sign_all(&key(self.seed), self.epochs.current(), id(by), sequence, results)
             .remove(0)
@@ -241,7 +242,7 @@ impl PbftService for FakePbftMember {
     }
 }
 
-/// The front must ask a party for nothing else, so all else never completes.
+/// The front must not use a PBFT member's other cluster operations, so they never complete.
 impl Cluster for FakePbftMember {
     fn runs_pbft(&self) -> bool {
         true

@@ -1,4 +1,4 @@
-//! The verifying client, against parties that lie, refuse or stay silent.
+//! Tests the PBFT client against members that lie, reject requests or stay silent.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ async fn requires_f_plus_1_signatures() {
     for behaviors in [[Honest, Lying, Silent, Silent], [Lying, Impersonating(3), Silent, Silent]] {
         let client = FakePbftCluster::start(behaviors).await.short_timeout_client().await;
         let error = client.txn(put("key", "value")).await.unwrap_err();
-        let has_detail = error.to_string().contains("m3: no answer");
+        let has_detail = error.to_string().contains("m3: no response");
         assert!(matches!(error, Error::Unknown { .. }) && has_detail, "{error}");
         assert!(client.faulty_members().is_empty());
     }
@@ -84,7 +84,7 @@ async fn denies_only_on_permanent_rejection_by_quorum() {
             false,
             "m2: the roster does not list this key",
         ),
-        ([busy, busy, busy, busy], false, "too many requests"),
+        ([busy, busy, busy, busy], false, "too many pending requests"),
         ([clock, clock, clock, Silent], false, "set the client's clock"),
     ] {
         let client = FakePbftCluster::start(behaviors).await.short_timeout_client().await;
@@ -129,7 +129,7 @@ async fn cancels_calls_at_silent_member() {
     client.txn(put("key", "value")).await.unwrap();
     member.wait_for_held(1).await;
     member.wait_for_held(0).await;
-    // The same when the client goes away before it has a result.
+    // Dropping the client before it has a result also cancels the call.
     fakes.members.iter().for_each(|member| member.set_behavior(Silent));
     tokio::select! {
         done = client.txn(put("key", "value")) => panic!("{done:?}"),
@@ -145,7 +145,7 @@ async fn batches_concurrent_calls_within_size_limit() {
     let (client, value) = (fakes.client().await, "v".repeat(50_000));
     let puts = join_all((0..100).map(|n| client.txn(put(&format!("key{n}"), &value)))).await;
     let revisions: Vec<_> = puts.into_iter().map(|done| done.unwrap().changed[0].1).collect();
-    assert!(revisions.is_sorted_by(|one, next| one < next), "each caller gets its own answer");
+    assert!(revisions.is_sorted_by(|one, next| one < next), "each caller gets its own result");
     let requests = fakes.backend.requests.lock().unwrap().clone();
     assert!((3..10).contains(&requests.len()), "{}", requests.len());
     assert!(requests.iter().all(|request| request.size() <= 2 << 20));
@@ -190,7 +190,10 @@ async fn pbft_member_rejects_unsigned_calls() {
         else {
             panic!("{response:?}");
         };
-        assert!(error.to_string().contains("runs PBFT and takes only signed requests"), "{error}");
+        assert!(
+            error.to_string().contains("runs PBFT and accepts only signed requests"),
+            "{error}"
+        );
     }
 }
 

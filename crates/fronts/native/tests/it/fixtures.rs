@@ -21,7 +21,7 @@ pub(crate) fn key(seed: u8) -> SigningKey {
     SigningKey::from_seed([seed; 32])
 }
 
-/// The member `m<seed>`, with the key of that seed.
+/// Returns the member `m<seed>`, with the key of that seed.
 pub(crate) fn member(seed: u8, peer: SocketAddr, client: SocketAddr) -> RosterMember {
     let name = format!("m{seed}");
     RosterMember {
@@ -48,7 +48,7 @@ pub(crate) fn roster_file(epochs: &EpochChain) -> RosterFile {
     RosterFile::parse(Path::new("roster.toml"), &write_roster(epochs)).unwrap()
 }
 
-/// So patient that only a broken client runs out of time.
+/// Returns options with a timeout so long that only a broken client reaches it.
 pub(crate) fn options(epochs: &EpochChain, seed: u8) -> PbftClientOptions {
     PbftClientOptions {
         timeout: Duration::from_secs(60),

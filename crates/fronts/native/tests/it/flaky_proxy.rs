@@ -1,4 +1,4 @@
-//! A way to a member on which connections break after so many bytes, wherever that is.
+//! A TCP proxy that breaks each connection after a random number of bytes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ pub(crate) struct FlakyProxy {
 }
 
 impl FlakyProxy {
-    /// Each direction of a connection carries up to `bytes_max` bytes, and then ends both.
+    /// Starts a proxy to `member`. A connection is closed once either direction has forwarded its
+    /// random budget, below `bytes_max` bytes.
     pub(crate) async fn start(
         member: SocketAddr,
         bytes_max: u64,
@@ -27,14 +28,14 @@ impl FlakyProxy {
         let (address, disconnects) =
             (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
         let count = Arc::clone(&disconnects);
-        tasks.spawn(TaskKind::transient("rough road"), async move {
+        tasks.spawn(TaskKind::transient("flaky proxy"), async move {
             let mut rng = Xoshiro256::new(seed);
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(member) = TcpStream::connect(member).await else { continue };
                 let ((from_client, to_client), (from_member, to_member)) =
                     (client.into_split(), member.into_split());
                 let mut budget = || usize::try_from(rng.next_u64() % bytes_max).unwrap();
-                // One connection at a time is enough for a client that has one.
+                // The client uses only one connection at a time.
                 tokio::select! {
                     () = forward(from_client, to_member, budget()) => {}
                     () = forward(from_member, to_client, budget()) => {}

@@ -1,4 +1,4 @@
-//! The native front, spoken to by its client.
+//! Tests the native front through its clients.
 
 mod bad_clients;
 mod conformance;

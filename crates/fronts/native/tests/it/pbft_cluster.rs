@@ -1,4 +1,4 @@
-//! The verifying client, against real members that run PBFT.
+//! Tests the PBFT client against real PBFT members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Drop for RunningPbftMember {
     }
 }
 
-/// A new member's entry, and the listener of its native port.
+/// Returns a new member's roster entry and the listener for its native port.
 async fn candidate(seed: u8) -> (RosterMember, FrontListener) {
     let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
     let (listener, native) = listen().await;
@@ -66,19 +66,19 @@ impl RealPbftCluster {
         let entry = epochs.current().roster.member_by_key(Signer::public_key(&key(seed))).unwrap();
         let (dir, peer) = (self.directory.path().join(&entry.name), entry.peer_address.parse());
         let mut options = PbftMemberOptions::new(dir, key(seed), epochs.clone(), peer.unwrap());
-        // The usual ones take 64 MiB of disk for a log of a few entries.
+        // Default segments would take 64 MiB of disk for a log of a few entries.
         options.replica.machine.segment_bytes = 8 << 20;
         let (member, front) = (PbftMember::open(options).unwrap(), Tasks::new());
         serve(listener, member.store(), member.cluster(), &front).await;
         self.running.push(RunningPbftMember { member, front });
     }
 
-    /// A client that knows only the founders.
+    /// Connects a client that knows only the founders.
     async fn client(&self, seed: u8) -> PbftClient {
         PbftClient::connect(options(&self.epochs, seed)).await.unwrap()
     }
 
-    /// Three members endorse that a new one takes the place of `leaving`, which then stops.
+    /// Replaces `leaving` with a new member through three endorsements, then stops `leaving`.
     async fn replace(&mut self, leaving: u8, seed: u8, endorsers: [u8; 3]) {
         let (new, listener) = candidate(seed).await;
         let mut epochs = self.client(READER).await.epochs();
@@ -197,5 +197,5 @@ async fn client_and_receipts_follow_roster_changes() {
         .into();
     let forged =
         Receipt::from_json(&json.to_string()).unwrap().verify(&roster_file(&status.epochs));
-    assert!(forged.unwrap_err().to_string().contains("had handed over before its position"));
+    assert!(forged.unwrap_err().to_string().contains("epoch ended before its position"));
 }

@@ -1,4 +1,4 @@
-//! Receipts and evidence: what is checked offline.
+//! Tests offline verification of receipts and evidence.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn assert_rejected(verified: Result<VerifiedReceipt, ReceiptError>, expected: &s
     assert!(error.contains(expected), "{error}");
 }
 
-/// No readable field can be changed or added.
+/// Asserts that changing or adding a readable field fails verification.
 fn assert_tamper_evident(receipt: &Receipt, roster: &RosterFile) {
     for (field, value) in [
         ("cluster", json!("other")),
@@ -105,7 +105,7 @@ async fn rejects_invalid_pbft_proofs() {
     let other = roster_file(&FakePbftCluster::start([Honest; 4]).await.epochs);
     assert_rejected(receipt.verify(&other), "not signed for this cluster");
 
-    // Honest members sign this read too, and its answer has no key.
+    // Honest members also sign a count-only read, whose result contains no key.
     let count = RangeRequest { count_only: true, ..RangeRequest::new(SYNOD, KeyRange::key("key")) };
     client.call(PbftCall::Range(count)).await.unwrap();
     let request = fakes.backend.requests.lock().unwrap().pop().unwrap();
@@ -114,15 +114,16 @@ async fn rejects_invalid_pbft_proofs() {
         replies.push(to_base64(&member.order(request.clone()).await.unwrap().unwrap()));
     }
     let swapped = |json: &mut Value| json["proof"]["pbft"]["replies"] = replies.clone().into();
-    assert_rejected(verify_edited(&receipt, &roster, swapped), "not one result of its request");
+    assert_rejected(verify_edited(&receipt, &roster, swapped), "do not match its request");
     let counted = |json: &mut Value| {
         swapped(json);
         json["proof"]["pbft"]["request"] = to_base64(&request);
     };
-    assert_rejected(verify_edited(&receipt, &roster, counted), "reads no single key");
+    assert_rejected(verify_edited(&receipt, &roster, counted), "not a plain read of one key");
 }
 
-/// Three fronts of one member stand for three members. Each signs with the key of its seed, if any.
+/// Simulates three members with three fronts of one member. Each signs with the key of its seed, if
+/// any.
 async fn raft_roster(server: &NativeTestServer, seeds: [Option<u8>; 3]) -> RosterFile {
     let mut text = "cluster = \"raft\"\n".to_owned();
     for (seed, listed) in seeds.into_iter().zip(1..) {
@@ -168,14 +169,19 @@ async fn raft_receipt_needs_majority() {
         json["proof"]["raft"]["signatures"]["m2"] =
             json["proof"]["raft"]["signatures"]["m1"].clone();
     };
-    assert_rejected(verify_edited(&receipt, &roster, copied), "\"m2\" is no member's");
+    assert_rejected(
+        verify_edited(&receipt, &roster, copied),
+        "\"m2\" does not match a member's key",
+    );
 
     let short = raft_roster(&server, [Some(1), None, Some(9)]).await;
     let error = get(&short, "key").await.unwrap_err().to_string();
-    assert!(error.contains("--signing-key") && error.contains("m3: it signs with another key"));
+    assert!(
+        error.contains("--signing-key") && error.contains("m3: its signing key does not match")
+    );
 }
 
-/// Two votes in the name of `m1`, signed with the key of `seed`.
+/// Returns two conflicting votes in the name of `m1`, signed with the key of `seed`.
 fn equivocation(epochs: &EpochChain, seed: u8) -> Evidence {
     let [first, second] = [1, 2].map(|byte| {
         let (epoch, view, sequence) = (Epoch::ZERO, View::new(3), Sequence::new(7));
@@ -197,7 +203,7 @@ async fn collects_only_valid_evidence_and_verifies_it_offline() {
     }
     let status = cluster_status(fakes.epochs.clone(), TIMEOUT).await;
     assert_eq!(status.members[1].1, Ok(fakes.members[1].overview().await.unwrap().0));
-    assert_eq!(status.members[3].1, Err("it shows evidence that proves nothing".into()));
+    assert_eq!(status.members[3].1, Err("it sent invalid evidence".into()));
     assert_eq!(status.evidence.len(), 1);
 
     let json = evidence::to_json(&status.evidence[0], &status.epochs);

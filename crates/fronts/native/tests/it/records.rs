@@ -1,4 +1,4 @@
-//! Readers of records, over a connection.
+//! Tests long polls for records over a connection.
 
 use std::time::Duration;
 
@@ -12,17 +12,18 @@ use tokio::task::JoinSet;
 
 use crate::server::NativeTestServer;
 
-/// More than one connection may have calls under way.
+/// Exceeds the per-connection limit on in-flight calls.
 const READERS: usize = 2_500;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn long_polls_do_not_block_calls_and_all_wake() {
     let server = NativeTestServer::start().await;
-    // With it comes the news that its release has streams.
+    // The announcement raises the feature level, which enables streams.
     server
         .member
         .announce(MemberAnnouncement { name: "n1".into(), ..MemberAnnouncement::default() });
-    while server.member.cluster().status().await.expect("it runs").feature_level < FEATURE_LEVEL {
+    while server.member.cluster().status().await.expect("get status").feature_level < FEATURE_LEVEL
+    {
         tokio::task::yield_now().await;
     }
     let store = server.client().await;
@@ -33,20 +34,20 @@ async fn long_polls_do_not_block_calls_and_all_wake() {
         wait,
     };
     let page = store.records(request(Duration::from_millis(1)), Default::default()).await;
-    assert!(page.expect("the time is over").records.is_empty());
+    assert!(page.expect("poll records").records.is_empty());
     let mut readers = JoinSet::new();
     for _ in 0..READERS {
         let (store, request) = (store.clone(), request(Duration::MAX));
         readers.spawn(async move { store.records(request, Default::default()).await });
     }
     let write = |op| store.txn(Txn::new(vec![op]));
-    // Those that are gone leave room, and the others don't keep this one from being served.
+    // Cancelled polls free their slots, and pending polls do not block the write.
     for _ in 0..READERS {
         let reader = store.records(request(Duration::MAX), Default::default());
         assert!(reader.now_or_never().is_none());
     }
     write(Op::Put(Put::new(SYNOD, "key", "value"))).await.expect("served");
-    assert!(readers.try_join_next().is_none(), "it is no record");
+    assert!(readers.try_join_next().is_none(), "a put must not wake the readers");
     write(Op::Append(Append::new(SYNOD, "s", vec![StreamRecord::default()])))
         .await
         .expect("served");

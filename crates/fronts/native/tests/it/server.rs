@@ -1,4 +1,4 @@
-//! A member behind the front.
+//! A single-member test server.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use synod_remote::RemoteStore;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 
-/// A member of its own directory, reached through a front.
+/// A member in a temporary directory, served by a native front.
 pub(crate) struct NativeTestServer {
     pub(crate) member: Member,
     pub(crate) address: SocketAddr,
@@ -21,7 +21,7 @@ impl NativeTestServer {
     pub(crate) async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut options = MemberOptions::new(directory.path().join("data"));
-        // The usual ones take 64 MiB of disk for a log of a few entries.
+        // Default segments would take 64 MiB of disk for a log of a few entries.
         options.replica.segment_bytes = 1 << 20;
         let member = Member::open(options).unwrap();
         let tasks = Tasks::new();
@@ -29,7 +29,7 @@ impl NativeTestServer {
         Self { member, address, tasks, _directory: directory }
     }
 
-    /// A client that goes straight to the front.
+    /// Connects a client directly to the front.
     pub(crate) async fn client(&self) -> RemoteStore {
         connect([self.address]).await
     }
