@@ -1,4 +1,4 @@
-//! A backend that speaks OTLP over HTTP.
+//! An OTLP/HTTP client for an external backend.
 
 use std::io;
 use std::sync::Arc;
@@ -14,11 +14,10 @@ use tokio::time::timeout;
 use tokio_rustls::rustls::ClientConfig;
 
 const CONNECTION: TaskKind = TaskKind::transient("otlp-backend");
-/// How long an answer may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// Where telemetry is passed on to. Clones have connections of their own.
+/// The backend that telemetry is forwarded to. Each clone has its own connection.
 pub struct OtlpBackend {
     endpoint: OtlpEndpoint,
     /// For endpoints with `https`.
@@ -27,13 +26,13 @@ pub struct OtlpBackend {
     connection: Option<HttpConnection>,
 }
 
-/// Where a backend is, and what it is told with each request.
+/// A backend's address, and the headers to send with each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OtlpEndpoint {
     scheme: Scheme,
     host: String,
     port: u16,
-    /// Before the paths of OTLP.
+    /// Prefix of the OTLP paths.
     path: String,
     headers: HeaderMap,
 }
@@ -44,40 +43,41 @@ enum Scheme {
     Https,
 }
 
-/// Why a message was not taken.
 pub(crate) enum ForwardError {
-    /// It never will be.
+    /// A retry cannot succeed.
     Permanent { reason: String },
-    /// It may be later.
+    /// A retry may succeed.
     Transient { reason: String, retry_after: Option<Duration> },
-    /// Parts of it may be.
+    /// Smaller requests may succeed.
     TooLarge { reason: String },
 }
 
 impl OtlpEndpoint {
-    /// Reads what `OTEL_EXPORTER_OTLP_ENDPOINT` and `OTEL_EXPORTER_OTLP_HEADERS` of an SDK may be: a URL, and
-    /// `name=value` pairs between commas, their values encoded as in URLs.
+    /// Parses the formats of `OTEL_EXPORTER_OTLP_ENDPOINT` and `OTEL_EXPORTER_OTLP_HEADERS`: a URL,
+    /// and comma-separated `name=value` pairs with percent-encoded values.
     ///
     /// # Errors
-    /// What is wrong with them, in words.
+    /// Fails with a message for the user if either is invalid.
     pub fn parse(url: &str, headers: &str) -> Result<Self, String> {
         let invalid = |reason: &str| {
-            format!("{url:?} is no URL of an OTLP backend, as http://host:4318 is: {reason}")
+            format!(
+                "invalid OTLP backend URL {url:?}: {reason}; use a URL such as http://host:4318"
+            )
         };
         let uri: Uri = url.parse().map_err(|error| invalid(&format!("{error}")))?;
         let scheme = match uri.scheme_str() {
             Some("http") => Scheme::Http,
             Some("https") => Scheme::Https,
-            _ => return Err(invalid("it begins with http:// or https://")),
+            _ => return Err(invalid("it must start with http:// or https://")),
         };
         let host =
             uri.host().filter(|host| !host.is_empty()).ok_or_else(|| invalid("it has no host"))?;
         let authority = uri.authority().map_or("", |authority| authority.as_str());
         if uri.port().is_none() && authority.len() > host.len() {
-            return Err(invalid("its port is none"));
+            return Err(invalid("its port is invalid"));
         }
         if uri.query().is_some() || authority.contains('@') {
-            return Err(invalid("it has no query and no user"));
+            return Err(invalid("it must not have a query or a user name"));
         }
         let default = match scheme {
             Scheme::Http => 80,
@@ -116,7 +116,7 @@ fn parse_headers(text: &str) -> Result<HeaderMap, String> {
         value.set_sensitive(true);
         Some((name, value))
     });
-    // They are secrets most often, so the wrong one is not shown.
+    // Headers often hold secrets, so the error gives only the position.
     pairs
         .enumerate()
         .map(|(index, pair)| {
@@ -130,7 +130,6 @@ fn parse_headers(text: &str) -> Result<HeaderMap, String> {
         .collect()
 }
 
-/// Undoes the encoding of URLs.
 fn percent_decode(text: &str) -> Option<Vec<u8>> {
     let mut decoded = Vec::new();
     let mut rest = text.as_bytes();
@@ -148,13 +147,14 @@ fn percent_decode(text: &str) -> Option<Vec<u8>> {
 }
 
 impl OtlpBackend {
-    /// A backend that is asked by tasks of `tasks`, with `tls` where its endpoint needs that.
+    /// Creates a client whose connections run on `tasks`. `tls` is required for an `https`
+    /// endpoint.
     #[must_use]
     pub fn new(endpoint: OtlpEndpoint, tls: Option<Arc<ClientConfig>>, tasks: &Tasks) -> Self {
         Self { endpoint, tls, tasks: tasks.clone(), connection: None }
     }
 
-    /// Posts a message in protobuf, and returns the answer.
+    /// Posts a protobuf message and returns the response body.
     pub(crate) async fn post(&mut self, path: &str, message: Bytes) -> Result<Bytes, ForwardError> {
         let result = timeout(RESPONSE_TIMEOUT, self.send(path, message)).await;
         let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
@@ -170,11 +170,11 @@ impl OtlpBackend {
             return Ok(body);
         }
         let text: String = String::from_utf8_lossy(&body).chars().take(200).collect();
-        let reason = format!("{} answers {status}: {text:?}", self.endpoint.authority());
+        let reason = format!("{} returned {status}: {text:?}", self.endpoint.authority());
         if status == StatusCode::PAYLOAD_TOO_LARGE {
             return Err(ForwardError::TooLarge { reason });
         }
-        // OTLP names those that are worth another try.
+        // The OTLP specification lists the retryable statuses.
         if !matches!(status.as_u16(), 429 | 502..=504) {
             return Err(ForwardError::Permanent { reason });
         }
@@ -205,7 +205,7 @@ impl OtlpBackend {
         Ok((head.status, head.headers, body))
     }
 
-    /// The one of the last request, if the backend has kept it.
+    /// Takes the previous request's connection, if it is still open.
     async fn reuse_connection(&mut self) -> Option<HttpConnection> {
         let mut open = self.connection.take()?;
         open.ready().await.is_ok().then_some(open)
@@ -259,7 +259,7 @@ mod tests {
             "http://x:99999",
         ] {
             let error = parse(invalid).expect_err(invalid);
-            assert!(error.contains("as http://host:4318 is"), "{error}");
+            assert!(error.contains("such as http://host:4318"), "{error}");
         }
     }
 

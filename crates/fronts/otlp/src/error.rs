@@ -1,34 +1,32 @@
-//! Why a request was not taken, in the words of both protocols.
+//! Errors of export requests, and their HTTP and gRPC forms.
 
 use http::StatusCode;
 use prost::Message;
 use tonic::{Code, Status};
 
-/// Why a request was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ExportError {
-    /// There is no room now.
+    /// The memory budget is exhausted.
     Busy,
-    /// It is packed by something else than gzip.
+    /// Only gzip compression is accepted.
     UnsupportedEncoding(String),
-    /// It is a fault of ours.
     Internal,
-    /// It is neither protobuf nor JSON.
+    /// The content type is neither protobuf nor JSON.
     UnsupportedFormat(String),
     Malformed(String),
     TooLarge {
         max: usize,
     },
-    /// It broke off.
+    /// Reading the body failed or timed out.
     IncompleteBody,
 }
 
-/// When to come again after [`ExportError::Busy`].
+/// The retry delay for [`ExportError::Busy`].
 const RETRY_AFTER_SECONDS: &str = "1";
-/// `google.rpc.RetryInfo` with the same.
+/// The same delay as an encoded `google.rpc.RetryInfo`.
 const RETRY_INFO: [u8; 4] = [10, 2, 8, 1];
 
-/// `google.rpc.Status`, which OTLP has as the body of errors.
+/// `google.rpc.Status`, the body of OTLP error responses.
 #[derive(Clone, PartialEq, Message)]
 struct RpcStatus {
     #[prost(int32, tag = "1")]
@@ -49,35 +47,37 @@ struct StatusDetail {
 }
 
 impl ExportError {
-    /// Seconds after which it may go well.
+    /// Returns the retry delay in seconds, if the error is retryable.
     pub(crate) fn retry_after(&self) -> Option<&'static str> {
         (*self == Self::Busy).then_some(RETRY_AFTER_SECONDS)
     }
 
     pub(crate) fn text(&self) -> String {
         match self {
-            Self::Busy => {
-                "too much comes at a time; nothing of this was taken, send it again later".into()
-            }
+            Self::Busy => "too many concurrent exports; nothing was stored, retry later".into(),
             Self::UnsupportedEncoding(encoding) => {
-                format!("messages can be packed with gzip, and not with {encoding:?}")
+                format!("unsupported encoding {encoding:?}; use gzip or no compression")
             }
             Self::Internal => {
-                "it was not taken because of a fault in Synod; its log says more".into()
+                "the export failed with an internal error; see the daemon's log".into()
             }
             Self::UnsupportedFormat(format) => {
-                format!("send application/x-protobuf or application/json, and not {format:?}")
+                format!(
+                    "unsupported content type {format:?}; send application/x-protobuf or \
+                     application/json"
+                )
             }
-            Self::Malformed(reason) => format!("this is no such message of OTLP: {reason}"),
+            Self::Malformed(reason) => format!("invalid OTLP message: {reason}"),
             Self::TooLarge { max } => format!(
-                "a request may have {max} bytes, also unpacked; have the exporter send fewer at a time, \
-                 as with OTEL_BSP_MAX_EXPORT_BATCH_SIZE or OTEL_BLRP_MAX_EXPORT_BATCH_SIZE"
+                "the request exceeds {max} bytes, before or after decompression; reduce the \
+                 exporter's batch size, for example with OTEL_BSP_MAX_EXPORT_BATCH_SIZE or \
+                 OTEL_BLRP_MAX_EXPORT_BATCH_SIZE"
             ),
-            Self::IncompleteBody => "the request broke off".into(),
+            Self::IncompleteBody => "the request body is incomplete".into(),
         }
     }
 
-    /// Clients try again after some of them, and must not when that can't help.
+    /// Returns the gRPC code. Clients retry on some codes, so permanent errors must avoid those.
     fn code(&self) -> Code {
         match self {
             Self::Busy => Code::ResourceExhausted,
@@ -102,7 +102,7 @@ impl ExportError {
         }
     }
 
-    /// The body of an answer by HTTP, in protobuf.
+    /// Encodes the error response body as protobuf.
     pub(crate) fn to_protobuf(&self) -> Vec<u8> {
         let retry_info = || StatusDetail {
             type_url: "type.googleapis.com/google.rpc.RetryInfo".into(),
@@ -112,7 +112,7 @@ impl ExportError {
         RpcStatus { code: self.code() as i32, message: self.text(), details }.encode_to_vec()
     }
 
-    /// The same in JSON.
+    /// Encodes the error response body as JSON.
     pub(crate) fn to_json(&self) -> Vec<u8> {
         let json = serde_json::json!({ "code": self.code() as i32, "message": self.text() });
         json.to_string().into_bytes()

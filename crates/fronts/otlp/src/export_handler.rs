@@ -1,4 +1,4 @@
-//! The way that all requests take, however they came.
+//! Request handling shared by HTTP and gRPC.
 
 use std::sync::Arc;
 
@@ -16,16 +16,15 @@ use crate::forwarder::Forwarder;
 use crate::message::{self, PayloadFormat};
 use crate::signal::OtlpSignal;
 
-/// Bytes of all requests that are being read, or wait for their turn.
+/// Total size of the requests that are being read or are waiting to be decoded.
 const MEMORY_BUDGET_BYTES: usize = 32 << 20;
 
-/// What takes requests.
 pub(crate) struct ExportHandler {
     telemetry: Telemetry,
     forwarder: Option<Forwarder>,
-    /// A permit for each byte that finds room.
+    /// One permit per buffered byte.
     memory_budget: Semaphore,
-    /// Held by the request that is decoded. Decoded it is several times as large.
+    /// Limits decoding to one request at a time, because a decoded request is several times larger.
     decode_permit: Arc<Semaphore>,
 }
 
@@ -36,7 +35,7 @@ impl ExportHandler {
         Self { telemetry, forwarder, memory_budget, decode_permit }
     }
 
-    /// Takes the message that `frame` finds in a body.
+    /// Reads `body`, gets its message with `extract`, and stores and forwards the batch.
     pub(crate) async fn ingest(
         &self,
         signal: OtlpSignal,
@@ -46,11 +45,13 @@ impl ExportHandler {
         extract: impl FnOnce(Bytes) -> Result<Bytes, ExportError> + Send + 'static,
     ) -> Result<IngestResult, ExportError> {
         let (received, _reservation) = message::receive(body, &self.memory_budget).await?;
-        let decode_permit =
-            Arc::clone(&self.decode_permit).acquire_owned().await.expect("it is never closed");
+        let decode_permit = Arc::clone(&self.decode_permit)
+            .acquire_owned()
+            .await
+            .expect("semaphore is never closed");
         let (telemetry, forwarder) = (self.telemetry.clone(), self.forwarder.clone());
         let decode_and_store = move || {
-            // Also when nobody waits for the answer any more.
+            // Hold the permit until decoding ends, even if the request is cancelled.
             let _permit = decode_permit;
             let mut batch =
                 signal.decode(format, &extract(received)?).map_err(ExportError::Malformed)?;
@@ -64,8 +65,8 @@ impl ExportHandler {
     }
 }
 
-/// Has the batch say who sent it, whatever it claims. A command that asks for a whole app is no service, and has
-/// the name that it gives itself.
+/// Overwrites the batch's resource attributes with the authenticated sender. A command with an
+/// app-wide token has no service, so it keeps the name that it claims.
 fn identify(batch: &mut OtlpBatch, mut from: TelemetrySource) -> TelemetrySource {
     let mut resources: Vec<&mut Option<Resource>> = match batch {
         OtlpBatch::Logs(all) => all.iter_mut().map(|part| &mut part.resource).collect(),

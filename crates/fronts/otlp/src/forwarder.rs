@@ -1,9 +1,9 @@
-//! Passes what is taken on to another backend that speaks OTLP.
+//! Forwards received telemetry to an external OTLP backend.
 //!
-//! Nobody waits for it. What is taken waits here, a bounded number of bytes of each signal, and leaves as soon as the
-//! request before is answered, several batches in one. A request that is too large for the backend is sent again in
-//! halves. What finds no room, and what the backend does not take after some tries, is dropped; the log says how much
-//! and why.
+//! Forwarding never blocks ingestion. Each signal has a queue of bounded size and one request in
+//! flight, which may combine several batches. A request that is too large for the backend is split
+//! in half and resent. Data is dropped if the queue is full or the retries are exhausted, and the
+//! count and reason are logged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,29 +24,28 @@ use crate::wire;
 
 const TASK: TaskKind = TaskKind::long_running("otlp-forwarder").graceful();
 
-/// Bytes of one signal that wait, beside the request that is on its way.
+/// Maximum queued bytes per signal, excluding the request in flight.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
-/// Batches are joined up to so many bytes. By default nginx takes 1 MiB.
+/// Batches are combined up to this size. nginx accepts 1 MiB by default.
 const JOINED_BYTES_MAX: usize = 1_000_000;
 
-/// A request that is no longer is not halved: a backend that finds everything too large would be asked for each
-/// record.
+/// Requests up to this size are not split. Otherwise a backend that rejects everything as too large
+/// would get one request per record.
 const SPLIT_BYTES_MIN: usize = 16 << 10;
 
-/// How often a request is sent, and what is waited after the first time. The wait doubles.
+/// Attempts per request, with exponential backoff between them.
 const ATTEMPTS_MAX: u32 = 6;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// What a backend may ask for.
+/// Also caps the backend's `Retry-After`.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// How long all answers together may still take when the daemon ends.
+/// Total time allowed for the remaining requests when the daemon stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Passes on what is taken. Clones are the same.
+/// A handle to the forwarding queues, which clones share.
 #[derive(Clone)]
 pub struct Forwarder(Arc<BTreeMap<OtlpSignal, SignalQueue>>);
 
-/// What waits of a signal.
 #[derive(Default)]
 struct SignalQueue {
     state: Mutex<QueueState>,
@@ -56,19 +55,20 @@ struct SignalQueue {
 
 #[derive(Default)]
 struct QueueState {
-    /// The oldest first. The fields of messages that follow each other add up, so each is one message.
+    /// Encoded requests, oldest first. Concatenated protobuf messages merge, so each entry is one
+    /// valid message.
     requests: VecDeque<Vec<u8>>,
-    /// What found no room since that was last said.
+    /// Records dropped since the last warning because the queue was full.
     dropped: u64,
 }
 
-/// The requests of all signals have nothing but a first field, which repeats.
+/// Encodes an export request. For every signal, it consists of the repeated field 1.
 fn encode<M: prost::Message>(resources: &[M]) -> Vec<u8> {
     const FIRST_FIELD: u8 = 1 << 3 | 2;
     let mut bytes = Vec::new();
     for resource in resources {
         bytes.push(FIRST_FIELD);
-        resource.encode_length_delimited(&mut bytes).expect("memory takes everything");
+        resource.encode_length_delimited(&mut bytes).expect("encoding into a Vec cannot fail");
     }
     bytes
 }
@@ -87,7 +87,7 @@ impl Forwarder {
         forwarder
     }
 
-    /// Has a copy of a batch sent, if there is room for it.
+    /// Queues a copy of `batch`, or drops it if the queue is full.
     pub fn forward(&self, batch: &OtlpBatch) {
         let (signal, count) = (OtlpSignal::from_batch(batch), record_count(batch));
         let bytes = match batch {
@@ -98,7 +98,7 @@ impl Forwarder {
         let queue = &self.0[&signal];
         let mut state = queue.state.lock().unwrap_or_else(PoisonError::into_inner);
         let queued_bytes: usize = state.requests.iter().map(Vec::len).sum();
-        // Alone even the longest has room.
+        // An empty queue accepts a batch of any size.
         if queued_bytes == 0 || queued_bytes + bytes.len() <= QUEUED_BYTES_MAX {
             match state.requests.back_mut() {
                 Some(last) if last.len() + bytes.len() <= JOINED_BYTES_MAX => last.extend(bytes),
@@ -109,7 +109,7 @@ impl Forwarder {
             state.dropped += count;
             if queue.warnings.allow(Instant::now()).is_some() {
                 let dropped = std::mem::take(&mut state.dropped);
-                tracing::warn!(%signal, dropped, "more comes than the OTLP backend takes");
+                tracing::warn!(%signal, dropped, "the OTLP backend cannot keep up; dropping telemetry");
             }
         }
     }
@@ -131,7 +131,7 @@ impl Forwarder {
 }
 
 impl SignalQueue {
-    /// The request that has waited longest.
+    /// Removes the oldest request.
     fn pop(&self) -> Option<Vec<u8>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).requests.pop_front()
     }
@@ -142,12 +142,12 @@ struct SignalExporter<'a> {
     signal: OtlpSignal,
     backend: OtlpBackend,
     tasks: &'a Tasks,
-    /// Until when answers are waited for, once the daemon ends.
+    /// The shutdown deadline, set when the daemon starts to stop.
     deadline: Option<time::Instant>,
 }
 
 impl SignalExporter<'_> {
-    /// Has a request taken, whole or in parts, and logs what is not.
+    /// Sends a request, splitting it if necessary, and logs any dropped records.
     async fn deliver(&mut self, request: Bytes) {
         let signal = self.signal;
         let (mut parts, mut dropped, mut last_reason) = (vec![request], 0, None);
@@ -179,20 +179,20 @@ impl SignalExporter<'_> {
             last_reason = Some(reason);
         }
         if let Some(reason) = last_reason {
-            tracing::warn!(%signal, dropped, reason, "the OTLP backend has not taken everything");
+            tracing::warn!(%signal, dropped, reason, "failed to forward some telemetry to the OTLP backend");
         }
     }
 
-    /// Sends a request until it is taken or refused, and returns the answer.
+    /// Sends a request, retrying transient errors, and returns the response body.
     async fn send(&mut self, request: &Bytes) -> Result<Bytes, ForwardError> {
         let Self { signal, backend, tasks, deadline } = self;
         let mut delay = BACKOFF_MIN;
         for attempt in 1.. {
             let response = tokio::select! {
-                // After the deadline nothing more is begun.
+                // Start no request after the deadline.
                 biased;
                 () = shutdown_deadline(tasks, deadline) => {
-                    let reason = "there was no answer when the daemon ended".into();
+                    let reason = "the daemon stopped before the backend responded".into();
                     return Err(ForwardError::Permanent { reason });
                 }
                 response = backend.post(signal.http_path(), request.clone()) => response,
@@ -205,12 +205,12 @@ impl SignalExporter<'_> {
             }
             tokio::select! {
                 () = sleep(retry_after.unwrap_or(delay).min(BACKOFF_MAX)) => {}
-                // Once more, and no later than that.
+                // On shutdown, make one last attempt at once.
                 () = tasks.cancelled() => {}
             }
             delay = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).after(delay);
         }
-        unreachable!("it ends with the last try")
+        unreachable!("the last attempt returns")
     }
 }
 

@@ -17,10 +17,10 @@ use crate::export_handler::ExportHandler;
 use crate::message::{PayloadFormat, gunzip};
 use crate::signal::OtlpSignal;
 
-/// Before each message: whether it is packed, and its length.
+/// Length of the gRPC message prefix: a compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 
-/// Answers with a message and trailers, or with a status alone.
+/// Handles an export call. Responds with a message and trailers, or with only an error status.
 pub(crate) async fn handle(
     handler: Arc<ExportHandler>,
     signal: OtlpSignal,
@@ -37,7 +37,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// The only message of a request.
+/// Extracts and decompresses the request's single message.
 fn extract_message(mut bytes: Bytes, encoding: Option<&HeaderValue>) -> Result<Bytes, ExportError> {
     let invalid = |reason: &str| Err(ExportError::Malformed(reason.into()));
     if bytes.len() < PREFIX_BYTES {
@@ -45,7 +45,7 @@ fn extract_message(mut bytes: Bytes, encoding: Option<&HeaderValue>) -> Result<B
     }
     let is_compressed = bytes.get_u8() != 0;
     if bytes.get_u32() as usize != bytes.len() {
-        return invalid("the request is not one whole message");
+        return invalid("the request must contain exactly one complete message");
     }
     match encoding.map(HeaderValue::as_bytes) {
         _ if !is_compressed => Ok(bytes),
@@ -53,14 +53,14 @@ fn extract_message(mut bytes: Bytes, encoding: Option<&HeaderValue>) -> Result<B
         Some(other) => {
             Err(ExportError::UnsupportedEncoding(String::from_utf8_lossy(other).into_owned()))
         }
-        None => invalid("the message is packed, and the request does not say how"),
+        None => invalid("the message is compressed, but the grpc-encoding header is missing"),
     }
 }
 
 fn respond(message: &[u8]) -> Response {
     let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + message.len());
     bytes.put_u8(0);
-    bytes.put_u32(u32::try_from(message.len()).expect("an answer is short"));
+    bytes.put_u32(u32::try_from(message.len()).expect("response length fits in u32"));
     bytes.put_slice(message);
     let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
     let body = Full::new(bytes.freeze()).with_trailers(async { Some(Ok(trailers)) });

@@ -17,7 +17,7 @@ use crate::signal::OtlpSignal;
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
 
-/// Answers in the format of the request.
+/// Handles an export request, and responds in the request's format.
 pub(crate) async fn handle(
     handler: Arc<ExportHandler>,
     signal: OtlpSignal,
@@ -28,7 +28,7 @@ pub(crate) async fn handle(
         Ok(format) => ingest(&handler, signal, format, request).await,
         Err(error) => Err(error),
     };
-    // Who sent neither reads JSON most likely.
+    // A client that sent an unknown format most likely reads JSON.
     let format = format.unwrap_or(PayloadFormat::Json);
     let content_type = match format {
         PayloadFormat::Json => JSON,

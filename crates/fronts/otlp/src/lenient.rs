@@ -1,7 +1,9 @@
-//! Makes sound protobuf of a request that the generated types refuse, so that one odd value costs no batch.
+//! Converts a request that the generated types reject into valid protobuf, so that one odd value
+//! does not lose a batch.
 //!
-//! Programs put any bytes into texts, and SDKs cut them in the middle of a character. JSON may also have numbers as
-//! texts, as it must for `NaN` and the infinities, names for the values of enums, and `null` for any field.
+//! Programs put arbitrary bytes into strings, and SDKs truncate strings within a character. JSON
+//! may also have quoted numbers (required for `NaN` and the infinities), enum values by name, and
+//! `null` for any field.
 
 use std::fmt;
 
@@ -19,10 +21,11 @@ use synod_telemetry::{SpanId, TraceId};
 use crate::schema::{FieldType, MessageSchema};
 use crate::wire::{self, FIXED_32, FIXED_64, VARINT};
 
-/// What lies deeper is left out. `prost` refuses a message that is 100 deep.
+/// Deeper messages are omitted. `prost` rejects nesting of depth 100.
 const DEPTH_MAX: usize = 90;
 
-/// The same message with U+FFFD for what is no UTF-8 in its texts; `None` when it is no protobuf.
+/// Replaces invalid UTF-8 in the message's strings with U+FFFD. Returns `None` if the message is
+/// not protobuf.
 pub(crate) fn repair_protobuf(schema: MessageSchema, message: &[u8]) -> Option<Vec<u8>> {
     repair_message(schema, message, 0)
 }
@@ -54,7 +57,8 @@ fn put_text(message: &mut Vec<u8>, number: u64, text: &[u8]) {
     wire::put_delimited(message, number, String::from_utf8_lossy(text).as_bytes());
 }
 
-/// A message of JSON in protobuf. It is written as it is read: a tree of values would be many times as large.
+/// Transcodes a JSON message to protobuf. It streams, because a tree of values would be many times
+/// larger.
 pub(crate) fn json_to_protobuf(schema: MessageSchema, text: &[u8]) -> Option<Vec<u8>> {
     let mut field = Vec::new();
     let mut reader = serde_json::Deserializer::from_slice(text);
@@ -64,7 +68,7 @@ pub(crate) fn json_to_protobuf(schema: MessageSchema, text: &[u8]) -> Option<Vec
     Some(wire::next_field(&mut field.as_slice())?.content?.to_vec())
 }
 
-/// Adds the next value of JSON to a message as one of its fields.
+/// Appends the next JSON value to `message` as a protobuf field.
 struct FieldTranscoder<'a> {
     number: u64,
     kind: FieldType,
@@ -100,7 +104,7 @@ impl FieldTranscoder<'_> {
             | FieldType::Message(_)
             | FieldType::Text
             | FieldType::Texts => {
-                return Err(E::custom("no number is expected"));
+                return Err(E::custom("unexpected number"));
             }
         }
         Ok(())
@@ -114,7 +118,7 @@ impl FieldTranscoder<'_> {
         } else if double.fract() == 0.0 {
             self.integer(double as i128)
         } else {
-            Err(E::custom("no fraction is expected"))
+            Err(E::custom("unexpected fraction"))
         }
     }
 }
@@ -140,7 +144,7 @@ impl<'de> Visitor<'de> for FieldTranscoder<'_> {
 
     fn visit_some<D: Deserializer<'de>>(self, reader: D) -> Result<(), D::Error> {
         match self.kind {
-            // Asked for bytes, `serde_json` takes any text.
+            // `serde_json` accepts invalid UTF-8 when it deserializes bytes.
             FieldType::Text => reader.deserialize_bytes(self),
             _ => reader.deserialize_any(self),
         }
@@ -170,13 +174,13 @@ impl<'de> Visitor<'de> for FieldTranscoder<'_> {
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         match self.kind {
             FieldType::Base64 => {
-                // Only this message has such a field.
+                // Only `AnyValue` has a base64 field.
                 let value = serde_json::from_value::<AnyValue>(json!({ "bytesValue": text }));
                 self.message.extend(value.map_err(E::custom)?.encode_to_vec());
                 Ok(())
             }
             FieldType::Double => self.double(text.parse().map_err(E::custom)?),
-            // What is no id is left out. A span without one is refused by itself.
+            // Omit an invalid id, so that only its span is rejected later.
             FieldType::Id => {
                 if let Ok(TraceId(id)) = text.parse() {
                     wire::put_delimited(self.message, self.number, &id);
@@ -204,7 +208,7 @@ impl<'de> Visitor<'de> for FieldTranscoder<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
         let FieldType::Message(schema) = self.kind else {
-            return Err(A::Error::custom("no object is expected"));
+            return Err(A::Error::custom("unexpected object"));
         };
         let mut inner = Vec::new();
         while let Some(name) = fields.next_key::<String>()? {
@@ -219,7 +223,7 @@ impl<'de> Visitor<'de> for FieldTranscoder<'_> {
     }
 }
 
-/// The value of an enum that has this name. Each name begins with that of its enum.
+/// Looks up an enum value by name. Names are unique, because each starts with its enum's name.
 fn enum_value(name: &str) -> Option<i32> {
     (SpanKind::from_str_name(name).map(i32::from))
         .or_else(|| StatusCode::from_str_name(name).map(i32::from))
@@ -227,7 +231,7 @@ fn enum_value(name: &str) -> Option<i32> {
         .or_else(|| AggregationTemporality::from_str_name(name).map(i32::from))
 }
 
-/// Half of a surrogate pair comes as three bytes, and is to be one replacement character.
+/// Replaces each lone surrogate, which is three bytes long, with one U+FFFD.
 fn without_surrogates(text: &[u8]) -> Vec<u8> {
     let mut text = text.to_vec();
     for index in 0..text.len() {

@@ -1,11 +1,13 @@
-//! OTLP: how programs that use OpenTelemetry tell what they do.
+//! The OTLP front, which receives telemetry from OpenTelemetry SDKs.
 //!
-//! Traces, logs and metrics come by HTTP, in protobuf or JSON, or by gRPC, and may be packed by gzip. This
-//! front reads them, says [who](synod_telemetry::Source) sent them, and hands them to the node's
-//! [`Telemetry`](synod_telemetry::Telemetry). It keeps nothing itself.
+//! Traces, logs and metrics arrive over HTTP, as protobuf or JSON, or over gRPC, optionally
+//! compressed with gzip. The front decodes them, sets their
+//! [source](synod_telemetry::TelemetrySource), and passes them to the node's
+//! [`Telemetry`](synod_telemetry::Telemetry). It stores nothing itself.
 //!
-//! Programs send as much as they like, so requests are read within a bound that they share, and decoded one at
-//! a time on a thread of its own: nobody else who asks is delayed. Past the bound they are told to come again.
+//! Senders are not rate-limited, so requests share a memory budget and are decoded one at a time on
+//! a blocking thread, where they delay no other API. Requests over the budget get a retryable
+//! error.
 //!
 //! | request | message |
 //! |---|---|
@@ -39,8 +41,9 @@ pub use forwarder::Forwarder;
 use export_handler::ExportHandler;
 use signal::OtlpSignal;
 
-/// The routes. Who sends is said by the request's extension of the type [`Source`](synod_telemetry::Source), which
-/// whoever has checked its token puts there. What is taken also goes to `forwarder`, if there is one.
+/// Returns the OTLP routes. The layer that checks the token identifies the sender in a
+/// [`TelemetrySource`](synod_telemetry::TelemetrySource) request extension. Received batches also
+/// go to `forwarder`, if set.
 pub fn router(telemetry: Telemetry, forwarder: Option<Forwarder>) -> Router {
     let handler = Arc::new(ExportHandler::new(telemetry, forwarder));
     OtlpSignal::ALL.into_iter().fold(Router::new(), |router, signal| {

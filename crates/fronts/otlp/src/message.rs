@@ -1,4 +1,4 @@
-//! One message as it came: read within bounds, and unpacked.
+//! Reads and decompresses request bodies within size and time limits.
 
 use std::io::Read;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use tokio::time::timeout;
 
 use crate::error::ExportError;
 
-/// Bytes that a request may have, packed and unpacked. SDKs send some hundred kilobytes at a time.
+/// Maximum request size, both compressed and decompressed. SDKs send a few hundred kilobytes at a
+/// time.
 pub(crate) const BYTES_MAX: usize = 8 << 20;
 
-/// How long a request may take to come. SDKs give up after ten seconds.
+/// Time limit for reading a body. SDKs give up after ten seconds.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub(crate) enum PayloadFormat {
     Protobuf,
 }
 
-/// Reads a body whose bytes find room, and holds that until the returned permit is dropped.
+/// Reads a body, and reserves its size in `memory_budget` until the returned permit is dropped.
 pub(crate) async fn receive(
     body: Body,
     memory_budget: &Semaphore,
@@ -47,19 +48,18 @@ async fn read(
         if received.len() + data.len() > BYTES_MAX {
             return Err(ExportError::TooLarge { max: BYTES_MAX });
         }
-        let len = u32::try_from(data.len()).expect("it is no longer than a request may be");
+        let len = u32::try_from(data.len()).expect("length is at most BYTES_MAX");
         reservation.merge(memory_budget.try_acquire_many(len).map_err(|_| ExportError::Busy)?);
         received.extend_from_slice(&data);
     }
     Ok((received.freeze(), reservation))
 }
 
-/// Unpacks what gzip has packed.
 pub(crate) fn gunzip(compressed: &[u8]) -> Result<Bytes, ExportError> {
     let mut decompressed = Vec::new();
-    // One byte more tells that there are too many.
+    // Read one extra byte to detect an oversized body.
     let read = GzDecoder::new(compressed).take(BYTES_MAX as u64 + 1).read_to_end(&mut decompressed);
-    read.map_err(|error| ExportError::Malformed(format!("gzip can't unpack it: {error}")))?;
+    read.map_err(|error| ExportError::Malformed(format!("invalid gzip data: {error}")))?;
     if decompressed.len() > BYTES_MAX {
         Err(ExportError::TooLarge { max: BYTES_MAX })
     } else {

@@ -1,6 +1,6 @@
-//! The fields of OTLP's messages, with which requests are read that the generated types refuse.
+//! Field tables of the OTLP messages, used to decode requests that the generated types reject.
 
-/// A message of OTLP.
+/// An OTLP message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MessageSchema {
     AnyValue,
@@ -39,15 +39,15 @@ pub(crate) enum MessageSchema {
     TracesRequest,
 }
 
-/// What a field has, once or repeatedly.
+/// The type of a field, whether singular or repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FieldType {
-    /// Bytes, which JSON has in Base64.
+    /// Bytes, base64-encoded in JSON.
     Base64,
     Double,
     Fixed32,
     Fixed64,
-    /// Bytes, which JSON has in hexadecimal.
+    /// Bytes, hexadecimal in JSON.
     Id,
     /// A varint: also a boolean or the value of an enum.
     Integer,
@@ -59,7 +59,7 @@ pub(crate) enum FieldType {
 }
 
 impl MessageSchema {
-    /// The number of each field, its name in JSON, and what it has.
+    /// Returns each field's number, JSON name and type.
     pub(crate) fn fields(self) -> &'static [(u64, &'static str, FieldType)] {
         use FieldType::{
             Base64, Double, Fixed32, Fixed64, Id, Integer, Message, Text, Texts, Zigzag,

@@ -1,4 +1,4 @@
-//! The three signals: where each is sent, what its messages are, and how they are answered.
+//! The three OTLP signals, with their paths, requests and responses.
 
 use std::fmt;
 
@@ -17,7 +17,6 @@ use crate::lenient;
 use crate::message::PayloadFormat;
 use crate::schema::MessageSchema;
 
-/// A signal of OpenTelemetry's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum OtlpSignal {
     Logs,
@@ -36,7 +35,6 @@ impl OtlpSignal {
         }
     }
 
-    /// Its path in HTTP.
     pub(crate) fn http_path(self) -> &'static str {
         match self {
             Self::Logs => "/v1/logs",
@@ -45,7 +43,6 @@ impl OtlpSignal {
         }
     }
 
-    /// Its path in gRPC.
     pub(crate) fn grpc_path(self) -> &'static str {
         match self {
             Self::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
@@ -54,7 +51,7 @@ impl OtlpSignal {
         }
     }
 
-    /// Reads a request. Fields that nobody here knows are passed over.
+    /// Decodes an export request, ignoring unknown fields.
     pub(crate) fn decode(self, format: PayloadFormat, bytes: &[u8]) -> Result<OtlpBatch, String> {
         match self {
             Self::Logs => decode_request(MessageSchema::LogsRequest, format, bytes)
@@ -68,7 +65,6 @@ impl OtlpSignal {
         }
     }
 
-    /// The answer to a request of which so much was taken.
     pub(crate) fn encode_response(self, format: PayloadFormat, result: &IngestResult) -> Vec<u8> {
         let rejected = i64::try_from(result.rejected).unwrap_or(i64::MAX);
         let reason = result.reason.as_deref().unwrap_or_default();
@@ -84,7 +80,7 @@ impl OtlpSignal {
                 if is_full_success { json!({}) } else { json!({ "partialSuccess": partial }) };
             return response.to_string().into_bytes();
         }
-        // The other two answers have the same fields under other names.
+        // The responses of the other two signals have the same wire format.
         let partial = ExportTracePartialSuccess {
             rejected_spans: rejected,
             error_message: reason.to_owned(),
@@ -93,7 +89,8 @@ impl OtlpSignal {
         ExportTraceServiceResponse { partial_success }.encode_to_vec()
     }
 
-    /// What an answer in protobuf says was not taken, and why.
+    /// Returns the rejected count and the reason from a protobuf response, if any records were
+    /// rejected.
     pub(crate) fn parse_rejected(response: &[u8]) -> Option<(u64, String)> {
         let partial = ExportTraceServiceResponse::decode(response).ok()?.partial_success?;
         let rejected = u64::try_from(partial.rejected_spans).unwrap_or_default();
@@ -132,7 +129,7 @@ fn decode_request<M: Message + Default + DeserializeOwned>(
     strictly().or_else(|error| leniently().ok_or(error))
 }
 
-/// How many spans, log records or data points these are.
+/// Returns the number of spans, log records or data points in `batch`.
 pub(crate) fn record_count(batch: &OtlpBatch) -> u64 {
     let count: usize = match batch {
         OtlpBatch::Logs(resources) => {

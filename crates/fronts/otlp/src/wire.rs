@@ -1,4 +1,4 @@
-//! Messages of protobuf field by field, for what the generated types can't do.
+//! Field-level access to the protobuf wire format, for operations that the generated types lack.
 
 use prost::encoding::{decode_varint, encode_varint};
 
@@ -10,13 +10,13 @@ pub(crate) const FIXED_32: u64 = 5;
 
 pub(crate) struct WireField<'a> {
     pub(crate) number: u64,
-    /// All of its bytes, with the key.
+    /// The encoded field, including its key.
     pub(crate) raw: &'a [u8],
-    /// The message, text or bytes that it is; `None` for a number.
+    /// The payload of a length-delimited field; `None` for a number.
     pub(crate) content: Option<&'a [u8]>,
 }
 
-/// Takes the first field off a message; `None` when it has no whole one.
+/// Consumes the first field of `message`. Returns `None` if there is no complete field.
 pub(crate) fn next_field<'a>(message: &mut &'a [u8]) -> Option<WireField<'a>> {
     let mut rest = *message;
     let key = decode_varint(&mut rest).ok()?;
@@ -43,7 +43,7 @@ pub(crate) fn put_delimited(message: &mut Vec<u8>, number: u64, content: &[u8]) 
     message.extend_from_slice(content);
 }
 
-/// Two requests that have the records of one between them; `None` when it has only one.
+/// Divides a request's records between two requests. Returns `None` if there is only one record.
 pub(crate) fn split_request(request: &[u8]) -> Option<[Vec<u8>; 2]> {
     // In all signals a request has resources, these have scopes, and these have records.
     halve(request, &[1, 2, 2])

@@ -3,7 +3,8 @@
 use synod_otlp_proto::common::v1::any_value::Value;
 use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 
-/// Of whom the data plane tells; what reached no service is the gateway's own.
+/// Splits the data plane's `app/service` name. Requests that reached no service are attributed to
+/// the gateway.
 pub(super) fn app_and_service(name: &str) -> (&str, &str) {
     name.split_once('/').unwrap_or(("", "gateway"))
 }

@@ -41,11 +41,11 @@ fn store_metrics(telemetry: &Telemetry, [app, service, instance]: [&str; 3], met
         TelemetrySource { app: app.into(), service: service.into(), instance: instance.into() };
     let scope = ScopeMetrics { metrics, ..Default::default() };
     let all = ResourceMetrics { scope_metrics: vec![scope], ..Default::default() };
-    // What has no room is counted there.
+    // The telemetry store counts dropped records itself.
     let _ = telemetry.ingest(Some(&from), OtlpBatch::Metrics(vec![all]));
 }
 
-/// What a service was asked by each of its routes.
+/// Builds a service's request count and latency metrics, per route.
 fn request_metrics(routes: &[RouteStats], start_ns: u64, now_ns: u64) -> Vec<Metric> {
     let responses = routes.iter().flat_map(|served| {
         served.responses.iter().map(|(status, count)| NumberDataPoint {
@@ -74,7 +74,6 @@ fn request_metrics(routes: &[RouteStats], start_ns: u64, now_ns: u64) -> Vec<Met
     ]
 }
 
-/// What an instance takes of the machine.
 fn usage_metrics(instance: &InstanceUsage, now_ns: u64) -> Vec<Metric> {
     let usage = instance.usage;
     let cpu = NumberDataPoint {
@@ -126,9 +125,9 @@ mod tests {
 
     #[test]
     fn records_request_metrics() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let telemetry = Telemetry::open(dir.path(), synod_telemetry::TelemetryOptions::default());
-        let telemetry = telemetry.expect("an empty directory");
+        let telemetry = telemetry.expect("open telemetry store");
         let mut latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
         latencies[0] = 3;
         let served = RouteStats {
@@ -141,7 +140,7 @@ mod tests {
         let now = now_ns();
         store_metrics(&telemetry, ["shop", "web", ""], request_metrics(&[served], now, now));
         let query = MetricQuery { service: Some("web".into()), ..MetricQuery::default() };
-        let series = telemetry.metrics(&query).expect("an answer");
+        let series = telemetry.metrics(&query).expect("query telemetry");
         let found: Vec<_> = series.iter().map(|one| (&*one.name, one.points[0].value)).collect();
         let counts = [("synod.requests", Some(2.0)), ("synod.requests", Some(1.0))];
         assert_eq!(found, [&[("synod.request.duration", Some(0.0009))][..], &counts].concat());

@@ -1,4 +1,4 @@
-//! Requests that the data plane tells of, as spans of OTLP.
+//! Converts the requests that the data plane reports to OTLP spans.
 
 use synod_otlp_proto::common::v1::InstrumentationScope;
 use synod_otlp_proto::resource::v1::Resource;
@@ -11,7 +11,7 @@ use synod_telemetry::{OtlpBatch, Telemetry};
 use super::attributes::{app_and_service, number, text};
 use crate::forwarder::Forwarder;
 
-/// How much of a path is the name of an operation.
+/// Maximum number of path segments in an operation name.
 const SEGMENTS_MAX: usize = 4;
 
 /// Records the spans of proxied requests. They are forwarded too, as the parents of the apps' spans.
@@ -24,11 +24,11 @@ pub fn record_requests(
     if let Some(forwarder) = forwarder {
         forwarder.forward(&batch);
     }
-    // What has no room is counted there.
+    // The telemetry store counts dropped records itself.
     let _ = telemetry.ingest(None, batch);
 }
 
-/// The span of a request, sent by whom it was for: so it is found where people look for the service.
+/// Attributes the request's span to the target service, so that a search for that service finds it.
 fn resource_spans(span: RequestSpan) -> ResourceSpans {
     let (app, service) = app_and_service(&span.service);
     let mut resource = vec![text("service.name", service)];
@@ -49,7 +49,7 @@ fn resource_spans(span: RequestSpan) -> ResourceSpans {
 }
 
 fn to_otlp_span(span: RequestSpan) -> Span {
-    // By the names that OpenTelemetry has for them.
+    // The names follow OpenTelemetry's semantic conventions.
     let mut attributes =
         vec![text("http.request.method", &span.method), text("url.path", &span.path)];
     if span.status != NO_RESPONSE {
@@ -86,14 +86,15 @@ fn to_otlp_span(span: RequestSpan) -> Span {
     }
 }
 
-/// The path without what is most likely the name of a thing.
+/// Returns the path with probable ids replaced by `*`.
 fn operation(path: &str) -> String {
     let segment =
         |segment: &str| if is_id(segment) { "/*".to_owned() } else { format!("/{segment}") };
     path.split('/').skip(1).take(SEGMENTS_MAX).map(segment).collect()
 }
 
-/// Parts with digits are, but for words with one, as `s3` and `oauth2`, and versions, as `v10` and `v1beta1`.
+/// Treats a segment with digits as an id, except for words with one digit (`s3`, `oauth2`) and
+/// versions (`v10`, `v1beta1`).
 fn is_id(segment: &str) -> bool {
     let letters: String = segment.chars().filter(|one| !one.is_ascii_digit()).collect();
     let is_word = !letters.is_empty() && letters.bytes().all(|byte| byte.is_ascii_lowercase());
@@ -132,7 +133,7 @@ mod tests {
     #[test]
     fn attributes_failed_request_to_target_service() {
         let sent = resource_spans(failed());
-        let resource = sent.resource.expect("who sent it").attributes;
+        let resource = sent.resource.expect("resource is set").attributes;
         let instance = text("service.instance.id", "order-0-1");
         assert_eq!(
             resource,
@@ -142,7 +143,7 @@ mod tests {
         assert_eq!((&*span.name, span.parent_span_id.len()), ("GET /v1/orders/*/items", 8));
         assert_eq!((span.start_time_unix_nano, span.end_time_unix_nano), (5_000, 2_005_000));
         assert!(span.attributes.contains(&number("synod.held_ms", 1)));
-        assert_eq!(span.status.as_ref().expect("it failed").message, "it took no connection");
+        assert_eq!(span.status.as_ref().expect("status is set").message, "it took no connection");
     }
 
     #[test]
@@ -165,14 +166,14 @@ mod tests {
 
     #[test]
     fn records_request_as_trace() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let telemetry = Telemetry::open(dir.path(), synod_telemetry::TelemetryOptions::default());
-        let telemetry = telemetry.expect("an empty directory");
+        let telemetry = telemetry.expect("open telemetry store");
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        let start_us = now.expect("after 1970").as_micros().try_into().expect("not that late");
+        let start_us = now.expect("after 1970").as_micros().try_into().expect("time fits in u64");
         record_requests(&telemetry, None, vec![RequestSpan { started_us: start_us, ..failed() }]);
         let query = TraceQuery { service: Some("order".into()), ..TraceQuery::default() };
-        let found = telemetry.traces(&query).expect("an answer").traces;
+        let found = telemetry.traces(&query).expect("query telemetry").traces;
         assert_eq!(found.len(), 1, "{found:?}");
     }
 }

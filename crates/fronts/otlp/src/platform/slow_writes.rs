@@ -6,13 +6,13 @@ use synod_telemetry::{OtlpBatch, Telemetry, TelemetrySource};
 
 use super::attributes::text;
 
-/// What was waited for no longer is not shown.
+/// Shorter phases get no span.
 const PHASE_US_MIN: u64 = 1000;
 
-/// How long a write waited in each of its phases.
+/// The duration of each phase of a write.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteTimings {
-    /// When the write finished, as Unix time.
+    /// The Unix time at which the write finished.
     pub ended_us: u64,
     /// Time spent queued behind other writes.
     pub queued_us: u64,
@@ -33,11 +33,12 @@ fn store_spans(telemetry: &Telemetry, spans: Vec<Span>) {
     let from = TelemetrySource { service: "store".to_owned(), ..TelemetrySource::default() };
     let scope_spans = vec![ScopeSpans { spans, ..Default::default() }];
     let batch = vec![ResourceSpans { scope_spans, ..Default::default() }];
-    // What has no room is counted there.
+    // The telemetry store counts dropped records itself.
     let _ = telemetry.ingest(Some(&from), OtlpBatch::Traces(batch));
 }
 
-/// The write and what it waited for, one after the other. `None` without randomness for their ids.
+/// Builds a root span for the write and consecutive child spans for its phases. Returns `None` if
+/// random ids are unavailable.
 fn spans(member: &str, write: &WriteTimings) -> Option<Vec<Span>> {
     let WriteTimings { ended_us, queued_us, disk_us, members_us } = *write;
     let trace = synod_sys::random::bytes::<16>().ok()?;
@@ -77,9 +78,9 @@ mod tests {
 
     #[test]
     fn records_slow_write_phases_as_spans() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let telemetry =
-            Telemetry::open(dir.path(), TelemetryOptions::default()).expect("an empty directory");
+            Telemetry::open(dir.path(), TelemetryOptions::default()).expect("open telemetry store");
         let write = WriteTimings {
             ended_us: 900_000,
             queued_us: 10,
@@ -88,9 +89,9 @@ mod tests {
         };
         store_spans(&telemetry, spans("7f", &write).expect("randomness"));
         let query = TraceQuery { service: Some("store".into()), ..TraceQuery::default() };
-        let found = telemetry.traces(&query).expect("an answer").traces;
+        let found = telemetry.traces(&query).expect("query telemetry").traces;
         assert_eq!((found[0].operation.as_str(), found[0].duration_us), ("write", 500_010));
-        let trace = telemetry.trace(found[0].trace_id).expect("an answer").expect("a trace");
+        let trace = telemetry.trace(found[0].trace_id).expect("query telemetry").expect("a trace");
         let parts = trace.spans.iter().map(|span| (&*span.name, span.start_us, span.duration_us));
         let expected = [
             ("write", 399_990, 500_010),

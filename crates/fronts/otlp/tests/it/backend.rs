@@ -1,4 +1,4 @@
-//! A backend for one test, which answers as it is told.
+//! A test backend that records requests and returns scripted responses.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use synod_task::Tasks;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-/// A status, and what is said with it.
+/// A status and headers.
 pub(crate) type ScriptedResponse = (u16, &'static [(&'static str, &'static str)]);
 
 pub(crate) struct RecordingBackend {
@@ -26,7 +26,7 @@ pub(crate) struct RecordingBackend {
 }
 
 impl RecordingBackend {
-    /// Gives these answers, and then 200.
+    /// Starts a backend that returns `responses` in order, and then 200.
     pub(crate) async fn start(responses: &[ScriptedResponse]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -66,10 +66,13 @@ impl RecordingBackend {
 
     pub(crate) async fn next(&mut self) -> Request<Bytes> {
         let timeout = std::time::Duration::from_secs(30);
-        tokio::time::timeout(timeout, self.requests.recv()).await.expect("it comes").unwrap()
+        tokio::time::timeout(timeout, self.requests.recv())
+            .await
+            .expect("a request arrives in time")
+            .unwrap()
     }
 
-    /// The attributes of the resource of the next spans, and the names of these.
+    /// Returns the resource attributes and span names of the next request.
     pub(crate) async fn spans(&mut self) -> (Vec<String>, Vec<String>) {
         let request = self.next().await;
         assert_eq!(request.uri().path(), "/some/where/v1/traces");

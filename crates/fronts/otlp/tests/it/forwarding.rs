@@ -1,4 +1,4 @@
-//! A backend that is away, busy, or takes nothing.
+//! Forwarding to a backend that is unresponsive, busy or rejects requests.
 
 use std::net::TcpListener;
 use std::ops::Range;
@@ -62,12 +62,12 @@ async fn unresponsive_backend_does_not_block_shutdown() {
     let backend = OtlpBackend::new(OtlpEndpoint::parse(&url, "").unwrap(), None, &tasks);
     let front = TestFront::new(Some(Forwarder::start(&backend, &tasks)));
     send(&front, "it").await;
-    // Within less than an answer may take.
+    // Shorter than the response timeout.
     let overdue = tasks.shutdown(Duration::from_secs(8)).await;
     assert!(overdue.0.is_empty(), "{overdue:?}");
 }
 
-/// Spans of one sender that have 100 KB each, and these numbers as names.
+/// Builds one sender's batch of 100 KB spans, named after `numbers`.
 fn large_batch(numbers: Range<usize>) -> OtlpBatch {
     let trace_state = "x".repeat(100_000);
     let span = |number: usize| json!({ "name": number.to_string(), "traceState": trace_state });
@@ -86,7 +86,7 @@ fn names(numbers: Range<usize>) -> Vec<String> {
 async fn combines_batches_up_to_one_megabyte() {
     let (tasks, mut backend) = (Tasks::new(), RecordingBackend::start(&[]).await);
     let forwarder = backend.forwarder(&tasks);
-    // The forwarder shares this thread, so all of them wait.
+    // The forwarder runs on this thread, so all batches are queued before it sends any.
     (0..5).for_each(|batch| forwarder.forward(&large_batch(4 * batch..4 * batch + 4)));
     for numbers in [0..8, 8..16, 16..20] {
         assert_eq!(backend.spans().await.1, names(numbers));

@@ -1,4 +1,4 @@
-//! One odd value costs no batch.
+//! Checks that one odd value does not cause a batch to be rejected.
 
 use prost::Message;
 use serde::de::DeserializeOwned;
@@ -11,7 +11,7 @@ use synod_task::Tasks;
 use crate::backend::RecordingBackend;
 use crate::{JSON, PROTOBUF, TestFront};
 
-/// What the backend gets of a request that is taken whole.
+/// Sends a request, asserts full success, and returns the body that the backend received.
 async fn forwarded_body(path: &str, format: &str, body: Vec<u8>) -> Vec<u8> {
     let (tasks, mut backend) = (Tasks::new(), RecordingBackend::start(&[]).await);
     let front = TestFront::new(Some(backend.forwarder(&tasks)));
@@ -26,11 +26,12 @@ fn replaced(bytes: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
         all.extend([&rest[..at], new].concat());
         rest = &rest[at + old.len()..];
     }
-    assert!(!all.is_empty(), "{old:?} is not there");
+    assert!(!all.is_empty(), "{old:?} not found");
     [&all, rest].concat()
 }
 
-/// Sends a message whose texts are `caf#` and whose fractions are 0.25, with odd ones in their place.
+/// Sends `message` with its `caf#` strings replaced by invalid UTF-8, and its 0.25 values by quoted
+/// or non-finite numbers.
 async fn check<M: Message + DeserializeOwned>(path: &str, message: &Value) {
     let encoded = |text: &str| {
         let json = message.to_string().replace("caf#", text);
@@ -43,7 +44,7 @@ async fn check<M: Message + DeserializeOwned>(path: &str, message: &Value) {
         repaired
     );
     assert_eq!(forwarded_body(path, JSON, replaced(&json, b"caf#", b"caf\xc3")).await, repaired);
-    // JavaScript cuts texts between the halves of a character.
+    // JavaScript may truncate a string within a surrogate pair.
     assert_eq!(forwarded_body(path, JSON, replaced(&json, b"caf#", br"caf\ud83d")).await, repaired);
     for (word, number) in [("NaN", f64::NAN), ("-Infinity", f64::NEG_INFINITY), ("1.5", 1.5)] {
         let odd = replaced(&encoded("caf#"), &0.25_f64.to_le_bytes(), &number.to_le_bytes());
@@ -65,7 +66,7 @@ fn attributes() -> Value {
     json!([{ "key": "caf#", "value": { "arrayValue": { "values": values } } }])
 }
 
-/// A request with all fields around its records.
+/// Wraps records in a request that sets every resource and scope field.
 fn request([resources, scopes, records]: [&str; 3], all: &Value) -> Value {
     let entity = json!({
         "schemaUrl": "caf#", "type": "caf#", "idKeys": ["caf#"], "descriptionKeys": ["caf#", "b"],

@@ -1,4 +1,4 @@
-//! The front as programs ask it, and a backend that is passed everything.
+//! Tests the OTLP front with client requests and a recording backend.
 
 mod backend;
 mod forwarding;
@@ -113,7 +113,7 @@ async fn accepts_all_protocols_and_sets_source() {
     let front = TestFront::new(Some(backend.forwarder(&tasks)));
     let gzip = ("content-encoding", "gzip");
     let (json, proto) = (spans("it").to_string().into_bytes(), protobuf("it"));
-    // Fields that are not known yet.
+    // Append an unknown field.
     let newer = [&proto[..], &[0xfa, 0x3f, 2, 1, 2]].concat();
     for (path, headers, body) in [
         ("/v1/traces", vec![("content-type", "application/json; charset=utf-8")], json.clone()),
@@ -193,18 +193,13 @@ async fn rejects_invalid_requests_without_retry() {
             vec![("content-type", JSON), ("content-encoding", "br")],
             vec![],
             415,
-            "with gzip, and not with",
+            "unsupported encoding",
         ),
-        (vec![("content-type", JSON), gzip], b"{}".to_vec(), 400, "gzip can't unpack it"),
-        (vec![("content-type", JSON)], b"{".to_vec(), 400, "no such message of OTLP: EOF"),
-        (vec![("content-type", PROTOBUF)], b"{}".to_vec(), 400, "no such message of OTLP"),
+        (vec![("content-type", JSON), gzip], b"{}".to_vec(), 400, "invalid gzip data"),
+        (vec![("content-type", JSON)], b"{".to_vec(), 400, "invalid OTLP message: EOF"),
+        (vec![("content-type", PROTOBUF)], b"{}".to_vec(), 400, "invalid OTLP message"),
         (vec![("content-type", PROTOBUF)], too_long.clone(), 413, "OTEL_BSP_MAX_EXPORT_BATCH_SIZE"),
-        (
-            vec![("content-type", PROTOBUF), gzip],
-            compress(&too_long),
-            413,
-            "may have 8388608 bytes",
-        ),
+        (vec![("content-type", PROTOBUF), gzip], compress(&too_long), 413, "exceeds 8388608 bytes"),
     ] {
         let response = front.post("/v1/traces", &headers, body).await;
         assert_eq!(response.status, status, "{headers:?}");
@@ -217,8 +212,8 @@ async fn rejects_invalid_requests_without_retry() {
     }
     for (encoding, body, status, text) in [
         ("identity", vec![], "3", "no message"),
-        ("identity", framed(false, b"..")[..6].to_vec(), "3", "not one whole message"),
-        ("gzip", framed(true, b"{}"), "3", "gzip can't unpack it"),
+        ("identity", framed(false, b"..")[..6].to_vec(), "3", "exactly one complete message"),
+        ("gzip", framed(true, b"{}"), "3", "invalid gzip data"),
         ("zstd", framed(true, b"{}"), "12", "gzip"),
     ] {
         let response =
@@ -232,7 +227,7 @@ async fn rejects_invalid_requests_without_retry() {
     }
 }
 
-/// A request that never ends, with as many bytes as one may have.
+/// Returns a body of the maximum size that never ends.
 fn endless() -> Body {
     let bytes = Bytes::from(vec![0; 8 << 20]);
     let first = futures_util::stream::iter([Ok::<_, std::io::Error>(bytes)]);
@@ -245,7 +240,7 @@ async fn exhausted_memory_budget_is_retryable() {
     let headers = [("content-type", PROTOBUF)];
     let mut waiting = futures_util::stream::FuturesUnordered::new();
     (0..4).for_each(|_| waiting.push(front.post("/v1/traces", &headers, endless())));
-    // Each of them has read what has come.
+    // Poll once, so that each request buffers its body.
     assert!(
         futures_util::FutureExt::now_or_never(futures_util::StreamExt::next(&mut waiting))
             .is_none()
