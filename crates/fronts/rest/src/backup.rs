@@ -1,7 +1,8 @@
-//! The answer that holds a backup.
+//! Streams a backup as an HTTP response.
 //!
-//! A large state takes long to write, and clients give up on an answer that does not begin. So a backup that is not
-//! ready soon is sent without its length. An answer that breaks off lacks its last chunk, which every client notices.
+//! A large snapshot takes long to create, and clients time out if the response does not start. So a
+//! backup that is not ready soon is sent without `Content-Length`. A truncated response lacks its
+//! final chunk, which every client detects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use synod_store::{BoxFuture, Cluster, Error, SnapshotStream};
 
 use crate::problem::Problem;
 
-/// How long the answer waits for the backup's length, or for the reason why there is none.
+/// The time to wait for the backup's length or an error before the response starts.
 const LENGTH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Streams a backup of the store.
@@ -37,7 +38,7 @@ async fn respond(cluster: Arc<dyn Cluster>) -> Result<Response, Problem> {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     if let Some(last) = log_end {
         let last = HeaderValue::from_str(&format!("term {}, index {}", last.term, last.index));
-        headers.insert(WITHOUT_QUORUM, last.expect("words and numbers make a header"));
+        headers.insert(WITHOUT_QUORUM, last.expect("ASCII is a valid header value"));
     }
     Ok(response)
 }
@@ -56,12 +57,12 @@ async fn start_response(
 }
 
 fn stream_response(parts: impl Stream<Item = Result<Vec<u8>, Error>> + Send + 'static) -> Response {
-    // The client sees only that the answer ends early.
-    let parts = parts.inspect_err(|error| tracing::warn!(%error, "a backup was broken off"));
+    // Log the error, because the client sees only a truncated response.
+    let parts = parts.inspect_err(|error| tracing::warn!(%error, "failed to stream backup"));
     Response::new(Body::from_stream(parts))
 }
 
-/// The parts of a snapshot, and an error if they end before its length.
+/// Streams a snapshot's chunks, and fails if they end before its length.
 fn chunks(snapshot: SnapshotStream) -> impl Stream<Item = Result<Vec<u8>, Error>> {
     stream::try_unfold(snapshot, next_chunk)
 }
@@ -85,7 +86,8 @@ mod tests {
 
     use super::*;
 
-    /// The answer for four bytes that take so long to cut, and claim this length.
+    /// Returns the response for a four-byte snapshot that is ready after a delay and claims to be
+    /// `len` bytes long.
     async fn delayed_backup(pending: Duration, len: u64) -> Response {
         let (sender, parts) = mpsc::channel(1);
         sender.send(Ok(b"data".to_vec().into())).await.unwrap();
@@ -106,6 +108,6 @@ mod tests {
         assert_eq!(slow.into_body().collect().await.unwrap().to_bytes(), "data");
         assert_eq!(delayed_backup(Duration::ZERO, 4).await.headers()[CONTENT_LENGTH], "4");
         let short = delayed_backup(hour, 5).await.into_body().collect().await;
-        assert!(short.is_err(), "a part of a backup must not look whole");
+        assert!(short.is_err(), "a truncated backup must not look complete");
     }
 }

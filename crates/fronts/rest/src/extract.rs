@@ -1,4 +1,4 @@
-//! Taking requests apart, with problems instead of bare texts when that fails.
+//! Request extractors whose rejections are problem documents.
 
 use axum::Json;
 use axum::extract::rejection::{BytesRejection, JsonRejection};
@@ -20,7 +20,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
-        // Where every field has a default, none need be sent.
+        // The body is optional if every field has a default.
         if request.body().is_end_stream()
             && let Ok(body) = serde_json::from_str("{}")
         {
@@ -45,7 +45,7 @@ fn body_problem(rejection: &JsonRejection) -> Problem {
 
 fn bytes_problem(rejection: &BytesRejection) -> Problem {
     if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE {
-        let detail = format!("a body may have {} MiB", BODY_BYTES_MAX >> 20);
+        let detail = format!("the request body exceeds {} MiB", BODY_BYTES_MAX >> 20);
         return Problem::new(ProblemKind::BodyTooLarge, detail);
     }
     Problem::new(ProblemKind::MalformedBody, rejection.body_text())
@@ -75,7 +75,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T>
     }
 }
 
-/// The app of the path.
+/// The validated app name in the path.
 pub struct AppName(pub String);
 
 impl<S: Send + Sync> FromRequestParts<S> for AppName {
@@ -89,7 +89,7 @@ impl<S: Send + Sync> FromRequestParts<S> for AppName {
     }
 }
 
-/// The app and the service of the path.
+/// The validated app and service names in the path.
 pub struct ServiceName {
     pub app: String,
     pub service: String,
@@ -107,21 +107,22 @@ impl<S: Send + Sync> FromRequestParts<S> for ServiceName {
     }
 }
 
-/// What is no name cannot be there; and it must not become part of a key or a file's path.
+/// Rejects an invalid name as not found, before it can become part of a key or a file path.
 pub fn check_name(noun: &str, name: &str, kind: ProblemKind) -> Result<(), Problem> {
     if is_valid_name(name) {
         return Ok(());
     }
-    Err(Problem::new(kind, format!("there is no {noun} {name:?}: that is not a name")))
+    Err(Problem::new(kind, format!("there is no {noun} {name:?}: the name is invalid")))
 }
 
-/// Whether this can be part of a key and of a file's path: the characters of manifest names.
+/// Returns whether `name` has only the characters of manifest names, which are safe in keys and
+/// file paths.
 pub fn is_valid_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err wants")]
+#[expect(clippy::needless_pass_by_value, reason = "used with map_err")]
 pub fn path_problem(rejection: axum::extract::rejection::PathRejection) -> Problem {
     Problem::new(ProblemKind::EndpointNotFound, rejection.body_text())
 }

@@ -6,7 +6,7 @@ use axum::Router;
 use synod_serve::{FrontConnection, HttpOptions, HttpService, HttpStream, serve_http};
 use synod_task::{BoxFuture, Tasks};
 
-/// How long a client may take to send a request's head.
+/// The time that a client may take to send a request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves a router to clients on this machine, and closes other connections.

@@ -1,4 +1,4 @@
-//! Who may ask: no web pages, and where a token is asked for, those who have it.
+//! Access control: rejects requests from web pages, and checks the bearer token if one is required.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -10,16 +10,17 @@ use synod_serve::{OriginGuard, OriginGuardError};
 use crate::problem::{Problem, ProblemKind};
 use crate::token::AdminToken;
 
-/// What is asked of every request.
+/// The checks that every request must pass.
 #[derive(Clone, Debug, Default)]
 pub struct AccessPolicy {
     /// Keeps out web pages.
     pub guard: OriginGuard,
-    /// Keeps out other users of the machine; `None` where the socket's mode does, or another front.
+    /// Keeps out other users of the machine. `None` if the socket's permissions or another front
+    /// already do.
     pub token: Option<AdminToken>,
 }
 
-/// Lets a request pass, or answers why not.
+/// Middleware that enforces an [`AccessPolicy`].
 pub(crate) async fn check(
     State(policy): State<AccessPolicy>,
     request: Request,
@@ -28,7 +29,7 @@ pub(crate) async fn check(
     match policy.check(&request) {
         Ok(()) => next.run(request).await,
         Err(problem) => {
-            // Its target and headers may hold secrets of whoever sent it here by mistake.
+            // Log neither the URI nor the headers: a misdirected request may contain secrets.
             tracing::debug!(reason = problem.detail, "refused a request");
             problem.into_response()
         }
@@ -58,14 +59,14 @@ fn has_token(token: &AdminToken, headers: &HeaderMap) -> bool {
     bearer_token(headers).is_some_and(|provided| token.matches(provided))
 }
 
-/// The token that comes with a request, if it is the only one.
+/// Returns the bearer token, if the request has exactly one `Authorization` header.
 pub fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
     let mut provided = headers.get_all(AUTHORIZATION).iter();
     let (Some(provided), None) = (provided.next(), provided.next()) else { return None };
     parse_bearer(provided.as_bytes())
 }
 
-/// The token in the value of the header.
+/// Extracts the token from the value of an `Authorization` header.
 pub fn parse_bearer(value: &[u8]) -> Option<&[u8]> {
     let (scheme, token) = value.split_at_checked("bearer ".len())?;
     scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)

@@ -1,11 +1,11 @@
-//! Answers in JSON.
+//! JSON responses.
 
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use serde::Serialize;
 
-/// A JSON answer. It ends its line, so that a shell's prompt comes on the next one.
+/// A JSON response. It ends with a newline, so that a shell prompt starts on its own line.
 pub struct Json<T>(pub T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
@@ -18,7 +18,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
-/// The same of what is JSON already.
+/// Like [`Json`], for a body that is already encoded.
 pub fn json_response(mut body: Vec<u8>) -> Response {
     body.push(b'\n');
     ([(CONTENT_TYPE, HeaderValue::from_static("application/json"))], body).into_response()

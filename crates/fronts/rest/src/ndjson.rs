@@ -13,24 +13,23 @@ use serde::Serialize;
 use synod_task::Tasks;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Where the values of a stream come from.
+/// Produces the values of a stream.
 pub trait LineSource: Send + 'static {
-    /// What a line says.
     type Line: Serialize;
 
-    /// The next line; `None` once all has been said.
+    /// Returns the next value, or `None` at the end of the stream.
     fn next(&mut self) -> impl Future<Output = Result<Option<Self::Line>, String>> + Send;
 }
 
 struct NdjsonState<S> {
     source: S,
     tasks: Tasks,
-    /// Given back when the client has had enough.
+    /// Released when the response is dropped.
     _permit: OwnedSemaphorePermit,
 }
 
-/// Answers with one line per value. When the source fails or the daemon ends, the body is cut off
-/// without its end, so that the client does not take it for whole.
+/// Responds with one line per value. If the source fails or the daemon shuts down, the body is
+/// aborted, so that the client does not mistake it for complete.
 pub fn ndjson_response<S: LineSource>(
     tasks: &Tasks,
     permit: OwnedSemaphorePermit,
@@ -43,7 +42,7 @@ pub fn ndjson_response<S: LineSource>(
             Ok(Some(line)) => Some((Ok(line), Some(state))),
             Ok(None) => None,
             Err(error) => {
-                tracing::debug!(%error, "a stream was cut off");
+                tracing::debug!(%error, "response stream aborted");
                 Some((Err(error), None))
             }
         }
@@ -57,9 +56,9 @@ pub fn ndjson_response<S: LineSource>(
 
 async fn next_line<S: LineSource>(state: &mut NdjsonState<S>) -> io::Result<Option<Bytes>> {
     let value = tokio::select! {
-        // First, so that a source that never pauses does not hold up the end.
+        // Check cancellation first, so that a source that is always ready cannot delay shutdown.
         biased;
-        () = state.tasks.cancelled() => return Err(io::Error::other("the daemon is ending")),
+        () = state.tasks.cancelled() => return Err(io::Error::other("the daemon is shutting down")),
         value = state.source.next() => value.map_err(io::Error::other)?,
     };
     let Some(value) = value else { return Ok(None) };

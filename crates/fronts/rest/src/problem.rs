@@ -11,16 +11,16 @@ use synod_api::ProblemDocument;
 
 use crate::json::Json;
 
-/// Why a request was not done, as the client gets it.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub kind: ProblemKind,
     pub detail: String,
-    /// What a program needs to go on, by name.
+    /// Extension members: numbers that a client needs in order to continue.
     pub extensions: BTreeMap<&'static str, u64>,
 }
 
-/// What kinds of problems there are. The names of [`ProblemType`] are an API.
+/// The kinds of problem. Their names in [`ProblemType`] are part of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
     AppNameTaken,
@@ -77,12 +77,12 @@ pub enum ProblemKind {
     UnsupportedMediaType,
 }
 
-/// What is the same for every problem of a kind.
+/// The fixed properties of a [`ProblemKind`].
 struct ProblemType {
     status: StatusCode,
     name: &'static str,
     title: &'static str,
-    /// The code that `synod explain` knows; else the name serves as one.
+    /// The code for `synod explain`. Without one, `name` is the code.
     code: Option<&'static str>,
 }
 
@@ -97,22 +97,27 @@ impl ProblemKind {
             Self::AppOnOtherNode => {
                 (S::CONFLICT, "app-on-other-node", "The app's data is on another node", None)
             }
-            Self::AppRunning => (S::CONFLICT, "app-runs", "The app runs", None),
-            Self::BadQuery => (S::BAD_REQUEST, "bad-query", "The query is not understood", None),
+            Self::AppRunning => (S::CONFLICT, "app-runs", "The app is running", None),
+            Self::BadQuery => (S::BAD_REQUEST, "bad-query", "The query is invalid", None),
             Self::BeingRemoved => {
                 (S::CONFLICT, "app-being-removed", "The app is being taken down", None)
             }
             Self::BodyTooLarge => {
                 (S::PAYLOAD_TOO_LARGE, "body-too-large", "The body is too large", None)
             }
-            Self::Busy => (S::SERVICE_UNAVAILABLE, "busy", "Too much at once", None),
-            Self::ConcurrentChange => {
-                (S::CONFLICT, "changed-meanwhile", "Others changed the same", None)
-            }
+            Self::Busy => (S::SERVICE_UNAVAILABLE, "busy", "The server is busy", None),
+            Self::ConcurrentChange => (
+                S::CONFLICT,
+                "changed-meanwhile",
+                "The request conflicts with a concurrent change",
+                None,
+            ),
             Self::DeadLetterNotFound => {
                 (S::NOT_FOUND, "dead-letter-not-found", "There is no such dead letter", None)
             }
-            Self::DaemonStopped => (S::SERVICE_UNAVAILABLE, "ended", "The daemon has ended", None),
+            Self::DaemonStopped => {
+                (S::SERVICE_UNAVAILABLE, "ended", "The daemon has stopped", None)
+            }
             Self::EndpointNotFound => {
                 (S::NOT_FOUND, "endpoint-not-found", "There is no such endpoint", None)
             }
@@ -120,10 +125,10 @@ impl ProblemKind {
                 (S::CONFLICT, "events-not-pulled", "The events are sent to a service", None)
             }
             Self::EventsServedElsewhere => {
-                (S::CONFLICT, "events-served-elsewhere", "Another daemon has the events", None)
+                (S::CONFLICT, "events-served-elsewhere", "Another daemon delivers the events", None)
             }
             Self::ConflictingEvent => {
-                (S::CONFLICT, "event-came", "An event came that must not have come", None)
+                (S::CONFLICT, "event-came", "A conflicting event exists", None)
             }
             Self::EventIdTaken => {
                 (S::CONFLICT, "event-id-taken", "Another event has that source and id", None)
@@ -131,30 +136,36 @@ impl ProblemKind {
             Self::EventNotFound => {
                 (S::NOT_FOUND, "event-not-found", "There is no such event", None)
             }
-            Self::EventsGone => (S::GONE, "events-gone", "The events are kept no longer", None),
+            Self::EventsGone => (S::GONE, "events-gone", "Retention has removed the events", None),
             Self::HostNotAllowed => {
                 (S::FORBIDDEN, "host-not-allowed", "The host is not allowed", None)
             }
-            Self::Internal => {
-                (S::INTERNAL_SERVER_ERROR, "internal", "The daemon made a mistake", None)
-            }
+            Self::Internal => (S::INTERNAL_SERVER_ERROR, "internal", "Internal error", None),
             Self::InvalidBody => {
-                (S::UNPROCESSABLE_ENTITY, "invalid-body", "The body does not fit", None)
+                (S::UNPROCESSABLE_ENTITY, "invalid-body", "The body is invalid", None)
             }
-            Self::InvalidEvent => (S::BAD_REQUEST, "invalid-event", "That is no event", None),
+            Self::InvalidEvent => (S::BAD_REQUEST, "invalid-event", "The event is invalid", None),
             Self::KeyNotFound => (S::NOT_FOUND, "key-not-found", "There is no such key", None),
-            Self::KeyReused => {
-                (S::UNPROCESSABLE_ENTITY, "idempotency-key-reused", "The key was used before", None)
+            Self::KeyReused => (
+                S::UNPROCESSABLE_ENTITY,
+                "idempotency-key-reused",
+                "The idempotency key is already in use",
+                None,
+            ),
+            Self::MalformedBody => {
+                (S::BAD_REQUEST, "malformed-body", "The body is not valid JSON", None)
             }
-            Self::MalformedBody => (S::BAD_REQUEST, "malformed-body", "The body is no JSON", None),
-            Self::MemberConflict => {
-                (S::CONFLICT, "member-conflict", "The members do not allow that", None)
-            }
+            Self::MemberConflict => (
+                S::CONFLICT,
+                "member-conflict",
+                "The change conflicts with the current membership",
+                None,
+            ),
             Self::MemberNotFound => {
                 (S::NOT_FOUND, "member-not-found", "There is no such member", None)
             }
             Self::MessageTaken => {
-                (S::CONFLICT, "message-taken", "The message was taken already", None)
+                (S::CONFLICT, "message-taken", "The message was already taken", None)
             }
             Self::MethodNotAllowed => {
                 (S::METHOD_NOT_ALLOWED, "method-not-allowed", "The method is not allowed", None)
@@ -172,21 +183,23 @@ impl ProblemKind {
                 (S::GATEWAY_TIMEOUT, "outcome-unknown", "The outcome is not known", None)
             }
             Self::PreconditionFailed => {
-                (S::PRECONDITION_FAILED, "precondition-failed", "It was changed meanwhile", None)
+                (S::PRECONDITION_FAILED, "precondition-failed", "The precondition failed", None)
             }
             Self::QuorumAtRisk => {
                 (S::CONFLICT, "quorum-at-risk", "No quorum would be left", Some("SYN-0013"))
             }
-            Self::ConditionTooOld => (S::CONFLICT, "read-on", "Too much came to tell", None),
+            Self::ConditionTooOld => {
+                (S::CONFLICT, "read-on", "Too many newer events to check the condition", None)
+            }
             Self::SagaNotFound => (S::NOT_FOUND, "saga-not-found", "There is no such saga", None),
             Self::SagaConflict => {
-                (S::CONFLICT, "saga-refuses", "The saga does not take that now", None)
+                (S::CONFLICT, "saga-refuses", "The saga's state does not allow this action", None)
             }
             Self::ServiceNotFound => {
                 (S::NOT_FOUND, "service-not-found", "There is no such service", None)
             }
             Self::StoreDenied => {
-                let title = "The store does not permit that";
+                let title = "The store denied the request";
                 (S::FORBIDDEN, "store-denied", title, None)
             }
             Self::StoreFull => (S::INSUFFICIENT_STORAGE, "store-full", "The store is full", None),
@@ -205,11 +218,14 @@ impl ProblemKind {
                 (S::CONFLICT, "stream-changed", "The stream is at another revision", None)
             }
             Self::TimerNotFound => {
-                (S::NOT_FOUND, "timer-not-found", "No such event is to come", None)
+                (S::NOT_FOUND, "timer-not-found", "There is no such delayed event", None)
             }
-            Self::TooLarge => {
-                (S::UNPROCESSABLE_ENTITY, "too-large", "The store cannot take that much", None)
-            }
+            Self::TooLarge => (
+                S::UNPROCESSABLE_ENTITY,
+                "too-large",
+                "The request is too large for the store",
+                None,
+            ),
             Self::TraceNotFound => {
                 (S::NOT_FOUND, "trace-not-found", "There is no such trace", None)
             }
@@ -221,10 +237,10 @@ impl ProblemKind {
                 (S::INTERNAL_SERVER_ERROR, "unreadable-value", title, None)
             }
             Self::Unsupported => {
-                (S::UNPROCESSABLE_ENTITY, "unsupported", "That is not supported", None)
+                (S::UNPROCESSABLE_ENTITY, "unsupported", "The operation is not supported", None)
             }
             Self::UnsupportedMediaType => {
-                let title = "The body's type is not understood";
+                let title = "The media type is not supported";
                 (S::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", title, None)
             }
         };
@@ -237,7 +253,7 @@ impl Problem {
         Self { kind, detail: detail.into(), extensions: BTreeMap::new() }
     }
 
-    /// The same with a number that a program may need.
+    /// Adds an extension member.
     pub fn with(mut self, name: &'static str, number: u64) -> Self {
         self.extensions.insert(name, number);
         self

@@ -28,5 +28,5 @@ async fn no_such_endpoint(uri: Uri) -> Problem {
 }
 
 async fn no_such_method(method: Method, uri: Uri) -> Problem {
-    Problem::new(ProblemKind::MethodNotAllowed, format!("{} takes no {method}", uri.path()))
+    Problem::new(ProblemKind::MethodNotAllowed, format!("{} does not support {method}", uri.path()))
 }

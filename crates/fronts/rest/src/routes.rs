@@ -1,7 +1,7 @@
 //! Tables of routes: one declaration gives both the axum route and its OpenAPI operation.
 
-/// Defines `routes()`, a router with the given state, and `operations()`, which describes it.
-/// The attribute says when `operations()` is compiled.
+/// Defines `routes()`, a router with the given state, and `operations()`, which describes it. The
+/// attribute controls when `operations()` is compiled.
 ///
 /// ```text
 /// routes! {
@@ -16,8 +16,8 @@
 /// }
 /// ```
 ///
-/// The handler's signature gives the query, the body and the response. What a signature cannot say
-/// follows the handler, as calls of methods of `openapi::Operation`. Only tests compile those calls.
+/// The handler's signature gives the query, the body and the response. Further details follow the
+/// handler, as calls to methods of `openapi::ApiOperation`. Only tests compile those calls.
 #[macro_export]
 macro_rules! routes {
     (#[$documented:meta] $state:ty; $($tag:literal {$(

@@ -1,16 +1,16 @@
-//! The secret that opens the TCP listener.
+//! The bearer token of the admin API.
 
 use std::fmt;
 
-/// The secret that opens the TCP listener, in `Authorization: Bearer <token>`.
+/// The secret that clients of the TCP listener send as `Authorization: Bearer <token>`.
 #[derive(Clone)]
 pub struct AdminToken(String);
 
 impl AdminToken {
-    /// The fewest bytes a token may have. Sixteen random ones in hexadecimal have as many.
+    /// The minimum length, which is that of 16 random bytes in hexadecimal.
     pub const LEN_MIN: usize = 32;
 
-    /// A token; `None` when it is too short, or not of visible ASCII and so not fit for a header.
+    /// Returns `None` if the secret is too short, or is not visible ASCII as a header requires.
     #[must_use]
     pub fn new(secret: impl Into<String>) -> Option<Self> {
         let secret = secret.into();
@@ -19,7 +19,7 @@ impl AdminToken {
         is_valid.then_some(Self(secret))
     }
 
-    /// Whether `given` is the token, in a time that does not tell how much of it is right.
+    /// Compares `provided` with the token in constant time.
     pub(crate) fn matches(&self, provided: &[u8]) -> bool {
         let expected = self.0.as_bytes();
         let differing = expected.iter().zip(provided).fold(0, |all, (a, b)| all | (a ^ b));

@@ -1,4 +1,4 @@
-//! One operation of the document, and the words with which a table of routes describes it.
+//! The builder with which route tables describe an OpenAPI operation.
 
 use http::StatusCode;
 use schemars::JsonSchema;
@@ -22,7 +22,7 @@ pub struct ApiOperation<'a> {
 
 impl<'a> ApiOperation<'a> {
     pub fn new(schemas: &'a SchemaRegistry, method: &'static str, path: &str) -> Self {
-        // OpenAPI has no word for a parameter that takes the rest of the path.
+        // OpenAPI has no syntax for a wildcard path parameter.
         let path = path.replace("{*", "{");
         let parameters = path_parameters(&path);
         Self { schemas, method, path, parameters, object: json!({}) }
@@ -43,17 +43,19 @@ impl<'a> ApiOperation<'a> {
         H::describe(self)
     }
 
-    /// The type of a parameter of the path, where it is more than a name.
+    /// Sets the schema of a path parameter to that of `T`.
     pub fn in_path<T: JsonSchema>(mut self, name: &str) -> Self {
         let parameter = self.parameters.iter_mut().find(|item| item["name"] == name);
-        parameter.expect("the path has it")["schema"] = self.schemas.request::<T>();
+        parameter.expect("the path has this parameter")["schema"] = self.schemas.request::<T>();
         self
     }
 
-    /// Each field of `T` is a parameter of the query.
+    /// Adds each field of `T` as a query parameter.
     pub fn query<T: JsonSchema>(mut self) -> Self {
         let fields = self.schemas.inline::<T>();
-        for (name, field) in fields["properties"].as_object().expect("a struct") {
+        for (name, field) in
+            fields["properties"].as_object().expect("query parameters are a struct")
+        {
             // A query has no null: an optional parameter is left out.
             let kind = field["type"].get(0).unwrap_or(&field["type"]);
             let mut schema = json!({ "type": kind });
@@ -88,7 +90,7 @@ impl<'a> ApiOperation<'a> {
             .header("If-None-Match", "`*`: the key must not exist.")
     }
 
-    /// A JSON body. It may be left out when `T` requires no field.
+    /// Adds a JSON body, which is optional if `T` requires no field.
     pub fn body<T: JsonSchema>(mut self) -> Self {
         let required = self.schemas.inline::<T>().get("required").is_some();
         let content = json!({ JSON: { "schema": self.schemas.request::<T>() } });
@@ -96,15 +98,15 @@ impl<'a> ApiOperation<'a> {
         self
     }
 
-    /// A body of any JSON, which must be there.
+    /// Adds a required body of any JSON value.
     pub fn value(mut self) -> Self {
         self = self.body::<Value>();
         self.object["requestBody"]["required"] = true.into();
         self
     }
 
-    /// A body of one event or several. The other media types are only named: with several, a
-    /// generated client has to guess which one its caller means.
+    /// Adds a body of one event or a batch. Other media types appear only in the description,
+    /// because a generated client would have to guess among them.
     pub fn events(mut self) -> Self {
         let (single, batch) =
             (self.schemas.request::<CloudEvent>(), self.schemas.request::<Vec<CloudEvent>>());
@@ -121,7 +123,8 @@ impl<'a> ApiOperation<'a> {
         self.content(status, JSON, schema)
     }
 
-    /// A stream of JSON values. OpenAPI 3.1 has no word for it, so the schema is that of one line.
+    /// Adds an NDJSON response. OpenAPI 3.1 cannot describe streams, so the schema is that of one
+    /// line.
     pub fn lines<T: JsonSchema>(mut self) -> Self {
         let schema = self.schemas.response::<T>();
         self = self.content(200, "application/x-ndjson", schema);
@@ -146,7 +149,7 @@ impl<'a> ApiOperation<'a> {
         self
     }
 
-    /// A saga, with a status that says whether it has ended.
+    /// Adds the responses for a finished and an unfinished saga.
     pub fn saga(mut self) -> Self {
         for (status, description) in
             [(200, "The saga has ended."), (202, "The saga has not ended.")]
@@ -157,14 +160,14 @@ impl<'a> ApiOperation<'a> {
         self
     }
 
-    /// The handler's JSON comes with this status instead of 200.
+    /// Changes the status of the handler's JSON response from 200 to `status`.
     pub fn status(mut self, status: u16) -> Self {
         let content = self.object["responses"].take()["200"]["content"].take();
         self.response(status)["content"] = content;
         self
     }
 
-    /// A header of the responses that were described so far.
+    /// Adds a header to the responses described so far.
     pub fn returns_header(mut self, name: &str, description: &str) -> Self {
         for response in self.object["responses"].as_object_mut().expect("responses").values_mut() {
             response["headers"][name] =
@@ -173,9 +176,9 @@ impl<'a> ApiOperation<'a> {
         self
     }
 
-    /// The same operation where its router is nested.
+    /// Prefixes the path and the operation id, for a nested router.
     pub fn nested(mut self, path: &str, id_prefix: &str) -> Self {
-        let id = self.object["operationId"].as_str().expect("it is named");
+        let id = self.object["operationId"].as_str().expect("the operation has an id");
         self.set("operationId", json!(format!("{id_prefix}{id}")));
         self.parameters.splice(..0, path_parameters(path));
         self.path.insert_str(0, path);
@@ -202,7 +205,7 @@ impl<'a> ApiOperation<'a> {
     }
 
     fn response(&mut self, status: u16) -> &mut Value {
-        let reason = StatusCode::from_u16(status).expect("a status").canonical_reason();
+        let reason = StatusCode::from_u16(status).expect("valid status code").canonical_reason();
         let response = &mut self.object["responses"][status.to_string()];
         if response.is_null() {
             *response = json!({ "description": reason });
@@ -216,7 +219,7 @@ fn path_parameters(path: &str) -> Vec<Value> {
     let parameter = |name| {
         let (kind, description) = match name {
             "app" => ("string", "The app's name."),
-            "decision" => ("string", "What to do."),
+            "decision" => ("string", "The action to take."),
             "key" => ("string", "The key's name. It may contain slashes."),
             "member" => ("string", "The member's id, in hexadecimal."),
             "position" => ("integer", "The event's position."),

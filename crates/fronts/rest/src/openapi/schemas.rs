@@ -18,7 +18,7 @@ pub struct SchemaRegistry {
 
 impl Default for SchemaRegistry {
     fn default() -> Self {
-        // Some generators of clients do not take `true` for "any value".
+        // Some client generators do not accept `true` as the schema of any value.
         let mut no_booleans = ReplaceBoolSchemas::default();
         no_booleans.skip_additional_properties = true;
         let settings = SchemaSettings::draft2020_12()
@@ -37,7 +37,7 @@ impl SchemaRegistry {
         as_object(self.requests.borrow_mut().subschema_for::<T>())
     }
 
-    /// The schema itself, where `request` gives a reference.
+    /// Returns the schema itself, whereas `request` returns a reference.
     pub(super) fn inline<T: JsonSchema>(&self) -> Value {
         as_object(T::json_schema(&mut self.requests.borrow_mut()))
     }
@@ -46,7 +46,8 @@ impl SchemaRegistry {
         as_object(self.responses.borrow_mut().subschema_for::<T>())
     }
 
-    /// All schemas by name. A type that goes both ways has the request's, which requires less.
+    /// Returns all schemas by name. A type used in both directions gets its request schema, which
+    /// requires fewer fields.
     pub fn finish(self) -> Map<String, Value> {
         let mut all = self.responses.into_inner().take_definitions(true);
         for (name, schema) in self.requests.into_inner().take_definitions(true) {
@@ -54,7 +55,7 @@ impl SchemaRegistry {
             assert!(all.get(&name).is_none_or(is_same), "two types are called {name}: rename one");
             all.insert(name, schema);
         }
-        // The generator numbers types of one name.
+        // The generator appends a number to duplicate type names.
         let numbered = all.keys().find(|name| name.ends_with(|last: char| last.is_ascii_digit()));
         assert_eq!(numbered, None, "two types have one name: use `schemars(rename)`");
         let variants: Vec<_> =
@@ -67,7 +68,7 @@ impl SchemaRegistry {
 }
 
 /// Moves the variants of an enum with data into schemas of their own, such as `ProbeActionHttp`.
-/// Generators of clients number nameless variants, or fail on them.
+/// Client generators number anonymous variants, or fail on them.
 fn extract_variants(name: &str, schema: &mut Value) -> Vec<(String, Value)> {
     let mut named = Vec::new();
     let mut extract = |name: String, schema: &mut Value| {
@@ -88,13 +89,14 @@ fn extract_variants(name: &str, schema: &mut Value) -> Vec<(String, Value)> {
     named
 }
 
-/// Transforms reach only the named schemas, so this replaces a `true` that stands in an operation.
+/// Transforms reach only the named schemas, so this replaces a `true` inside an operation.
 fn as_object(mut schema: Schema) -> Value {
     schema.ensure_object();
     schema.to_value()
 }
 
-/// Makes an `enum` of a choice among documented words, so that generated clients get an enum, too.
+/// Rewrites a `oneOf` of documented constants as an `enum`, so that generated clients get an enum
+/// too.
 fn plain_enum(schema: &mut Schema) {
     let Some(Value::Array(variants)) = schema.get("oneOf") else { return };
     let words: Option<Vec<_>> = variants.iter().map(|item| item.get("const").cloned()).collect();

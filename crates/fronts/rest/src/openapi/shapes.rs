@@ -14,21 +14,21 @@ pub struct ProblemSchema {
     /// The kind of problem, as a URN.
     #[serde(skip_serializing_if = "Option::is_none")]
     r#type: Option<String>,
-    /// The kind of problem, for people.
+    /// A human-readable summary of the kind of problem.
     title: String,
     /// The status of the response.
     status: u16,
-    /// What went wrong this time, for people.
+    /// A human-readable explanation of this occurrence.
     detail: String,
     /// A stable name, such as `app-not-found`, or a code that `synod explain` knows.
     code: String,
-    /// The position of the event that the problem is about, or from which to read on.
+    /// The position of the event that the problem is about, or from which to continue reading.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<u64>,
     /// The stream's current revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
-    /// The oldest position that is still kept.
+    /// The oldest retained position.
     #[serde(skip_serializing_if = "Option::is_none")]
     oldest: Option<u64>,
 }
@@ -39,7 +39,7 @@ pub struct StreamEvents {
     events: Vec<CloudEvent>,
     /// The revision of the newest event of the page; without events, that of the stream.
     revision: u64,
-    /// How far the log was searched.
+    /// The last position that was scanned.
     position: u64,
 }
 
@@ -54,7 +54,7 @@ pub struct PulledEvents {
 struct PulledEventSchema {
     #[serde(flatten)]
     event: CloudEvent,
-    /// Which delivery of the event this is, from 1.
+    /// The number of this delivery attempt, from 1.
     attempt: u32,
 }
 
@@ -63,9 +63,9 @@ struct PulledEventSchema {
 pub struct InlineSaga {
     /// The default is `saga`.
     name: Option<String>,
-    /// What each step receives.
+    /// The input that each step receives.
     input: Option<Value>,
-    /// When the saga is undone unless it has reached its pivot or its end: `10m`.
+    /// The time after which the saga is undone unless it has reached its pivot or its end: `10m`.
     deadline: Option<String>,
     steps: Vec<InlineStep>,
 }
@@ -82,7 +82,7 @@ struct InlineStep {
     wait_for: Option<String>,
     /// A question that a person approves or refuses.
     approval: Option<String>,
-    /// How long to pause: `5s`.
+    /// The time to sleep: `5s`.
     sleep: Option<String>,
     /// The name of a saga to run.
     saga: Option<String>,

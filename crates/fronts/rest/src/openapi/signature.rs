@@ -1,4 +1,4 @@
-//! What the signature of a handler says about its operation.
+//! Derives an OpenAPI operation from a handler's signature.
 
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -19,13 +19,13 @@ pub trait OperationPart {
     }
 }
 
-// The path of the route has the parameters of these.
+// The route's path already describes these.
 impl OperationPart for AppName {}
 impl<T> OperationPart for Path<T> {}
 impl OperationPart for ServiceName {}
 impl<T> OperationPart for State<T> {}
 
-// These have no type to tell of, so the table of routes describes them.
+// These are untyped, so the route table describes them.
 impl OperationPart for Bytes {}
 impl OperationPart for HeaderMap {}
 impl OperationPart for RawBody {}

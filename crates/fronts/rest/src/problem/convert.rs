@@ -1,5 +1,5 @@
-//! The one place where errors from below become problems. Every variant is named, so that a new one
-//! does not compile until it has its kind.
+//! Converts the errors of lower crates into problems. The matches are exhaustive, so a new variant
+//! does not compile until it has a kind.
 
 use synod_events::{ProjectionError, SubscriptionError};
 use synod_jobs::{AppChangeError, AppReadError, ApplyError, NotFoundError};
@@ -27,7 +27,8 @@ fn store_kind(error: &StoreError) -> ProblemKind {
     }
 }
 
-/// What a state may refuse whoever asks; anything else is a mistake of the layer that asked.
+/// Classifies a keyspace error. Only limits can affect any request; other errors that reach this
+/// point are bugs in the calling layer.
 fn keyspace_error_kind(rejection: &synod_keyspace::Error) -> ProblemKind {
     use synod_keyspace::Error as Refused;
     match rejection {
@@ -143,7 +144,8 @@ impl From<synod_registry::Error> for Problem {
         match error {
             Refused::Corrupt(error) => Self::new(ProblemKind::UnreadableValue, error.to_string()),
             Refused::Store(error) => error.into(),
-            // Reading names nothing, and only agents change registrations.
+            // The API only reads the registry. These errors come from writes, which only agents
+            // make.
             Refused::InvalidName { .. } | Refused::NotRegistered(_) => {
                 Self::new(ProblemKind::Internal, error.to_string())
             }
