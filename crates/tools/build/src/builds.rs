@@ -1,9 +1,8 @@
-//! Builds: run before anything starts, one at a time, and only when something changed.
+//! Runs stale builds, one at a time, before an app starts.
 //!
-//! Whether to build is decided by the inputs: the command, and the size and time of change of
-//! every file below the service's `dir`. Whether to restart is decided by the output: the bytes of
-//! the files that `run` names. So touching a source builds again, but a build that makes the same
-//! program restarts nothing.
+//! The inputs decide whether to build: the command, and the size and mtime of every file under the
+//! service's `dir`. The output decides whether to restart: the content of the files in `run`.
+//! Touching a source therefore rebuilds, but an identical result restarts nothing.
 
 mod build_dir;
 mod ignore_rules;
@@ -27,21 +26,20 @@ use build_dir::{BuildDir, run_paths};
 use inputs::InputExclusions;
 pub use inputs::{FileStamps, changed};
 
-/// How often to look whether another command has let go of a lock: a thread that waits for it could not be
-/// given up.
+/// Locks are polled, because a blocking wait could not be cancelled.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BuildPolicy {
     Always,
-    /// When an input changed, or a program is missing.
+    /// Build if an input changed or a program is missing.
     IfChanged,
 }
 
-/// While this is kept, no other command builds or applies the same app.
+/// Prevents other commands from building or applying the same app.
 #[derive(Debug)]
 pub struct AppLock {
-    /// Whether another command had the turn before. What was read before may be old by now.
+    /// Whether another command held the lock. If so, state read earlier may be stale.
     pub has_waited: bool,
     _lock: LockFile,
 }
@@ -56,7 +54,7 @@ impl AppLock {
         let records = data_dir.builds();
         data_dir.create()?;
         fs::create_dir_all(&records)
-            .with_context(|| format!("cannot make {}", records.display()))?;
+            .with_context(|| format!("cannot create {}", records.display()))?;
         let path = records.join(format!("{}.lock", app.name));
         Ok(match LockFile::acquire(&path) {
             Ok(lock) => Self { has_waited: false, _lock: lock },
@@ -67,15 +65,15 @@ impl AppLock {
     }
 }
 
-/// What was built. While this is kept, nobody else builds in the same places.
+/// The result of an app's builds. Keeps their directories locked until dropped.
 #[derive(Debug)]
 pub struct BuildOutput {
-    /// By service, a digest of the files that `run` names.
+    /// A digest of the files in each service's `run`.
     pub programs: BTreeMap<String, String>,
     _locks: Vec<LockFile>,
 }
 
-/// Builds what needs it.
+/// Runs the builds that `policy` selects.
 pub async fn build_all(
     app: &App,
     _app_lock: &AppLock,
@@ -86,7 +84,7 @@ pub async fn build_all(
 ) -> Result<BuildOutput> {
     let (records, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
     let build_dirs = BuildDir::all(app, &records, &exclusions);
-    // By path, so that no two commands wait for each other.
+    // Lock in path order to avoid deadlocks.
     let paths = build_dirs.iter().map(BuildDir::lock_path);
     let mut locks = Vec::new();
     for path in paths {
@@ -98,10 +96,11 @@ pub async fn build_all(
     Ok(BuildOutput { programs: digests(app)?, _locks: locks })
 }
 
-/// By service that is built, a digest of the files that `run` names, as they are now.
+/// Returns a digest of the files in `run` for each service that has a build.
 ///
-/// It is part of what an app's jobs are known by, in stores of the first release, too. Where `run` names
-/// data, which changes without being built, what was recorded stays; `sources` sees the program then.
+/// The digest is part of a job's version, also in stores of the first release. A service whose
+/// `run` refers to a data file is omitted, because data changes without a build. It keeps its
+/// recorded digest, and `sources` tracks its program.
 pub fn digests(app: &App) -> Result<BTreeMap<String, String>> {
     let built = app.services.values().filter(|service| service.build.is_some());
     built
@@ -110,14 +109,14 @@ pub fn digests(app: &App) -> Result<BTreeMap<String, String>> {
         .collect()
 }
 
-/// What builds would find now.
+/// The current state of an app's build inputs.
 #[derive(Debug, Default)]
 pub struct BuildScan {
-    /// Whether something is to be built that has not just failed.
+    /// Whether a build is out of date and has not already failed with these inputs.
     pub is_stale: bool,
-    /// What it would be made from.
+    /// The input files.
     pub files: FileStamps,
-    /// The directories in which that is.
+    /// The directories that contain the inputs.
     pub dirs: BTreeSet<PathBuf>,
 }
 
@@ -133,7 +132,8 @@ pub fn scan(app: &App, data_dir: &DataDir) -> BuildScan {
     scan
 }
 
-/// What no build reads: the manifest, whose commands are known, and what belongs to services.
+/// Returns the paths that are never build inputs: the manifest, whose commands are tracked
+/// separately, and the services' data and env files.
 fn input_exclusions(app: &App, data_dir: &DataDir) -> InputExclusions {
     let mut paths = sources::data_directories(app, data_dir);
     paths.extend(app.services.values().flat_map(|service| service.env_files.iter().cloned()));
@@ -141,7 +141,7 @@ fn input_exclusions(app: &App, data_dir: &DataDir) -> InputExclusions {
     InputExclusions { paths, manifest_dir: app.path.parent().unwrap_or(&app.path).to_owned() }
 }
 
-/// The services that `up` would build, with their commands.
+/// Returns the services that `up` would build, with their commands.
 pub fn stale(app: &App, data_dir: &DataDir) -> Vec<(String, String)> {
     let (records, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
     let build_dirs = BuildDir::all(app, &records, &exclusions);
@@ -171,7 +171,7 @@ async fn lock(
         tokio::select! {
             biased;
             () = interrupts.next() => {
-                let message = "left while another command built; nothing was changed";
+                let message = "interrupted while waiting for another command's build; nothing was changed";
                 return Err(Failure::new(FailureKind::Interrupted, message).into());
             }
             () = tokio::time::sleep(LOCK_POLL_INTERVAL) => {}

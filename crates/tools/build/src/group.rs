@@ -1,17 +1,18 @@
-//! Process groups that a command started: of a build, or of the command of a test.
+//! Waits for the process group of a build or test command.
 
 use std::time::Duration;
 
 use synod_sys::process::signal_group;
 use synod_sys::signal::Signal;
 
-/// How often to look whether all of a group have ended. Nobody tells of that.
+/// The kernel sends no notification when a group becomes empty.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits for the rest of a group. A shell dies of a signal at once, while the program below it cleans up.
+/// Waits for all processes of a group. A signalled shell exits immediately, while its children may
+/// still be cleaning up.
 pub async fn wait_until_empty(group: u32) {
-    // The signal does nothing to a process that runs, and lets a stopped one end.
-    let resume = Signal::parse("CONT").expect("every system has it");
+    // SIGCONT does not affect a running process, and lets a stopped one exit.
+    let resume = Signal::parse("CONT").expect("CONT is a standard signal");
     while signal_group(group, resume).unwrap_or(false) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -1,20 +1,20 @@
-//! The fingerprint of what a build made.
+//! Fingerprints a build's output.
 //!
-//! It is part of a job's version, and so of a stored format: another one for the same bytes would restart
-//! every service that is built, and run every such task again.
+//! The fingerprint is part of a job's stored version. Changing the algorithm would restart every
+//! built service and rerun every built task.
 
 use std::io::{self, Read};
 use std::path::Path;
 
 use synod_base::Digest;
 
-/// Adds a program or script.
+/// Adds a program or script to `digest`.
 pub(crate) fn digest(path: &Path, mut content: impl Read, digest: &mut Digest) -> io::Result<()> {
     const BLOCK: usize = 1 << 20;
     digest.add(path.as_os_str().as_encoded_bytes());
     let mut block = vec![0; BLOCK + 8];
     for number in 0_u64.. {
-        // The number keeps equal blocks in different places apart, since a digest has no order.
+        // A digest is order-independent, so prefix each block with its number.
         block[..8].copy_from_slice(&number.to_le_bytes());
         let mut filled = 8;
         while filled < block.len() {
@@ -35,7 +35,7 @@ pub(crate) fn digest(path: &Path, mut content: impl Read, digest: &mut Digest) -
 mod tests {
     use super::*;
 
-    /// As release 50ea954 gave them.
+    /// The expected values come from release 50ea954.
     #[test]
     fn fingerprints_match_first_release() {
         let check = |content: &[u8], expected: &str| {

@@ -1,10 +1,10 @@
-//! The files that services run from, so that `up` sees which have changed.
+//! Finds the source files of each service, so that `up` can detect changes.
 //!
-//! They are those that `run` and `watch` name. An interpreter also reads others of its language: those
-//! below the directory of the script, or below `dir` when a module or package is named, and the packages that
-//! are installed for it. A task runs again when what it names changes, and not for every file beside it; one that
-//! migrates a database also when there is another step. What a service writes is never among
-//! them, and large data is not even read.
+//! Sources are the files in `run` and `watch`. For an interpreter they also include its installed
+//! packages, and all files of its language under the script's directory (or under `dir` for a
+//! module or package). A task depends only on the files that it refers to, plus the migration steps
+//! if it migrates a database. Files that a service writes are never sources, and large data files
+//! are not read.
 
 mod command;
 mod language;
@@ -32,32 +32,32 @@ use command::{ParsedCommand, base_name, commands};
 use language::{Language, find_program, interpreter, is_interpreter, is_source};
 use tree::{FileTree, redirected_outputs};
 
-/// Endings of files that programs write.
+/// Extensions of files that programs write at runtime.
 const RUNTIME_EXTENSIONS: [&str; 20] = [
     "aof", "db", "db3", "err", "journal", "ldb", "lock", "log", "mdb", "out", "pid", "rdb", "shm",
     "sock", "sqlite", "sqlite3", "swp", "tmp", "trace", "wal",
 ];
 
-/// A larger file that is no program is data.
+/// A larger file counts as data, unless it is executable or source code.
 const TEXT_MAX: u64 = 8 << 20;
 
 /// A tree with more files is recorded by its directories, so that the store need not keep long lists.
 const LISTED_MAX: usize = 400;
 
-/// Scripts of packages that call each other further than this go in circles.
+/// Package scripts nested deeper than this are assumed to form a cycle.
 const DEPTH_MAX: u8 = 4;
 
-/// What was found of the files that services run from.
+/// The source files of an app's services.
 #[derive(Debug, Default)]
 pub struct SourceScan {
     pub sources: BTreeMap<String, Sources>,
-    /// The directories in which they are.
+    /// The directories that contain the sources.
     pub dirs: BTreeSet<PathBuf>,
-    /// What the user should know, a line each.
+    /// Warnings for the user, one line each.
     pub warnings: Vec<String>,
 }
 
-/// Finds and reads the files that the services run from, as they are now.
+/// Finds and fingerprints the sources of all services.
 pub fn find(app: &App, data_dir: &DataDir) -> SourceScan {
     let data_dirs = data_directories(app, data_dir);
     let mut scan = SourceScan::default();
@@ -72,7 +72,8 @@ pub fn find(app: &App, data_dir: &DataDir) -> SourceScan {
         finder.add_run();
         finder.add_watched();
         let mut sources = finder.sources;
-        // One that was written meanwhile may have been read before.
+        // A file modified during the scan may have been read before the change, so drop such a
+        // timestamp.
         let youngest_ms = latest_change_ms(&service.dir, &sources);
         sources.youngest_ms = youngest_ms.filter(|youngest_ms| *youngest_ms <= started_ms);
         scan.sources.insert(service.name.clone(), sources);
@@ -80,7 +81,7 @@ pub fn find(app: &App, data_dir: &DataDir) -> SourceScan {
     scan
 }
 
-/// Directories that belong to something that runs.
+/// Returns the data directories of the services and the daemon.
 pub(crate) fn data_directories(app: &App, data_dir: &DataDir) -> BTreeSet<PathBuf> {
     let declared: Vec<PathBuf> = app.services.values().flat_map(Service::directories).collect();
     let rebuilt: Vec<PathBuf> =
@@ -88,7 +89,7 @@ pub(crate) fn data_directories(app: &App, data_dir: &DataDir) -> BTreeSet<PathBu
     declared.into_iter().chain(rebuilt).chain([data_dir.path().to_owned()]).collect()
 }
 
-/// What rebuilds have made beside a directory: its name with a number behind a dot.
+/// Returns the siblings named `<directory>.<number>`, which read model rebuilds create.
 fn rebuild_directories(directory: &Path) -> Vec<PathBuf> {
     let siblings = directory.parent().and_then(|parent| fs::read_dir(parent).ok());
     let base = directory.file_name().unwrap_or_default().to_string_lossy();
@@ -101,7 +102,7 @@ fn rebuild_directories(directory: &Path) -> Vec<PathBuf> {
     paths.filter(is_rebuilt).collect()
 }
 
-/// Whether one of the words of `run` is a file that the service may write, or a large one.
+/// Returns whether an argument of `run` is a large file or one that the service may write.
 pub(crate) fn has_data_argument(service: &Service) -> bool {
     let words = service.run.iter().skip(1).filter_map(Template::as_literal);
     words
@@ -114,7 +115,7 @@ fn is_data(path: &Path, meta: &Metadata) -> bool {
     !is_executable && (is_runtime_file(path) || meta.len() > TEXT_MAX && !is_source(path))
 }
 
-/// Whether a file is named as programs name what they write, or as editors name what was not saved yet.
+/// Returns whether the name suggests a file written at runtime, or an editor's temporary file.
 pub(crate) fn is_runtime_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     // As in `app.db-wal` and `app.log.1`.
@@ -125,7 +126,7 @@ pub(crate) fn is_runtime_file(path: &Path) -> bool {
         || extension.is_some_and(|extension| RUNTIME_EXTENSIONS.contains(&extension))
 }
 
-/// What the words of a shell script may be as relative paths.
+/// Returns the words of a shell script, interpreted as relative paths.
 pub(crate) fn script_paths(dir: &Path, script: &str) -> Vec<PathBuf> {
     let words = ["sh".to_owned(), "-c".to_owned(), script.to_owned()];
     let paths = |ParsedCommand { dir, words }: ParsedCommand| {
@@ -140,7 +141,7 @@ pub(crate) fn script_paths(dir: &Path, script: &str) -> Vec<PathBuf> {
     commands(dir, &words).into_iter().flat_map(paths).collect()
 }
 
-/// A text as the service gets it, but for what is known only when an instance starts.
+/// Expands a template, omitting values that are known only when an instance starts.
 fn expand(text: &Template) -> String {
     let known = |segment: &TemplateSegment| match segment {
         TemplateSegment::Env { name, default } => {
@@ -153,7 +154,8 @@ fn expand(text: &Template) -> String {
     text.segments.iter().map(known).collect()
 }
 
-/// Whether a program is not looked up. Some that start others take a script without a slash.
+/// Returns whether `program` is a path instead of a name to find in `PATH`. Some wrappers accept a
+/// script without a slash.
 fn is_path(program: &str) -> bool {
     program.contains('/') || is_source(Path::new(program))
 }
@@ -173,7 +175,7 @@ impl SourceFinder<'_> {
         }
     }
 
-    /// `depth` is how many scripts of packages led here.
+    /// Adds a command's sources. `depth` counts the enclosing package scripts.
     fn add_command(&mut self, command: &ParsedCommand, depth: u8) {
         let Some((program, arguments)) = command.words.split_first() else { return };
         let path = self.resolve_program(&command.dir, program);
@@ -182,7 +184,7 @@ impl SourceFinder<'_> {
         }
         let mut is_watched = false;
         for word in arguments {
-            // The program sees to that file by itself, and may write it.
+            // The program watches this file itself, and may write it.
             if std::mem::replace(&mut is_watched, word == "--watch") {
                 continue;
             }
@@ -211,7 +213,7 @@ impl SourceFinder<'_> {
         if self.service.kind == Kind::Task {
             return self.add_python_module(&command.dir, arguments);
         }
-        // No program that starts anew by itself looks at these.
+        // Even programs with hot reload do not watch their packages.
         self.add_packages(&command.dir, path.as_deref(), language);
         if reloads {
             return;
@@ -222,7 +224,7 @@ impl SourceFinder<'_> {
         }
     }
 
-    /// The file of a program that is started, if it is found.
+    /// Resolves a program name to its file.
     fn resolve_program(&self, dir: &Path, program: &str) -> Option<PathBuf> {
         if is_path(program) {
             return Some(dir.join(program)).filter(|path| path.is_file());
@@ -232,7 +234,8 @@ impl SourceFinder<'_> {
         find_program(program, dir, &path)
     }
 
-    /// Which packages are installed. They may come and go as a whole, so they are a tree of their own.
+    /// Adds the installed packages. They form a separate tree, because they can appear or vanish as
+    /// a whole.
     fn add_packages(&mut self, dir: &Path, program: Option<&Path>, language: Language) {
         let words: Vec<String> = self.service.run.iter().map(expand).collect();
         let programs = if packages::activates_venv(&words.join(" ")) {
@@ -248,7 +251,7 @@ impl SourceFinder<'_> {
         }
     }
 
-    /// The file behind `python -m NAME`.
+    /// Adds the file that `python -m NAME` runs.
     fn add_python_module(&mut self, dir: &Path, arguments: &[String]) {
         let Some(index) = arguments.iter().position(|word| word == "-m") else { return };
         let Some(name) = arguments.get(index + 1) else { return };
@@ -257,7 +260,7 @@ impl SourceFinder<'_> {
         self.add_file(&path.join("__main__.py"), false);
     }
 
-    /// A file that `run` names, if it is one.
+    /// Adds `path` if it is a regular file and not data.
     fn add_file(&mut self, path: &Path, is_program: bool) {
         let Ok(meta) = fs::metadata(path) else { return };
         let is_in_data_dir = self.data_dirs.iter().any(|data_dirs| path.starts_with(data_dirs));
@@ -273,7 +276,8 @@ impl SourceFinder<'_> {
     fn add_watched(&mut self) {
         for path in &self.service.watch {
             if path.is_dir() {
-                // A service that is restarted for what it or we write there would be restarted for ever.
+                // Skip files that the service or this command writes, which would cause a restart
+                // loop.
                 let redirects = redirected_outputs();
                 let is_redirect = |path: &Path| {
                     fs::metadata(path)
@@ -284,16 +288,17 @@ impl SourceFinder<'_> {
             }
             if !path.exists() {
                 let (name, path) = (&self.service.name, path.display());
-                self.scan.warnings.push(format!("service.{name}.watch: {path} is not there"));
+                self.scan.warnings.push(format!("service.{name}.watch: {path} does not exist"));
             }
-            // One that comes later has changed then.
+            // Record a missing file too, so that its creation counts as a change.
             let hash = fingerprint(path).unwrap_or_else(|| "none".to_owned());
             self.sources.files.insert(self.relative_path(path), hash);
             self.scan.dirs.extend(path.parent().map(Path::to_owned));
         }
     }
 
-    /// The steps of a migration in `dir`. Of many the last ones by name are enough to see a new one.
+    /// Adds the migration steps in `dir`. The last `LISTED_MAX` by name are enough to detect a new
+    /// one.
     fn add_migration_steps(&mut self, dir: &Path) {
         let is_step = |path: &Path| {
             !is_runtime_file(path) && path.strip_prefix(dir).is_ok_and(migration::is_step)
@@ -311,7 +316,7 @@ impl SourceFinder<'_> {
         }
     }
 
-    /// The files below a directory with their prints, and what this tree is called.
+    /// Returns the tree's id and the fingerprints of its files.
     fn read_tree(
         &mut self,
         root: &Path,
@@ -321,8 +326,8 @@ impl SourceFinder<'_> {
         let prefix = self.relative_path(root);
         let Some(tree) = FileTree::read(root, self.data_dirs, is_wanted) else {
             self.scan.warnings.push(format!(
-                "there is too much below {} to see what changed; name what service.{} runs from in its \
-                 `watch`",
+                "too many files under {} to detect changes; list the sources of service.{} in \
+                 its `watch`",
                 root.display(),
                 self.service.name
             ));
@@ -338,15 +343,15 @@ impl SourceFinder<'_> {
         Some((id, hashes))
     }
 
-    /// A path as a reader of the manifest would write it.
+    /// Formats a path relative to the service's `dir`.
     fn relative_path(&self, path: &Path) -> String {
         let path: PathBuf = path.components().collect();
         path.strip_prefix(&self.service.dir).unwrap_or(&path).display().to_string()
     }
 }
 
-/// The directories that the interpreter of a command reads from: that of the script, or else the one that it is
-/// started in, with others that it is given.
+/// Returns the directories that a command's interpreter loads from: the script's, or else the
+/// working directory and any directory arguments.
 fn source_roots(
     command: &ParsedCommand,
     program: Option<&Path>,
@@ -358,7 +363,7 @@ fn source_roots(
         words[1..].iter().filter(|word| !word.starts_with('-')).map(|word| dir.join(word));
     let existing: Vec<_> = existing.filter(|path| path.exists()).collect();
     let scripts: Vec<PathBuf> = if Language::from_tool(name).is_none() {
-        // An installed program works on the directory that it is started in.
+        // An installed program loads from its working directory.
         let is_installed = |path: &&Path| {
             let dirs = ["bin", "sbin"];
             path.parent().is_some_and(|parent| dirs.iter().any(|dir| parent.ends_with(dir)))
@@ -384,7 +389,7 @@ fn source_roots(
     roots
 }
 
-/// The prints of a tree, of whole directories where there are many.
+/// Merges the fingerprints by directory if there are more than `LISTED_MAX`.
 fn fold_large_tree(hashes: BTreeMap<String, String>) -> BTreeMap<String, String> {
     if hashes.len() <= LISTED_MAX {
         return hashes;
@@ -405,7 +410,7 @@ fn fold_large_tree(hashes: BTreeMap<String, String>) -> BTreeMap<String, String>
     }
 }
 
-/// A fingerprint of a file's bytes; of a large one's size and time, which is enough where it is watched.
+/// Fingerprints a file's content. For a data file, size and mtime are enough.
 pub(crate) fn fingerprint(path: &Path) -> Option<String> {
     let file = File::open(path).ok()?;
     let meta = file.metadata().ok().filter(Metadata::is_file)?;

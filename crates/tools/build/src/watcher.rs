@@ -1,7 +1,7 @@
-//! Notices that files are saved.
+//! Watches directories for file changes.
 //!
-//! It only tells that something may have changed; who asked looks for what it was. So it does not matter
-//! how an editor saves, whether by writing, by renaming or both, and a switch of branches is one change.
+//! The watcher only signals that something may have changed, and the caller rescans. This works
+//! whether editors save by writing or renaming, and makes a branch switch one change.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,45 +13,44 @@ use notify::{Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, sleep, timeout};
 
-/// After a save this long without another one, it is over.
+/// A burst of changes ends after this long without an event.
 const DEBOUNCE: Duration = Duration::from_millis(200);
-/// The longest that saves without end are waited for: some program may write there all the time.
+/// The longest wait for a burst to end, since a program may write continuously.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often to look where the system does not tell.
+/// Used if notifications are unavailable.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Tells of changes in some directories.
 pub struct FileWatcher {
     inner: RecommendedWatcher,
     events: Receiver<()>,
     dirs: BTreeSet<PathBuf>,
-    /// Whether the system tells of all of them.
+    /// Whether the OS sends notifications for all of `dirs`.
     has_notifications: bool,
 }
 
 impl FileWatcher {
     pub fn new() -> Result<Self> {
-        // One word is enough, however much has changed.
+        // One pending signal covers any number of changes.
         let (sender, events) = channel(1);
         let on_event = move |event: notify::Result<Event>| {
-            // When events were lost, something has changed as well.
+            // An event that reports lost events counts as a change too.
             if event.is_ok_and(|event| is_change(event.kind)) {
                 let _ = sender.try_send(());
             }
         };
         let inner = notify::recommended_watcher(on_event);
-        let inner = inner.context("the system does not tell when files are saved")?;
+        let inner = inner.context("failed to start the file watcher")?;
         Ok(Self { inner, events, dirs: BTreeSet::new(), has_notifications: true })
     }
 
-    /// Tells of changes in these directories from now on. Returns why some of them must be looked at now and
-    /// then instead, if that is new.
+    /// Replaces the set of watched directories. Returns the reason if this call makes the watcher
+    /// fall back to polling.
     pub fn watch(&mut self, dirs: BTreeSet<PathBuf>) -> Option<String> {
         for gone in self.dirs.difference(&dirs) {
-            // The system may have forgotten it with the directory.
+            // The watch may have been removed with the directory.
             let _ = self.inner.unwatch(gone);
         }
-        // Also those that were there: the directory may be another one of the same name.
+        // Renew existing watches too, because a directory may have been recreated.
         let watched = dirs.iter().map(|dir| self.inner.watch(dir, RecursiveMode::NonRecursive));
         let failed = watched.filter_map(Result::err);
         let failed = failed.filter(|error| !matches!(error.kind, notify::ErrorKind::PathNotFound));
@@ -61,9 +60,9 @@ impl FileWatcher {
         failed.filter(|_| had_notifications).map(|error| error.to_string())
     }
 
-    /// Waits until something was saved, and nothing more is.
+    /// Waits for a burst of changes to start and end.
     ///
-    /// Cancel safety: a save may be forgotten when the future is dropped.
+    /// Cancel safety: dropping the future may lose a change.
     pub async fn changed(&mut self) {
         if !self.has_notifications {
             let _ = timeout(POLL_INTERVAL, self.events.recv()).await;
@@ -73,23 +72,23 @@ impl FileWatcher {
         self.settled().await;
     }
 
-    /// Waits until nothing more is saved: a switch of branches takes its time.
+    /// Waits for the current burst of changes, such as a branch switch, to end.
     ///
-    /// Cancel safety: a save may be forgotten when the future is dropped.
+    /// Cancel safety: dropping the future may lose a change.
     pub async fn settled(&mut self) {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         while Instant::now() < deadline && timeout(DEBOUNCE, self.events.recv()).await.is_ok() {}
     }
 
-    /// Waits for so long; returns earlier, and `false`, when something is saved.
+    /// Waits for `duration`. Returns `false` early if a file changes.
     ///
-    /// Cancel safety: a save may be forgotten when the future is dropped.
+    /// Cancel safety: dropping the future may lose a change.
     pub async fn is_quiet_for(&mut self, duration: Duration) -> bool {
         timeout(duration, self.events.recv()).await.is_err()
     }
 }
 
-/// Whether an event may have changed a file. To read one is an event, too, and we do so ourselves.
+/// Returns whether an event may have changed a file. Reads, including our own, also produce events.
 fn is_change(kind: EventKind) -> bool {
     match kind {
         EventKind::Access(access) => access == AccessKind::Close(AccessMode::Write),
@@ -105,7 +104,7 @@ mod tests {
     async fn debounces_until_timeout() {
         let (sender, events) = channel(1);
         let inner =
-            notify::recommended_watcher(|_: notify::Result<Event>| ()).expect("the system tells");
+            notify::recommended_watcher(|_: notify::Result<Event>| ()).expect("create watcher");
         let mut watcher =
             FileWatcher { inner, events, dirs: BTreeSet::new(), has_notifications: true };
         let write = async |times| {
@@ -121,7 +120,7 @@ mod tests {
         let started = Instant::now();
         tokio::select! {
             () = watcher.settled() => (),
-            () = write(1000) => panic!("it waited for all"),
+            () = write(1000) => panic!("debouncing did not time out"),
         }
         assert!(started.elapsed() <= SETTLE_TIMEOUT + DEBOUNCE);
     }

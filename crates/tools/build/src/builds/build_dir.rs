@@ -1,7 +1,7 @@
-//! All that an app builds in one directory.
+//! An app's builds in one directory.
 //!
-//! Builds of one directory see each other's outputs. So what they were made from is read once, when all
-//! have run; and a build that ran may have replaced what other commands made there before.
+//! These builds see each other's outputs, so their inputs are recorded once, after all have run. A
+//! build may also overwrite the outputs of commands that ran there earlier.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,7 +16,7 @@ use super::BuildPolicy;
 use super::inputs::{BuildInputs, BuildRecord, InputExclusions};
 use super::run::run;
 
-/// A directory in which an app builds, with the services of each command.
+/// A directory with its build commands and the services of each command.
 pub(super) struct BuildDir<'a> {
     records: PathBuf,
     exclusions: &'a InputExclusions,
@@ -25,7 +25,7 @@ pub(super) struct BuildDir<'a> {
 }
 
 impl<'a> BuildDir<'a> {
-    /// Every one of the app's, by path.
+    /// Returns the app's build directories, sorted by path.
     pub(super) fn all(app: &'a App, records: &Path, exclusions: &'a InputExclusions) -> Vec<Self> {
         let mut build_dirs = BTreeMap::<&Path, Self>::new();
         for service in app.services.values() {
@@ -41,12 +41,12 @@ impl<'a> BuildDir<'a> {
         build_dirs.into_values().collect()
     }
 
-    /// What one process at a time holds while it builds here.
+    /// Returns the path of the lock that serializes builds in this directory.
     pub(super) fn lock_path(&self) -> PathBuf {
         self.path("lock")
     }
 
-    /// The services whose builds would run, each with its command.
+    /// Returns the services whose builds are out of date, with their commands.
     pub(super) fn stale(&self) -> Vec<(&'a str, &'a str)> {
         let now = self.inputs();
         let stale = self.builds.iter().filter(|(command, _)| !self.is_up_to_date(command, &now));
@@ -100,7 +100,7 @@ impl<'a> BuildDir<'a> {
         last.keys().try_for_each(|command| self.write(command, &record(command, &after)))
     }
 
-    /// Whether a build may do better than the last time, and what it would be made from.
+    /// Returns whether a stale build is worth running, and the current inputs.
     pub(super) fn scan(&self) -> (bool, BuildInputs) {
         let now = self.inputs();
         let fails = |command: &str| {
@@ -110,8 +110,8 @@ impl<'a> BuildDir<'a> {
         (commands.any(|command| !self.is_up_to_date(command, &now) && !fails(command)), now)
     }
 
-    /// Writes down that these builds are not done, so that one that fails runs again, and that what other
-    /// commands made here may be gone.
+    /// Invalidates the records of the `stale` commands, so that an aborted build reruns, and those
+    /// of former commands, whose outputs may be overwritten.
     fn invalidate(&self, stale: &[&str]) -> Result<()> {
         let path = self.path("commands.json");
         let others: BTreeSet<String> = fs::read(&path)
@@ -124,11 +124,12 @@ impl<'a> BuildDir<'a> {
             self.write(command, &BuildRecord::stale(self.record(command)))?;
         }
         let commands: BTreeSet<_> = self.builds.keys().collect();
-        let text = serde_json::to_vec(&commands).context("commands are plain text")?;
+        let text =
+            serde_json::to_vec(&commands).context("failed to serialize the build commands")?;
         fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Whether nothing changed since the last build, and all that it made is still there.
+    /// Returns whether the inputs are unchanged and all outputs still exist.
     fn is_up_to_date(&self, command: &str, now: &BuildInputs) -> bool {
         let is_made = self.builds[command].iter().all(|(service, _)| program_exists(service));
         is_made && self.record(command).is_some_and(|last| last.is_up_to_date(command, now))
@@ -157,8 +158,7 @@ impl<'a> BuildDir<'a> {
     }
 }
 
-/// The files that the words of `run` name: the program, when it has a slash, and any argument that
-/// is a file below `dir`.
+/// Returns each literal word of `run` as a path relative to `dir`. The paths need not exist.
 pub(super) fn run_paths(service: &Service) -> Vec<PathBuf> {
     let words = service.run.iter().filter_map(Template::as_literal);
     words.map(|word| service.dir.join(word)).collect()

@@ -1,21 +1,22 @@
-//! What `.gitignore` names: what is made and written where people keep their sources.
+//! Applies `.gitignore` rules to exclude generated files from build inputs.
 
 use std::path::{Path, PathBuf};
 
 use ignore::gitignore::Gitignore;
 
-/// The patterns that count for files below a directory.
+/// The rules that apply under a directory.
 #[derive(Debug, Default)]
 pub(super) struct IgnoreRules {
-    /// A file of them each, those of outer directories first.
+    /// One entry per `.gitignore`, outermost first.
     files: Vec<Gitignore>,
 }
 
 impl IgnoreRules {
-    /// Those that stand above `dir`: up to the root of its repository, or up to `top` where there is none.
+    /// Loads the rules of the ancestors of `dir`, up to the repository root, or up to `top` outside
+    /// a repository.
     ///
-    /// Where they name `dir` itself they are not about what is in it. Somebody's home may be such a
-    /// repository, which leaves out everything.
+    /// The rules are discarded if they ignore `dir` itself. For example, a home directory may be a
+    /// repository that ignores everything.
     pub(super) fn from_ancestors(dir: &Path, top: &Path) -> Self {
         let is_root = |dir: &&Path| dir.join(".git").exists();
         let root = dir.ancestors().find(is_root);
@@ -33,16 +34,16 @@ impl IgnoreRules {
         }
     }
 
-    /// Adds what the file in `dir` says, if there is one.
+    /// Adds the `.gitignore` in `dir`, if any.
     pub(super) fn enter(&mut self, dir: &Path) {
         let path: PathBuf = dir.join(".gitignore");
         if path.is_file() {
-            // Lines that are no patterns are passed over, as git does.
+            // Skip invalid lines, as git does.
             self.files.push(Gitignore::new(path).0);
         }
     }
 
-    /// Whether `path` is left out, in a directory that is not.
+    /// Returns whether `path` is ignored, assuming that its parent is not.
     pub(super) fn is_ignored(&self, path: &Path, is_dir: bool) -> bool {
         let applicable = self.files.iter().rev().filter(|file| path.starts_with(file.path()));
         let mut matched =
@@ -63,8 +64,8 @@ mod tests {
         let root = dir.path().join("home/shop");
         let write = |name: &str, text: &str| {
             let path = dir.path().join("home").join(name);
-            fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
-            fs::write(path, text).expect("it writes");
+            fs::create_dir_all(path.parent().expect("path has a parent")).expect("a directory");
+            fs::write(path, text).expect("write file");
         };
         write(".gitignore", "*.rs\n");
         write("shop/.gitignore", "uploads/\n*.csv\n");

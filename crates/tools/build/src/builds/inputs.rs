@@ -1,7 +1,7 @@
-//! What a build is made from, and what is remembered of that.
+//! Build inputs, and the stored record of the last build.
 //!
-//! Records outlive releases. One that is reckoned otherwise than by the release before builds everything
-//! anew after an upgrade, for nothing; so all of this stays as the first release had it.
+//! Records outlive releases. Digests must stay compatible with the first release, or an upgrade
+//! would rebuild everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -22,29 +22,29 @@ use crate::sources::tree::{FileTree, redirected_outputs};
 /// Directories that hold outputs or tools, never inputs.
 const IGNORED_DIRS: [&str; 4] = ["__pycache__", "node_modules", "target", "venv"];
 
-/// Directories that builds fill, where programs find what is in them without naming it in `run`.
+/// Output directories that programs use without mentioning them in `run`.
 const OUTPUT_DIRS: [&str; 7] =
     [".next", ".venv", "build", "dist", "node_modules", "vendor", "venv"];
 
-/// Every file below a directory that may matter to what is built there.
+/// The files that may affect the builds in a directory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BuildInputs {
-    /// Those that people write.
+    /// Source files.
     pub files: FileStamps,
-    /// The others, which the first release took for inputs as well.
+    /// Ignored files, which the first release also counted as inputs.
     ignored: FileStamps,
-    /// What links lead to, and what commands name outside of the directory. The first release looked at the links
-    /// themselves.
+    /// Symlink targets, and files outside the directory that commands refer to. The first release
+    /// did not follow symlinks.
     linked: FileStamps,
-    /// The directories in which they are.
+    /// The directories that contain the inputs.
     pub dirs: BTreeSet<PathBuf>,
-    /// The directories of outputs that are there.
+    /// The output directories that exist.
     outputs: BTreeSet<String>,
 }
 
 pub type FileStamps = BTreeMap<PathBuf, FileStamp>;
 
-/// By what a file that was changed is known.
+/// A file's size and mtime, for change detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileStamp {
     size: u64,
@@ -52,12 +52,12 @@ pub struct FileStamp {
     nanos: i64,
 }
 
-/// What is below an app's directories and that no build reads.
+/// Paths that are never build inputs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InputExclusions {
-    /// Directories that belong to what runs, the manifest, and files that only services read.
+    /// Data directories, the manifest and env files.
     pub paths: BTreeSet<PathBuf>,
-    /// Where the manifest is.
+    /// The manifest's directory.
     pub manifest_dir: PathBuf,
 }
 
@@ -68,8 +68,8 @@ impl FileStamp {
 }
 
 impl BuildInputs {
-    /// Reads all below `dir` but what services own: that changes while they run. What can't be read is
-    /// passed over: it is somebody else's, or has just gone.
+    /// Scans `dir`, except for the services' data, which changes while they run. Unreadable entries
+    /// are skipped: they belong to another user or were just deleted.
     pub(super) fn read(dir: &Path, exclusions: &InputExclusions) -> Self {
         let outputs = OUTPUT_DIRS.into_iter().filter(|name| dir.join(name).is_dir());
         let outputs = outputs.map(str::to_owned).collect();
@@ -110,7 +110,8 @@ impl BuildInputs {
         inputs
     }
 
-    /// Adds what `command` names outside of `dir`, such as `../requirements.txt`. Tools are no inputs.
+    /// Adds files outside `dir` that `command` refers to, such as `../requirements.txt`. Tools do
+    /// not count.
     pub(super) fn add_referenced(
         &mut self,
         dir: &Path,
@@ -146,7 +147,8 @@ impl BuildInputs {
         self.linked.extend(tree.files.into_iter().filter_map(stamped));
     }
 
-    /// Whether `known` is a digest of these. The first release took each file for one that is read.
+    /// Returns whether `known` is the digest of these inputs. Also accepts the first release's
+    /// digest, which covered all files.
     fn matches_digest(&self, known: &str, command: &str) -> bool {
         let mut all = self.files.clone();
         all.extend(self.ignored.iter().map(|(path, stamp)| (path.clone(), *stamp)));
@@ -154,7 +156,7 @@ impl BuildInputs {
     }
 }
 
-/// The files that differ, the last one that was saved first.
+/// Returns the changed files, newest first, followed by the removed ones.
 pub fn changed(before: &FileStamps, now: &FileStamps) -> Vec<PathBuf> {
     let differ = now.iter().filter(|(path, stamp)| before.get(*path) != Some(*stamp));
     let mut differ: Vec<_> = differ.collect();
@@ -163,19 +165,20 @@ pub fn changed(before: &FileStamps, now: &FileStamps) -> Vec<PathBuf> {
     differ.into_iter().map(|(path, _)| path).chain(gone).cloned().collect()
 }
 
-/// A service may write beside its sources for as long as it runs. Lists of packages end in `.lock`.
+/// Excludes files that a running service may write beside its sources, but keeps package lock
+/// files.
 fn is_input(path: &Path) -> bool {
     !sources::is_runtime_file(path) || path.extension().is_some_and(|extension| extension == "lock")
 }
 
-/// As git tells it: by a zero byte near the beginning.
+/// Uses git's heuristic: a zero byte near the start.
 fn is_binary(path: &Path) -> bool {
     let mut head = Vec::new();
     let read = File::open(path).and_then(|file| file.take(8000).read_to_end(&mut head));
     read.is_ok() && head.contains(&0)
 }
 
-/// Of the files that `command` reads.
+/// Digests `command` and the files that it reads.
 fn digest(command: &str, files: &FileStamps) -> String {
     let lists = Build::dependency_file_filter(command);
     let is_list = |path: &Path| lists.as_ref().is_some_and(|is_list| is_list(path));
@@ -198,35 +201,37 @@ fn digest_if(command: &str, files: &FileStamps, is_read: impl Fn(&Path) -> bool)
     digest.to_string()
 }
 
-/// What a past build was made from.
+/// The inputs of a past build.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BuildRecord {
     inputs: String,
-    /// What links led to; missing where earlier releases wrote this, or there were none.
+    /// The digest of symlink targets. Absent if there were none, or in records of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     linked: Option<String>,
-    /// The inputs with which it failed; `inputs` is empty then.
+    /// The input digest of a failed build. If set, `inputs` is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     failed: Option<String>,
-    /// Files that came or changed while it ran.
+    /// Files created or changed during the build.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     touched: BTreeMap<String, TouchedFile>,
-    /// Directories of outputs that were there when it had run. One that somebody removed is made anew.
+    /// The output directories that existed after the build. Removing one triggers a rebuild.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     outputs: BTreeSet<String>,
 }
 
-/// A file that changed while a build ran: by the build, or by somebody who saved it meanwhile.
+/// A file that changed during a build. Either the build or the user wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct TouchedFile {
     bytes: Option<String>,
-    /// In how many more builds in a row it must change before it counts as an output whatever it holds.
+    /// The number of further consecutive builds in which the file must change to count as an output
+    /// regardless of its content.
     #[serde(rename = "doubt")]
     builds_left: u8,
 }
 
 impl TouchedFile {
-    /// People save text during many builds in a row, but hardly a binary file during each since the first.
+    /// A user may save a text file during many consecutive builds, but hardly a binary during every
+    /// build since the first.
     const BUILDS_UNTIL_OUTPUT: u8 = 10;
     const BINARY_BUILDS_UNTIL_OUTPUT: u8 = 2;
 
@@ -236,7 +241,6 @@ impl TouchedFile {
 }
 
 impl BuildRecord {
-    /// Where the build's record is.
     pub(super) fn path(records: &Path, dir: &Path, command: &str) -> PathBuf {
         let mut digest = Digest::default();
         digest.add(dir.as_os_str().as_encoded_bytes());
@@ -244,20 +248,21 @@ impl BuildRecord {
         records.join(format!("{digest}.json"))
     }
 
-    /// The record of the last build, if there is a whole one.
+    /// Reads a record. Returns `None` if it is missing or invalid.
     pub(super) fn read(path: &Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(path).ok()?).ok()
     }
 
     pub(super) fn write(&self, path: &Path) -> Result<()> {
-        let bytes = serde_json::to_vec(self).context("a record is plain text")?;
+        let bytes = serde_json::to_vec(self).context("failed to serialize the build record")?;
         fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// The record of `command`, for which builds ran from `before` to `after` and made `programs`.
+    /// Creates the record of `command` from the inputs `before` and `after` the builds that
+    /// produced `programs`.
     ///
-    /// A file that changed meanwhile counts as saved by somebody, unless it is known as an output: what was made
-    /// may lack the change, so the next `up` builds once more.
+    /// A file that changed in between counts as a user edit, unless it is a known output. The build
+    /// may have missed the edit, so the next `up` builds again.
     pub(super) fn new(
         command: &str,
         before: &BuildInputs,
@@ -300,12 +305,14 @@ impl BuildRecord {
         Self { inputs, linked, failed: None, touched, outputs: after.outputs.clone() }
     }
 
-    /// The record of a build that has not ended well, or whose outputs another has replaced.
+    /// Returns a record that matches no inputs, for a build that is unfinished or whose outputs
+    /// were overwritten.
     pub(super) fn stale(last: Option<Self>) -> Self {
         Self { inputs: String::new(), ..last.unwrap_or_default() }
     }
 
-    /// The same of a build that failed. It may not have got as far as the outputs that `last` knows.
+    /// Marks the build as failed. Keeps the outputs known to `last`, which this build may not have
+    /// reached.
     pub(super) fn into_failed(mut self, last: Option<&Self>) -> Self {
         for (name, touched) in last.iter().flat_map(|last| &last.touched) {
             self.touched.entry(name.clone()).or_insert_with(|| touched.clone());
@@ -313,12 +320,12 @@ impl BuildRecord {
         Self { inputs: String::new(), failed: Some(self.inputs), ..self }
     }
 
-    /// Whether it failed, and nothing has changed since.
+    /// Returns whether the build already failed with the current inputs.
     pub(super) fn has_failed_with(&self, command: &str, now: &BuildInputs) -> bool {
         self.failed.as_ref().is_some_and(|inputs| now.matches_digest(inputs, command))
     }
 
-    /// Whether nothing has changed since, and nothing that it made is gone.
+    /// Returns whether the inputs are unchanged and all output directories still exist.
     pub(super) fn is_up_to_date(&self, command: &str, now: &BuildInputs) -> bool {
         let is_linked = |linked: &String| *linked == digest(command, &now.linked);
         now.matches_digest(&self.inputs, command)
@@ -326,7 +333,7 @@ impl BuildRecord {
             && self.outputs.is_subset(&now.outputs)
     }
 
-    /// This one with what links lead to and the directories of outputs, if an earlier release left them out.
+    /// Fills in the fields that earlier releases omitted. Returns `None` if nothing changes.
     pub(super) fn upgraded(&self, command: &str, now: &BuildInputs) -> Option<Self> {
         let mut filled = self.clone();
         if filled.linked.is_none() && !now.linked.is_empty() {
@@ -343,7 +350,7 @@ impl BuildRecord {
 mod tests {
     use super::*;
 
-    /// As release 50ea954 wrote it.
+    /// The expected values come from release 50ea954.
     #[test]
     fn record_format_matches_first_release() {
         let path = BuildRecord::path(Path::new("builds"), Path::new("/srv/app"), "make all");
@@ -368,8 +375,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let write = |name: &str, text: &str| {
             let path = dir.path().join(name);
-            fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
-            fs::write(path, text).expect("it writes");
+            fs::create_dir_all(path.parent().expect("path has a parent")).expect("a directory");
+            fs::write(path, text).expect("write file");
         };
         let paths = ["data/0", "api.env"].map(|name| dir.path().join(name)).into();
         let exclusions = InputExclusions { paths, manifest_dir: dir.path().to_owned() };
@@ -415,7 +422,7 @@ mod tests {
         assert!(!record.is_up_to_date(command, &stamps(1, 2)));
         let dir = tempfile::tempdir().expect("a temporary directory");
         let list = dir.path().join("requirements.txt");
-        fs::write(&list, "flask\n./lib\n").expect("it writes");
+        fs::write(&list, "flask\n./lib\n").expect("write file");
         let local = |size| {
             let stamp = |size| FileStamp { size, secs: 1, nanos: 0 };
             let files = [(dir.path().join("lib/a.py"), stamp(size)), (list.clone(), stamp(1))];
@@ -450,7 +457,7 @@ mod tests {
         let command =
             "test -d ../.venv; ../.venv/pip install -r ../list.txt --constraint=../bounds.txt";
         let write =
-            |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("it writes");
+            |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("write file");
         let names = ["list.txt", "bounds.txt", "other.txt", ".venv/pip"];
         names.iter().for_each(|name| write(name, "one"));
         let read = || {
@@ -473,14 +480,14 @@ mod tests {
         let (app, shared) = (dir.path().join("app"), dir.path().join("shared"));
         fs::create_dir_all(&app).expect("a directory");
         fs::create_dir_all(&shared).expect("a directory");
-        fs::write(shared.join("main.c"), "one").expect("it writes");
+        fs::write(shared.join("main.c"), "one").expect("write file");
         std::os::unix::fs::symlink(&shared, app.join("src")).expect("a link");
         let read = || BuildInputs::read(&app, &InputExclusions::default());
         let now = read();
         let legacy = BuildRecord { inputs: digest("make", &now.files), ..BuildRecord::default() };
-        let record = legacy.upgraded("make", &now).expect("it lacks what the link leads to");
+        let record = legacy.upgraded("make", &now).expect("the old record lacks symlink targets");
         assert!(record.is_up_to_date("make", &now) && record.upgraded("make", &now).is_none());
-        fs::write(shared.join("main.c"), "longer").expect("it writes");
+        fs::write(shared.join("main.c"), "longer").expect("write file");
         assert!(legacy.is_up_to_date("make", &read()));
         assert!(!record.is_up_to_date("make", &read()));
     }

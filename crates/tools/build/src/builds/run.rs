@@ -1,4 +1,4 @@
-//! One build: a shell command that shows what it prints, and may be given up.
+//! Runs one build command, with live output and cancellation.
 
 use std::fs;
 use std::path::Path;
@@ -16,14 +16,14 @@ use tokio::process::{Child, Command};
 
 use crate::group::wait_until_empty;
 
-/// How many lines of a failed build are shown again when output was hidden.
+/// The number of lines of a failed build to show if its output was hidden.
 const TAIL_LINES: usize = 20;
 
-/// How long the last lines of a build may take after its end. What it left behind, such as a compiler's
-/// server, may hold its output open for ever.
+/// The wait for remaining output after a build exits. A leftover process, such as a compiler
+/// server, may keep the pipes open forever.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long a build that is given up may clean up.
+/// The time between SIGTERM and SIGKILL.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 enum BuildOutcome {
@@ -32,8 +32,7 @@ enum BuildOutcome {
     TimedOut,
 }
 
-/// Runs the build of `service`; an error says why it did not end well. `trace` is a file for all builds of its
-/// directory.
+/// Runs the build of `service`. All builds of a directory share `pid_file`.
 pub(super) async fn run(
     service: &Service,
     build: &Build,
@@ -43,7 +42,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     let name = &service.name;
     if let Some(group) = find_orphan(pid_file) {
-        reporter.message("ending the build that an earlier command has left running");
+        reporter.message("stopping a build that an earlier command left running");
         terminate(group, async {}, interrupts).await;
     }
     reporter.message(&format!("building {name}: {}", build.command));
@@ -70,13 +69,13 @@ pub(super) async fn run(
         }
         BuildOutcome::TimedOut => {
             let timeout = humantime::format_duration(build.timeout);
-            (FailureKind::Failed, format!("passed its build.timeout of {timeout}; {unchanged}"))
+            (FailureKind::Failed, format!("exceeded its build.timeout of {timeout}; {unchanged}"))
         }
     };
     Err(Failure::new(kind, format!("the build of {name} {reason}")).into())
 }
 
-/// Waits for the build's end, showing what it prints.
+/// Waits until the build exits, times out or is interrupted, and reports its output.
 async fn supervise(
     child: &mut Child,
     group: u32,
@@ -92,14 +91,15 @@ async fn supervise(
         status = &mut running => return Ok(BuildOutcome::Exited(status?)),
         () = tokio::time::sleep(build.timeout) => BuildOutcome::TimedOut,
     };
-    // Its output is still read: a program that prints into a closed pipe would die before it has cleaned up.
+    // Keep reading the output, or SIGPIPE would kill the build before it has cleaned up.
     terminate(group, async { drop(running.await) }, interrupts).await;
     Ok(outcome)
 }
 
-/// Ends a build. `make` deletes a half-written target when it gets TERM, and would else take it for up to date.
+/// Stops a build with SIGTERM, then SIGKILL. SIGTERM lets `make` delete a half-written target that
+/// it would otherwise consider up to date.
 async fn terminate(group: u32, leader: impl Future<Output = ()>, interrupts: &mut Interrupts) {
-    // It may have ended by itself just now.
+    // The build may have just exited.
     let _ = signal_group(group, Signal::TERM);
     let exited = async {
         leader.await;
@@ -114,14 +114,15 @@ async fn terminate(group: u32, leader: impl Future<Output = ()>, interrupts: &mu
     let _ = signal_group(group, Signal::KILL);
 }
 
-/// Writes down which process builds. It outlives a command that is killed or loses its terminal.
+/// Records the build's process, which keeps running if this command is killed or loses its
+/// terminal.
 fn write_pid_file(pid_file: &Path, pid: u32) -> Result<()> {
     let identity = Process::find(pid).map(|process| (boot_id(), process.pid, process.start));
     fs::write(pid_file, serde_json::to_vec(&identity)?)
         .with_context(|| format!("cannot write {}", pid_file.display()))
 }
 
-/// The build that an earlier command has left running here.
+/// Returns the process group of a build that an earlier command left running.
 fn find_orphan(pid_file: &Path) -> Option<u32> {
     let (recorded_boot, pid, start): (Option<String>, _, _) =
         serde_json::from_slice(&fs::read(pid_file).ok()?).ok()?;
@@ -157,7 +158,7 @@ async fn stream_output(
             status
         }
     };
-    let status = status.context("the build was lost")?;
+    let status = status.context("failed to wait for the build")?;
     if !status.success() {
         let tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
         let cut = tail.len().saturating_sub(TAIL_LINES);
@@ -174,7 +175,9 @@ async fn print_lines(
 ) -> Result<()> {
     let mut reader = BufReader::new(pipe);
     let mut line = Vec::new();
-    while reader.read_until(b'\n', &mut line).await.context("the build's output was lost")? > 0 {
+    while reader.read_until(b'\n', &mut line).await.context("failed to read the build's output")?
+        > 0
+    {
         let text = String::from_utf8_lossy(&line).trim_end().to_owned();
         reporter.build_output(service, &text);
         let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! The commands in `run`: one, or those that a shell is given.
+//! Extracts the commands from `run`, including those in an `sh -c` script.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ pub(super) struct ParsedCommand {
     pub(super) words: Vec<String>,
 }
 
-/// Programs that run the program among their arguments.
+/// Programs that run another program given in their arguments.
 const WRAPPERS: [&str; 20] = [
     "bundle",
     "command",
@@ -37,7 +37,7 @@ const WRAPPERS: [&str; 20] = [
     "uv",
 ];
 
-/// The commands that `words` come to.
+/// Returns the commands that `words` executes.
 pub(super) fn commands(dir: &Path, words: &[String]) -> Vec<ParsedCommand> {
     let command = ParsedCommand { dir: dir.to_owned(), words: strip_wrappers(words).to_vec() };
     let Some(script) = command.script() else { return vec![command] };
@@ -50,7 +50,7 @@ pub(super) fn commands(dir: &Path, words: &[String]) -> Vec<ParsedCommand> {
             words => all.push(ParsedCommand { dir: dir.clone(), words: words.to_vec() }),
         }
     }
-    // What follows the script are its arguments, which may be files as well.
+    // The words after the script are its arguments, which may also be files.
     let arguments = command.words.iter().skip_while(|word| *word != script).skip(1);
     let words: Vec<_> = ["true".to_owned()].into_iter().chain(arguments.cloned()).collect();
     all.extend((words.len() > 1).then(|| ParsedCommand { dir: command.dir.clone(), words }));
@@ -58,7 +58,7 @@ pub(super) fn commands(dir: &Path, words: &[String]) -> Vec<ParsedCommand> {
 }
 
 impl ParsedCommand {
-    /// Whether the program itself starts anew when a file is saved, so that it need not be replaced.
+    /// Returns whether the program reloads itself on changes, and so needs no restart.
     pub(super) fn reloads(&self) -> bool {
         let Some((program, arguments)) = self.words.split_first() else { return false };
         let has_any = |words: &[&str]| arguments.iter().any(|word| words.contains(&word.as_str()));
@@ -74,7 +74,7 @@ impl ParsedCommand {
             }
     }
 
-    /// The text after `sh -c`.
+    /// Returns the script of `sh -c`.
     fn script(&self) -> Option<&String> {
         let (program, arguments) = self.words.split_first()?;
         Language::from_tool(base_name(program)).filter(|language| language.is_shell())?;
@@ -89,7 +89,7 @@ pub(super) fn base_name(program: &str) -> &str {
     program.rsplit('/').next().unwrap_or(program)
 }
 
-/// The words from the program on that does the work.
+/// Skips leading variable assignments and wrapper programs.
 fn strip_wrappers(words: &[String]) -> &[String] {
     let is_assignment = |word: &String| {
         let name = word.split_once('=').map_or("", |(name, _)| name);
@@ -101,7 +101,7 @@ fn strip_wrappers(words: &[String]) -> &[String] {
     if !WRAPPERS.contains(&base_name(program)) {
         return words;
     }
-    // Among options and their values a known tool or a path is surely the program.
+    // Prefer a known tool or a path, since another word may be an option's value.
     let is_program =
         |word: &String| Language::from_tool(base_name(word)).is_some() || word.starts_with("./");
     let is_plain = |word: &String| !word.starts_with('-') && !is_assignment(word) && word != "run";

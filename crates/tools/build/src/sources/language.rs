@@ -1,4 +1,4 @@
-//! Which interpreter runs a program, and what its files are called.
+//! Maps programs to languages and their file extensions.
 
 use std::env;
 use std::ffi::OsStr;
@@ -6,7 +6,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// How the files of a language end. Part of what is recorded of a tree: a longer list is another tree.
+/// A language's file extensions. They are part of a tree's recorded id, so changing the list
+/// creates a different tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Language {
     pub(super) extensions: &'static [&'static str],
@@ -34,7 +35,7 @@ const SHELL: Language = language(&["bash", "sh"]);
 const LANGUAGES: [Language; 13] =
     [ELIXIR, GO, JAVA, JAVASCRIPT, JULIA, LUA, PERL, PHP, PYTHON, R, RUBY, RUST, SHELL];
 
-/// Interpreters, and what starts them. Other programs that are scripts name theirs in the first line.
+/// Interpreters and their launchers. Other scripts are identified by their shebang.
 const TOOLS: [(Language, &[&str]); 13] = [
     (ELIXIR, &["elixir", "iex", "mix"]),
     (GO, &["go"]),
@@ -71,30 +72,28 @@ const TOOLS: [(Language, &[&str]); 13] = [
     (SHELL, &["ash", "bash", "dash", "ksh", "sh", "zsh"]),
 ];
 
-/// Those that are given the file to run. The others find their program in the directory that they start in.
+/// Tools that take the file to run as an argument. The others find it in their working directory.
 const INTERPRETERS: [&str; 23] = [
     "Rscript", "ash", "bash", "bun", "dash", "deno", "elixir", "java", "jruby", "julia", "ksh",
     "lua", "luajit", "node", "nodejs", "perl", "php", "pypy", "python", "ruby", "sh", "tsx", "zsh",
 ];
 
-/// Whether a tool by this name runs the file among its arguments.
 pub(super) fn is_interpreter(name: &str) -> bool {
     INTERPRETERS.contains(&strip_version(name))
 }
 
-/// `python3.11` without its version.
+/// Turns `python3.11` into `python`.
 fn strip_version(name: &str) -> &str {
     name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')
 }
 
 impl Language {
-    /// That of a tool by its name.
     pub(super) fn from_tool(name: &str) -> Option<Self> {
         let has_tool = |(_, tools): &&(Self, &[&str])| tools.contains(&strip_version(name));
         TOOLS.iter().find(has_tool).map(|(language, _)| *language)
     }
 
-    /// That of a script by its first line, or else by its ending.
+    /// Detects a script's language from its shebang, or else its extension.
     pub(super) fn from_script(path: &Path) -> Option<Self> {
         interpreter(path).map_or_else(
             || LANGUAGES.into_iter().find(|language| language.matches(path)),
@@ -102,7 +101,7 @@ impl Language {
         )
     }
 
-    /// Whether a file is of this language.
+    /// Returns whether `path` has one of this language's extensions.
     pub(super) fn matches(self, path: &Path) -> bool {
         let extension = path.extension().and_then(|extension| extension.to_str());
         extension.is_some_and(|extension| self.extensions.contains(&extension))
@@ -113,17 +112,17 @@ impl Language {
     }
 }
 
-/// Whether any language calls its files so.
+/// Returns whether `path` has the extension of any known language.
 pub(super) fn is_source(path: &Path) -> bool {
     LANGUAGES.iter().any(|language| language.matches(path))
 }
 
-/// The file that a shell in `dir` would run for a word without a slash.
+/// Searches `path` for a program, as a shell in `dir` would.
 pub(super) fn find_program(name: &str, dir: &Path, path: &OsStr) -> Option<PathBuf> {
     env::split_paths(path).map(|entry| dir.join(entry).join(name)).find(|path| path.is_file())
 }
 
-/// What the first line of a script names, as in `#!/usr/bin/env python3`.
+/// Returns the interpreter in a script's shebang, such as `#!/usr/bin/env python3`.
 pub(super) fn interpreter(path: &Path) -> Option<String> {
     const LINE_MAX: u64 = 256;
     let mut line = Vec::new();
@@ -151,7 +150,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let check = |name: &str, text: &str, expected| {
             let path = dir.path().join(name);
-            fs::write(&path, text).expect("it writes");
+            fs::write(&path, text).expect("write file");
             assert_eq!(Language::from_script(&path), expected, "{text}");
         };
         check("manage", "#!/usr/bin/env python3\nimport os\n", Some(PYTHON));

@@ -1,18 +1,19 @@
-//! The steps that a migration of a database finds by itself.
+//! Detects database migrations and their step files.
 
 use std::path::Path;
 
 use super::command::{ParsedCommand, base_name};
 
-/// Tools that migrate and do not say so in a word.
+/// Migration tools whose command line may lack `KEYWORD`.
 const TOOLS: [&str; 7] = ["alembic", "atlas", "dbmate", "flyway", "goose", "liquibase", "sqitch"];
 
-/// Where they keep their steps, beside directories that are called after migrations.
+/// Step directories whose name lacks `KEYWORD`.
 const DIRS: [&str; 3] = ["alembic", "changelog", "drizzle"];
 
 const KEYWORD: &str = "migrat";
 
-/// Whether the command migrates, as `alembic upgrade head`, `rails db:migrate` and `python3 migrate.py` do.
+/// Returns whether the command migrates, as `alembic upgrade head`, `rails db:migrate` and
+/// `python3 migrate.py` do.
 pub(super) fn migrates(command: &ParsedCommand) -> bool {
     let mut words = command.words.iter().map(|word| base_name(word));
     words.next().is_some_and(|program| TOOLS.contains(&program) || program.contains(KEYWORD))
@@ -20,7 +21,7 @@ pub(super) fn migrates(command: &ParsedCommand) -> bool {
         || command.words.windows(2).any(|pair| pair == ["db", "upgrade"])
 }
 
-/// Whether a file is one of its steps. `path` is relative to where the command runs.
+/// Returns whether a file is a migration step. `path` is relative to the command's directory.
 pub(super) fn is_step(path: &Path) -> bool {
     let dirs = path.parent().into_iter().flat_map(Path::components);
     let mut names = dirs.map(|dir| dir.as_os_str().to_string_lossy());

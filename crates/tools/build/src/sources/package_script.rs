@@ -1,9 +1,9 @@
-//! What `npm start` and the like come to.
+//! Resolves `package.json` scripts, such as `npm start`.
 
 use std::fs;
 use std::path::Path;
 
-/// The command in `package.json` that a package manager runs for these arguments, if it is one.
+/// Returns the script that `tool` runs for these arguments, if it is a package manager.
 pub(super) fn script(dir: &Path, tool: &str, arguments: &[String]) -> Option<String> {
     if !["bun", "npm", "pnpm", "yarn"].contains(&tool) {
         return None;

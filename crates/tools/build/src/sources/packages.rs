@@ -1,7 +1,7 @@
-//! The packages that a program finds installed.
+//! Fingerprints a program's installed packages.
 //!
-//! A service goes on with those that it has loaded, so other ones are a change like that of a source. What
-//! package managers write down of them is looked at, and not their thousands of files.
+//! A running service keeps the packages that it loaded, so changing them needs a restart. Only the
+//! package manager's metadata is read, not the thousands of package files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,21 +10,23 @@ use synod_base::Digest;
 
 use super::language::{JAVASCRIPT, Language, PHP, PYTHON, RUBY};
 
-/// What npm, pnpm and the two Yarns write below `node_modules` of what is there.
+/// The files in `node_modules` where npm, pnpm and both Yarn versions list installed packages.
 const NODE_STATE_FILES: [&str; 4] =
     [".package-lock.json", ".pnpm/lock.yaml", ".yarn-integrity", ".yarn-state.yml"];
 
-/// Words of a command that has Python look into the environment of the directory, whichever Python it names.
+/// Words that make a command use the directory's Python virtual environment, whichever Python it
+/// invokes.
 const VENV_ACTIVATORS: [&str; 6] = ["activate", "pdm", "pipenv", "poetry", "rye", "uv"];
 
-/// Whether a command, or what a shell is given, has such a word.
+/// Returns whether a command line activates a virtual environment.
 pub(super) fn activates_venv(text: &str) -> bool {
     let is_separator = |c: char| c.is_whitespace() || "/;&|()\"'".contains(c);
     text.split(is_separator).any(|word| VENV_ACTIVATORS.contains(&word))
 }
 
-/// The directory that holds them, or the list that says which count, with a digest of which they are. `programs`
-/// are the files of which the first that is there runs in `dir`; without any, it is one of the environment there.
+/// Returns the package directory or lock file, and a digest of the installed packages. For Python,
+/// this uses the first of `programs` that is in a virtual environment, or the environment in `dir`
+/// if `programs` is empty.
 pub(super) fn installed(
     language: Language,
     dir: &Path,
@@ -59,7 +61,7 @@ fn digest_file(list: &Path) -> Option<Digest> {
     Some(digest)
 }
 
-/// Python has no list: each package has a directory that names it with its version.
+/// Digests the metadata directory names, which hold package and version. Python has no single list.
 fn digest_venv(environment: &Path) -> Digest {
     let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
     let mut digest = Digest::default();
@@ -70,7 +72,7 @@ fn digest_venv(environment: &Path) -> Digest {
                 .extension()
                 .is_some_and(|extension| extension == "dist-info" || extension == "egg-info")
             {
-                // Tells two commits of one version apart.
+                // Distinguishes two commits with the same version.
                 let origin = fs::read(path.join("direct_url.json")).unwrap_or_default();
                 digest.add(&[path.as_os_str().as_encoded_bytes(), &origin].concat());
             }

@@ -1,4 +1,4 @@
-//! Which files count, for what people write in `run`.
+//! Tests of source detection for typical `run` commands.
 
 use std::collections::BTreeMap;
 
@@ -43,21 +43,22 @@ fn check(manifest: &str, expected: &[&str]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     for file in FILES {
         let path = dir.path().join(file);
-        fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
+        fs::create_dir_all(path.parent().expect("path has a parent")).expect("a directory");
         let text = match file {
             "bin/tool" | "manage.py" => "#!/usr/bin/env python3\n",
             "web/package.json" => PACKAGE,
             _ => file,
         };
-        fs::write(path, text).expect("it writes");
+        fs::write(path, text).expect("write file");
     }
     let large = File::options().write(true).open(dir.path().join("model.bin"));
     large.and_then(|file| file.set_len(TEXT_MAX + 1)).expect("it grows");
     let text = format!("app = \"a\"\n[service.s]\n{manifest}\n");
     let app =
         synod_manifest::parse(&text, &dir.path().join("app.toml"), &ManifestOptions::default());
-    let data_dir = DataDir::resolve(Some(dir.path().join("state"))).expect("it resolves");
-    let found = find(&app.expect("it parses"), &data_dir);
+    let data_dir =
+        DataDir::resolve(Some(dir.path().join("state"))).expect("resolve data directory");
+    let found = find(&app.expect("parse manifest"), &data_dir);
     let Sources { files, trees, steps, .. } = &found.sources["s"];
     let mut all: BTreeMap<_, _> = files.iter().collect();
     trees.values().chain(steps.values()).for_each(|tree| all.extend(tree));
@@ -96,7 +97,7 @@ fn finds_service_sources() {
     check("run = \"uvicorn app:app --reload\"", &[]);
     check("run = \"flask run --debug\"", &[]);
     check("run = \"python3 manage.py runserver\"", &["manage.py"]);
-    // It sees to that itself, and may write it.
+    // The program watches the file itself, and may write it.
     check("run = \"npx json-server --watch conf/app.yaml\"", &[]);
     check("run = \"java -jar Main.jar\"", &["Main.jar", "lib/dep.jar"]);
     check("run = \"./bin/server --conf=conf/app.yaml\"", &["conf/app.yaml"]);
@@ -119,7 +120,7 @@ fn finds_task_sources() {
         check(&format!("kind = \"task\"\nrun = \"{run}\""), expected);
     };
     check("python3 app.py", &["app.py"]);
-    // Steps are found by the tools themselves.
+    // Migration tools discover their step files.
     check("./manage.py migrate", &["db/migrate/1.sql", "manage.py"]);
     check("python3 migrate.py", &["db/migrate/1.sql", "migrate.py"]);
     for tool in ["alembic upgrade head", "flask db upgrade", "npx knex migrate:latest"] {
@@ -135,8 +136,8 @@ fn detects_package_changes() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let write = |name: &str, text: &str| {
         let path = dir.path().join(name);
-        fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
-        fs::write(path, text).expect("it writes");
+        fs::create_dir_all(path.parent().expect("path has a parent")).expect("a directory");
+        fs::write(path, text).expect("write file");
     };
     write("api/.venv/pyvenv.cfg", "");
     write("api/.venv/bin/flask", "");
@@ -155,9 +156,10 @@ fn detects_package_changes() {
         [service.job]\nkind = \"task\"\ndir = \"api\"\nrun = \".venv/bin/flask init\"";
     let read = || {
         let path = dir.path().join("app.toml");
-        let app =
-            synod_manifest::parse(manifest, &path, &ManifestOptions::default()).expect("it parses");
-        let data_dir = DataDir::resolve(Some(dir.path().join("state"))).expect("it resolves");
+        let app = synod_manifest::parse(manifest, &path, &ManifestOptions::default())
+            .expect("parse manifest");
+        let data_dir =
+            DataDir::resolve(Some(dir.path().join("state"))).expect("resolve data directory");
         find(&app, &data_dir).sources
     };
     let changed = |before: &BTreeMap<String, Sources>| {

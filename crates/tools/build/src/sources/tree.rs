@@ -1,4 +1,4 @@
-//! Files below a directory, without those that are made or fetched.
+//! Lists the files under a directory, except generated and downloaded ones.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, File, Metadata};
@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Directories that hold outputs, tools or what a package manager fetched.
+/// Directories that hold outputs, tools or downloaded packages.
 const IGNORED_DIRS: [&str; 10] = [
     "__pycache__",
     "bower_components",
@@ -20,24 +20,23 @@ const IGNORED_DIRS: [&str; 10] = [
     "vendor",
     "venv",
 ];
-/// Files that say the same of the directory in which they are.
+/// Files that mark their directory as a cache or virtual environment.
 const MARKER_FILES: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
 
-/// With more than this a directory is somebody's home, and not a program.
+/// A larger tree is probably a home directory, not a project.
 const ENTRIES_MAX: usize = 50_000;
 
-/// What is below a directory.
 #[derive(Debug, Default)]
 pub(crate) struct FileTree {
-    /// The files that are wanted, links to such files included.
+    /// The matching files, including symlinks.
     pub(crate) files: BTreeSet<PathBuf>,
-    /// The directory itself, and all below it in which files would count.
+    /// The root and all scanned subdirectories.
     pub(crate) dirs: BTreeSet<PathBuf>,
 }
 
 impl FileTree {
-    /// Reads what is below `root`, except for the directories in `owned`. What can't be read is passed
-    /// over: it is somebody else's, or has just gone. `None` when there is too much.
+    /// Scans `root`, except for `excluded`. Unreadable entries are skipped: they belong to another
+    /// user or were just deleted. Returns `None` if there are too many entries.
     pub(crate) fn read(
         root: &Path,
         excluded: &BTreeSet<PathBuf>,
@@ -45,7 +44,7 @@ impl FileTree {
     ) -> Option<Self> {
         let mut tree = Self::default();
         let mut pending = vec![root.to_owned()];
-        // Links may lead in circles.
+        // Symlinks may form cycles.
         let mut seen = HashSet::new();
         let mut count = 0;
         while let Some(dir) = pending.pop() {
@@ -85,7 +84,8 @@ impl FileTree {
     }
 }
 
-/// The files that this command prints to, as in `synod up > log`: whatever it says would count as a change.
+/// Returns the device and inode of files that stdout and stderr are redirected to. Otherwise the
+/// output of `synod up > log` would count as a change.
 pub(crate) fn redirected_outputs() -> Vec<(u64, u64)> {
     let outputs =
         [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
@@ -115,8 +115,8 @@ mod tests {
             "shared/b.py",
         ] {
             let path = dir.path().join(file);
-            fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
-            fs::write(path, "").expect("it writes");
+            fs::create_dir_all(path.parent().expect("path has a parent")).expect("a directory");
+            fs::write(path, "").expect("write file");
         }
         std::os::unix::fs::symlink(&elsewhere, root.join("shared")).expect("a link");
         std::os::unix::fs::symlink(&root, root.join("lib/circle")).expect("a link");
