@@ -1,5 +1,4 @@
-//! The command line's end of the admin API: HTTP/1.1 over the unix socket of a daemon or member, or
-//! over TCP.
+//! Client for the admin API: HTTP/1.1 over TCP, or over the unix socket of a daemon or member.
 
 mod login;
 pub mod manifest;
@@ -33,28 +32,27 @@ use crate::selector::MemberSelector;
 pub use routes::{AppClient, ResponseFuture, decode_saga};
 pub use selector::MemberCandidate;
 
-/// How long a daemon that runs may take to say so.
+/// The timeout for connecting and for liveness probes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it may take to begin an answer.
+/// The timeout for response headers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often to knock at a socket that has no place left.
+/// The retry interval while a unix socket's backlog is full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// After so long without a word the system asks whether the other machine is still there.
+/// The idle time before TCP keepalive probes start.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 
-/// A way to ask one daemon or member.
+/// A client for one daemon or member.
 #[derive(Clone, Debug)]
 pub struct AdminClient {
     endpoint: AdminEndpoint,
-    /// What tells its requests from others.
     idempotency_key: Option<String>,
-    /// Who asks, where the member wants to know.
+    /// Credentials, used if the member requires them.
     login: Option<Arc<UserLogin>>,
-    /// The members of which one is asked in the endpoint's place.
+    /// If set, requests go to the selected member instead of `endpoint`.
     selector: Option<Arc<MemberSelector>>,
 }
 
-/// A request, which may be sent again after it was refused.
+/// A request that can be resent after an authentication failure.
 struct RequestSpec<'a> {
     method: Method,
     path: &'a str,
@@ -68,17 +66,18 @@ enum AdminEndpoint {
     Unix { socket: PathBuf, owner: SocketOwner },
 }
 
+/// The kind of process that responded to a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeReply {
     Daemon {
         version: String,
     },
     NoResponse,
-    /// Such as a member of a cluster.
+    /// Another kind of server, such as a cluster member.
     Other,
 }
 
-/// Who is expected behind a socket.
+/// The process expected at a socket, for error messages.
 #[derive(Clone, Copy, Debug)]
 enum SocketOwner {
     Daemon,
@@ -100,7 +99,7 @@ impl AdminEndpoint {
             Self::Tcp { host, tls, .. } => {
                 let stream = synod_dial::connect(&self.host()).await?;
                 stream.set_nodelay(true)?;
-                // Some answers are waited for as long as the machine is there.
+                // Some requests have no timeout, and rely on keepalive to detect a dead peer.
                 synod_sys::socket::keep_alive(&stream, KEEPALIVE_IDLE)?;
                 let Some(tls) = tls else { return Ok(Box::new(stream)) };
                 tokio::time::timeout(CONNECT_TIMEOUT, connect_tls(stream, host, Arc::clone(tls)))
@@ -111,7 +110,7 @@ impl AdminEndpoint {
                 let deadline = Instant::now() + CONNECT_TIMEOUT;
                 loop {
                     match UnixStream::connect(short.path()).await {
-                        // Too many wait there already.
+                        // The listen backlog is full.
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                             if Instant::now() > deadline {
                                 return Err(io::ErrorKind::TimedOut.into());
@@ -125,7 +124,7 @@ impl AdminEndpoint {
         }
     }
 
-    /// Sends a request on a connection of its own. The answer may be a refusal.
+    /// Sends a request on a new connection. The response may have an error status.
     async fn exchange(
         &self,
         spec: &RequestSpec<'_>,
@@ -144,11 +143,11 @@ impl AdminEndpoint {
             request = request.header(http::header::AUTHORIZATION, token.clone());
         }
         let request = request.body(ClientBody::Full(spec.body.clone()));
-        let result = send_once(stream, request.context("the request could not be built")?).await;
+        let result = send_once(stream, request.context("failed to build the request")?).await;
         Ok(result.map_err(|error| self.request_failure(error))?)
     }
 
-    /// What a request names as its host.
+    /// Returns the value of the `Host` header.
     fn host(&self) -> String {
         match self {
             Self::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
@@ -157,26 +156,30 @@ impl AdminEndpoint {
         }
     }
 
-    /// Nobody is there, or nobody who trusts this command and is trusted.
+    /// Describes a failed connection attempt or TLS handshake.
     fn connect_failure(&self, error: &io::Error) -> Failure {
         if let Some(reason) = tls_error(error) {
             return self.tls_failure(reason);
         }
         let message = match self {
-            Self::Tcp { .. } => format!("no member answers at {self} ({error}) [SYN-0005]"),
+            Self::Tcp { .. } => {
+                format!("cannot connect to a member at {self} ({error}) [SYN-0005]")
+            }
             Self::Unix { owner: SocketOwner::Daemon, .. } => format!(
-                "no daemon answers at {self} ({error}); `synod daemon start` starts one [SYN-0005]"
+                "cannot connect to the daemon at {self} ({error}); `synod daemon start` starts \
+                 one [SYN-0005]"
             ),
             Self::Unix { owner: SocketOwner::DaemonOrMember, .. } => format!(
-                "neither a daemon nor a member answers at {self} ({error}); name a member with \
-                 --endpoint URL or its directory with --data-dir, or start a daemon with `synod daemon start` \
-                 [SYN-0005]"
+                "cannot connect to a daemon or member at {self} ({error}); specify a member with \
+                 --endpoint URL or its directory with --data-dir, or start a daemon with `synod \
+                 daemon start` [SYN-0005]"
             ),
         };
         Failure::gone(message)
     }
 
-    /// The connection ended before there was an answer. A certificate that is missing shows only now.
+    /// Describes a connection that closed before the response. A missing client certificate
+    /// surfaces only here.
     fn request_failure(&self, error: hyper::Error) -> Failure {
         if error.is_parse() && matches!(self, Self::Tcp { tls: None, .. }) {
             return self.scheme_mismatch("TLS", "https");
@@ -193,21 +196,20 @@ impl AdminEndpoint {
             return self.scheme_mismatch("plain HTTP", "http");
         }
         let message = format!(
-            "{self} and this command do not trust each other ({reason}); name the authority of its \
-             certificate, and a certificate of your own if it asks for one"
+            "TLS handshake with {self} failed ({reason}); specify its CA certificate, and a \
+             client certificate if it requires one"
         );
         Failure::new(FailureKind::Denied, message)
     }
 
-    /// The URL began otherwise than it should.
+    /// Describes a URL whose scheme does not match the server's protocol.
     fn scheme_mismatch(&self, protocol: &str, scheme: &str) -> Failure {
-        let message =
-            format!("{self} most likely speaks {protocol}: write {scheme}://{}", self.host());
+        let message = format!("{self} probably uses {protocol}: use {scheme}://{}", self.host());
         Failure::new(FailureKind::Usage, message)
     }
 }
 
-/// What TLS has against a connection.
+/// Returns the TLS error inside an I/O error.
 fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
@@ -220,30 +222,30 @@ impl AdminClient {
         })
     }
 
-    /// The same for what a member answers, too.
+    /// Creates a client for the cluster routes, which both daemons and members serve.
     pub fn for_cluster(socket: &Path) -> Self {
         let (socket, owner) = (socket.to_owned(), SocketOwner::DaemonOrMember);
         Self::from_endpoint(AdminEndpoint::Unix { socket, owner })
     }
 
-    /// A way to ask the member whose clients connect to `url`, by TLS if there is a configuration for it.
+    /// Creates a client for the member at `url`. Uses TLS if `tls` is set.
     pub fn from_url(url: &str, tls: Option<Arc<ClientConfig>>) -> Result<Self> {
         let usage_error = |reason: String| Failure::new(FailureKind::Usage, reason);
         let (host, port, is_tls) =
             split_url(url).map_err(|error| usage_error(error.to_string()))?;
         if is_tls && tls.is_none() {
-            let message = format!("{url}: name the authority of its certificate");
+            let message = format!("{url}: a CA certificate is required");
             return Err(usage_error(message).into());
         }
         Ok(Self::from_endpoint(AdminEndpoint::Tcp { host: host.to_owned(), port, tls }))
     }
 
-    /// The same, in the name of this user wherever the member refuses a request without one.
+    /// Returns a client that logs in as `user` if the member rejects an anonymous request.
     pub fn as_user(&self, user: EtcdCredentials) -> Self {
         Self { login: Some(Arc::new(UserLogin::new(user))), ..self.clone() }
     }
 
-    /// A way to ask this member, or one of the others if it is away.
+    /// Returns a client that falls back to `others` if this member is unavailable.
     pub fn with_fallbacks(self, others: Vec<MemberCandidate>) -> Self {
         if others.is_empty() {
             return self;
@@ -257,7 +259,8 @@ impl AdminClient {
         matches!(self.probe().await, ProbeReply::Daemon { .. })
     }
 
-    /// Who answers. A daemon that was just killed may still seem to accept connections.
+    /// Probes the endpoint with a request, since a daemon that was just killed may still appear to
+    /// accept connections.
     pub async fn probe(&self) -> ProbeReply {
         match tokio::time::timeout(CONNECT_TIMEOUT, self.show_version()).await {
             Ok(Ok(VersionResponse { version })) => ProbeReply::Daemon { version },
@@ -276,17 +279,17 @@ impl AdminClient {
         let bytes = response.into_body().collect().await.map_err(connection_lost)?.to_bytes();
         let bytes = if bytes.is_empty() { Bytes::from_static(b"null") } else { bytes };
         serde_json::from_slice(&bytes)
-            .with_context(|| format!("the daemon's answer to {path} is not understood"))
+            .with_context(|| format!("failed to parse the daemon's response to {path}"))
     }
 
-    /// Starts a stream of JSON values, one a line.
+    /// Opens a stream of newline-delimited JSON.
     async fn stream(&self, path: &str) -> Result<JsonLineStream> {
         let response = self.send(Method::GET, path, None::<&()>).await?;
         Ok(JsonLineStream { body: response.into_body(), buffer: Vec::new(), consumed: 0 })
     }
 
-    /// The answer as it comes, for what is no JSON. It may take any time to begin: a backup of much has to be
-    /// written first.
+    /// Returns an undecoded response. There is no timeout, because the server may first have to
+    /// write a large backup.
     async fn get_raw(&self, path: &str) -> Result<Response<Incoming>> {
         self.send_without_timeout(Method::GET, path, None::<&()>).await
     }
@@ -295,7 +298,7 @@ impl AdminClient {
         Self { endpoint, idempotency_key: None, login: None, selector: None }
     }
 
-    /// The same for requests that are done once, however often they are sent.
+    /// Returns a client that sends `key` as the `Idempotency-Key` header.
     pub fn with_idempotency_key(&self, key: &str) -> Self {
         Self { idempotency_key: Some(key.to_owned()), ..self.clone() }
     }
@@ -306,7 +309,7 @@ impl AdminClient {
         path: &str,
         body: Option<&impl Serialize>,
     ) -> Result<Response<Incoming>> {
-        // Members that are away do not use up the time of the one that answers.
+        // Select the member first, so that unreachable members do not use up the response timeout.
         self.selected().await?;
         let result =
             tokio::time::timeout(RESPONSE_TIMEOUT, self.send_without_timeout(method, path, body))
@@ -336,8 +339,8 @@ impl AdminClient {
         }
     }
 
-    /// Asks this client's own endpoint. The password is sent only after a refusal: a member without a quorum tells
-    /// anybody how it stands, and cannot check a password.
+    /// Sends a request to this client's own endpoint. Logs in only after a rejection: a member
+    /// without a quorum serves its status anonymously, but cannot check a password.
     async fn send_direct(&self, spec: &RequestSpec<'_>) -> Result<Response<Incoming>> {
         let cached_token = self.login.as_deref().and_then(UserLogin::cached_token);
         let mut response = self.endpoint.exchange(spec, cached_token).await?;
@@ -371,20 +374,19 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// The connection ended before the answer did.
+/// Describes a connection that closed before the response was complete.
 #[expect(clippy::needless_pass_by_value, reason = "map_err gives it by value")]
 fn connection_lost(error: hyper::Error) -> Failure {
     let message = format!(
-        "the daemon stopped while answering ({error}); instances run on, and `synod daemon start` \
-         takes them up [SYN-0005]"
+        "the daemon stopped during the request ({error}); instances keep running, and `synod \
+         daemon start` adopts them [SYN-0005]"
     );
     Failure::gone(message)
 }
 
-/// The daemon takes connections and does not answer.
 fn response_timeout() -> Failure {
     let message = format!(
-        "the daemon has not answered for {} s; whether it did what it was asked to is not known \
+        "the daemon did not respond within {} s; the request may or may not have taken effect \
          [SYN-0005]",
         RESPONSE_TIMEOUT.as_secs()
     );
@@ -401,13 +403,16 @@ fn response_failure(status: StatusCode, body: &[u8]) -> Failure {
         _ => FailureKind::Failed,
     };
     let Ok(problem) = serde_json::from_slice::<ProblemDocument>(body) else {
-        return Failure::new(kind, format!("the daemon answered {status}"));
+        return Failure::new(kind, format!("the daemon returned {status}"));
     };
     let is_reused = problem.code.as_deref() == Some("idempotency-key-reused");
     let kind = if is_reused { FailureKind::Conflict } else { kind };
     let mut message = problem.detail.unwrap_or(problem.title);
     if status == StatusCode::UNAUTHORIZED && message.starts_with("etcdserver:") {
-        message.push_str("; this cluster has users, so name one with the role root: --user NAME --password-file FILE");
+        message.push_str(
+            "; this cluster requires authentication; specify a user with the root role: --user \
+             NAME --password-file FILE",
+        );
     }
     if problem.code.as_deref() == Some("ended") {
         return Failure::gone(message);
@@ -418,7 +423,7 @@ fn response_failure(status: StatusCode, body: &[u8]) -> Failure {
     Failure::new(kind, message)
 }
 
-/// A stream of JSON values, one a line.
+/// A stream of newline-delimited JSON.
 pub struct JsonLineStream {
     body: Incoming,
     buffer: Vec<u8>,
@@ -426,15 +431,15 @@ pub struct JsonLineStream {
 }
 
 impl JsonLineStream {
-    /// The next value, or `None` when the daemon ended the stream.
+    /// Returns the next value, or `None` at the end of the stream.
     ///
-    /// Cancel safety: nothing is lost when the future is dropped.
+    /// Cancel safety: dropping the future loses no data.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>> {
         loop {
             if let Some(end) = self.buffer[self.consumed..].iter().position(|byte| *byte == b'\n') {
                 let line = &self.buffer[self.consumed..self.consumed + end];
                 let value = serde_json::from_slice(line)
-                    .context("a line of the daemon's stream is not understood")?;
+                    .context("failed to parse a line of the daemon's stream")?;
                 self.consumed += end + 1;
                 return Ok(Some(value));
             }

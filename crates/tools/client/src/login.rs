@@ -1,4 +1,4 @@
-//! Requests in the name of a user of the etcd API. A member gives a token for name and password.
+//! Authenticates as an etcd API user, by exchanging name and password for a token.
 
 use anyhow::{Context, Result};
 use http::{HeaderValue, Method, StatusCode};
@@ -12,15 +12,14 @@ use tokio::sync::OnceCell;
 
 use crate::{AdminEndpoint, RequestSpec, connection_lost, response_failure};
 
-/// A user at one member.
+/// A user's credentials and cached token for one member.
 #[derive(Debug)]
 pub(crate) struct UserLogin {
     user: EtcdCredentials,
-    /// None where the cluster has no users.
+    /// `None` if the cluster has authentication disabled.
     token: OnceCell<Option<HeaderValue>>,
 }
 
-/// What the member answers to a password.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct LoginResponse {
@@ -33,12 +32,11 @@ impl UserLogin {
         Self { user, token: OnceCell::new() }
     }
 
-    /// The token, if the member has given one already.
     pub(crate) fn cached_token(&self) -> Option<&HeaderValue> {
         self.token.get()?.as_ref()
     }
 
-    /// The token, for which the password is sent once.
+    /// Returns the token, authenticating on first use.
     pub(crate) async fn token(&self, endpoint: &AdminEndpoint) -> Result<Option<&HeaderValue>> {
         Ok(self.token.get_or_try_init(|| self.authenticate(endpoint)).await?.as_ref())
     }
@@ -59,13 +57,15 @@ impl UserLogin {
         match status {
             StatusCode::OK => {
                 let header = HeaderValue::try_from(format!("Bearer {}", parsed.token));
-                let mut header = header.context("the member gave a token that cannot be sent")?;
+                let mut header = header.context("the member returned an invalid token")?;
                 header.set_sensitive(true);
                 Ok(Some(header))
             }
             _ if parsed.message.ends_with("authentication is not enabled") => Ok(None),
             _ if parsed.message.contains("authentication failed") => {
-                let message = format!("{endpoint} knows no user {name} with this password");
+                let message = format!(
+                    "failed to log in to {endpoint} as {name}: invalid user name or password"
+                );
                 Err(Failure::new(FailureKind::Denied, message).into())
             }
             _ => Err(response_failure(status, &bytes).into()),

@@ -9,10 +9,11 @@ use synod_spec::App;
 
 use crate::AdminClient;
 
-/// What a manifest is called where nobody names it.
+/// The default file name of a manifest.
 pub const NAME: &str = "app.toml";
 
-/// The app that the manifest at `path` describes without profiles and variables, if it is a good one.
+/// Parses the manifest at `path`, without profiles or variables. Returns `None` if it is unreadable
+/// or invalid.
 pub fn read_app(path: &Path) -> Option<App> {
     let path = fs::canonicalize(path).ok()?;
     let path = if path.is_dir() { path.join(NAME) } else { path };
@@ -20,12 +21,12 @@ pub fn read_app(path: &Path) -> Option<App> {
     synod_manifest::parse(&text, &path, &ManifestOptions::default()).ok()
 }
 
-/// The app is looked at as it was applied, since the manifest may say something else now, or be gone, as on another
-/// branch.
+/// Returns the app as it was applied. The manifest may have changed or vanished since, as after a
+/// branch switch.
 pub async fn applied(client: &AdminClient, app: &str, path: &Path) -> Option<App> {
     match client.app(app).show_manifest().await {
         Ok(AppliedManifest { app }) => Some(app),
-        // An earlier release does not tell it.
+        // Earlier releases lack this route.
         Err(_) => read_app(path),
     }
 }

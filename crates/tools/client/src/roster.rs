@@ -8,7 +8,7 @@ use synod_operation::{Failure, FailureKind};
 use synod_pbft::EpochChain;
 use synod_pbft_client::PbftClusterStatus;
 
-/// How long a member may take to say how it stands, which it knows by itself.
+/// Short, because a member's status needs no quorum.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub fn read_roster(path: &Path) -> Result<EpochChain, Failure> {

@@ -1,4 +1,5 @@
-//! Which of several members a command talks to. It stays with that one, so that no change is sent twice.
+//! Selects one of several members for a command. The selection is final, so that no write is sent
+//! twice.
 
 use std::time::Duration;
 
@@ -13,14 +14,13 @@ use tokio::sync::OnceCell;
 
 use crate::{AdminClient, RequestSpec, connection_lost};
 
-/// How long a member may take to say how it stands: enough for a name whose first address is dead.
+/// Long enough for a host name whose first address is unreachable.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A member that may be asked.
 #[derive(Debug)]
 pub struct MemberCandidate {
     pub client: AdminClient,
-    /// The cluster that has to answer there, if the address was learned.
+    /// The expected cluster, if the address was discovered instead of configured.
     pub cluster: Option<ClusterId>,
 }
 
@@ -40,7 +40,7 @@ impl MemberSelector {
         Ok(&self.candidates[*chosen].client)
     }
 
-    /// The first that knows a leader, or else the first that answers.
+    /// Returns the first candidate that knows a leader, or else the first that responds.
     async fn choose(&self) -> Result<usize> {
         let (mut leaderless, mut errors) = (None, Vec::new());
         for (index, candidate) in self.candidates.iter().enumerate() {
@@ -71,17 +71,17 @@ impl MemberCandidate {
             Failure::new(FailureKind::Unreachable, format!("{endpoint} {reason} [SYN-0005]"))
         };
         let result = tokio::time::timeout(STATUS_TIMEOUT, result).await;
-        let bytes = result.map_err(|_| unusable("does not answer in time"))??;
+        let bytes = result.map_err(|_| unusable("timed out"))??;
         let status: MemberStatus = serde_json::from_slice(&bytes)
-            .with_context(|| format!("{endpoint} is no member of a Synod cluster"))?;
+            .with_context(|| format!("{endpoint} is not a member of a Synod cluster"))?;
         if self.cluster.is_some_and(|cluster| cluster.to_string() != status.cluster_id) {
-            return Err(unusable("belongs to another cluster by now").into());
+            return Err(unusable("now belongs to another cluster").into());
         }
         Ok(status)
     }
 }
 
-/// A refusal says more than silence does.
+/// Combines the candidates' errors. A rejection takes priority, because it is more informative.
 fn combine_errors(mut errors: Vec<anyhow::Error>) -> anyhow::Error {
     if let Some(index) = errors
         .iter()
@@ -90,6 +90,6 @@ fn combine_errors(mut errors: Vec<anyhow::Error>) -> anyhow::Error {
         return errors.swap_remove(index);
     }
     let reasons: Vec<String> = errors.iter().map(|error| format!("\n  {error:#}")).collect();
-    Failure::new(FailureKind::Unreachable, format!("no member can be asked:{}", reasons.concat()))
+    Failure::new(FailureKind::Unreachable, format!("no member is reachable:{}", reasons.concat()))
         .into()
 }

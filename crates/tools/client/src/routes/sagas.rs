@@ -60,5 +60,5 @@ impl<'a> AppClient<'a> {
 }
 
 pub fn decode_saga(json: &RawValue) -> Result<SagaView> {
-    serde_json::from_slice(json.get().as_bytes()).context("the saga is not understood")
+    serde_json::from_slice(json.get().as_bytes()).context("failed to parse the saga")
 }
