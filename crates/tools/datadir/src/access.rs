@@ -1,5 +1,5 @@
-//! What a cluster asks of those who connect. Everything secret stays in files, of which only the names are
-//! passed on and kept.
+//! Client credentials for a cluster. Secrets stay in files, and only their paths are passed around
+//! and stored.
 
 use std::fs;
 use std::net::IpAddr;
@@ -14,19 +14,19 @@ use synod_member::split_url;
 use synod_operation::{Failure, FailureKind};
 use tokio_rustls::rustls::ClientConfig;
 
-/// What connections to a cluster begin with.
+/// The TLS and login settings for connecting to a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterAccess {
-    /// The authority of the cluster's certificates (PEM). Without one, nothing is encrypted.
+    /// The cluster's CA certificate (PEM). Without it, connections are unencrypted.
     pub cacert: Option<PathBuf>,
-    /// A certificate for those who ask for one, and its key.
+    /// A client certificate and its key.
     pub cert: Option<(PathBuf, PathBuf)>,
     /// The name of a user of the etcd API, and the file with the password.
     pub user: Option<(String, PathBuf)>,
 }
 
 impl ClusterAccess {
-    /// How to encrypt what speaks one of these protocols.
+    /// Returns the TLS configuration with these ALPN protocols, or `None` without a CA certificate.
     pub fn tls(&self, protocols: &[&str]) -> Result<Option<Arc<ClientConfig>>> {
         let Some(cacert) = &self.cacert else { return Ok(None) };
         let own =
@@ -34,16 +34,16 @@ impl ClusterAccess {
         Ok(Some(synod_crypto::client_config(&read(cacert)?, own, protocols)?))
     }
 
-    /// In whose name to call these members, each `host:port`. Whoever listened on the way could do so, too,
-    /// if nothing were encrypted.
+    /// Returns the login for `members`, each `host:port`. Fails if the password would leave this
+    /// machine unencrypted.
     pub fn user(&self, members: &[String]) -> Result<Option<EtcdCredentials>> {
         let Some((name, file)) = &self.user else { return Ok(None) };
         let remote = members.iter().find(|member| !is_loopback(member));
         if let (None, Some(member)) = (&self.cacert, remote) {
             let message = format!(
-                "the password of {name} would go to {member} in clear, and was not sent; name the \
-                 authority of the cluster's certificates, with ?cacert=FILE behind a store's address or \
-                 with --source-cacert"
+                "refusing to send the password of {name} to {member} unencrypted; specify the \
+                 cluster's CA certificate with ?cacert=FILE after the store's address or with \
+                 --source-cacert"
             );
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
@@ -59,16 +59,15 @@ impl ClusterAccess {
     }
 }
 
-/// Whether a URL's scheme says that connections are encrypted.
+/// Returns whether the URL's scheme implies TLS.
 pub fn is_tls(url: &str) -> bool {
     url.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with('s'))
 }
 
-/// The password in a file.
 pub fn read_password(file: &Path) -> Result<String> {
     let password = String::from_utf8(read(file)?)
-        .with_context(|| format!("{} holds no text", file.display()))?;
-    // Editors end a file with a line's end.
+        .with_context(|| format!("{} is not valid UTF-8", file.display()))?;
+    // Editors add a trailing newline.
     Ok(password.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -76,7 +75,6 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
-/// Whether only its own machine reaches `url`.
 pub fn is_loopback_url(url: &str) -> bool {
     split_url(url).is_ok_and(|(host, _, _)| {
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -9,12 +9,13 @@ use tokio_rustls::rustls::ClientConfig;
 
 use crate::data_dir::DataDir;
 
-/// Where a member keeps its key and certificate, if it has any.
+/// Returns the path of the member's key and certificate, which may not exist.
 pub fn credentials_file(data_dir: &DataDir) -> PathBuf {
     data_dir.path().join("member.pem")
 }
 
-/// How to speak with the members of a cluster as the one whose directory this is. Nobody else is spoken to.
+/// Returns a TLS configuration that authenticates as this directory's member, and trusts only its
+/// cluster.
 pub fn member_tls_config(data_dir: &DataDir) -> Result<Arc<ClientConfig>> {
     let credentials = MemberCredentials::load(&credentials_file(data_dir))?;
     let trust = ClusterTrust::Authority(credentials.authority_certificate().clone());

@@ -1,4 +1,4 @@
-//! Where one daemon keeps everything it has: its store, instances, logs and socket.
+//! A daemon's data directory, which holds its store, instances, logs and socket.
 
 use std::env;
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
@@ -17,7 +17,7 @@ use synod_sys::user;
 pub struct DataDir(PathBuf);
 
 impl DataDir {
-    /// The given directory, or `$XDG_STATE_HOME/synod`, or `~/.local/state/synod`.
+    /// Returns the given directory, or `$XDG_STATE_HOME/synod`, or `~/.local/state/synod`.
     pub fn resolve(given: Option<PathBuf>) -> Result<Self> {
         let path = match given {
             Some(path) => path,
@@ -28,23 +28,23 @@ impl DataDir {
         Ok(Self(path))
     }
 
-    /// Makes the directory, readable by this user alone.
+    /// Creates the directory, accessible only to this user.
     pub fn create(&self) -> Result<()> {
         self.check_ownership()?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&self.0)
-            .with_context(|| format!("cannot make the data directory {}", self.0.display()))?;
+            .with_context(|| format!("cannot create the data directory {}", self.0.display()))?;
         fs::set_permissions(&self.0, Permissions::from_mode(0o700))
             .with_context(|| format!("cannot restrict {} to its owner", self.0.display()))
     }
 
-    /// Refuses a directory that another user has made, or has led here. What lies there would have its way
-    /// with this user's rights.
+    /// Rejects a directory that another user owns or has symlinked into the path. Its content would
+    /// run with this user's privileges.
     fn check_ownership(&self) -> Result<(), Failure> {
         for path in self.0.ancestors() {
-            // What is not there yet is nobody's.
+            // A missing path has no owner to check.
             let Ok(metadata) = fs::symlink_metadata(path) else { continue };
             if metadata.is_symlink() && !is_trusted(&metadata) {
                 return Err(wrong_owner(path, &metadata));
@@ -52,7 +52,7 @@ impl DataDir {
             let others_may_replace = metadata.mode() & 0o1002 == 0o002;
             if metadata.is_dir() && path != self.0 && others_may_replace {
                 let (directory, parent) = (self.0.display(), path.display());
-                tracing::warn!(%directory, %parent, "any user may put another directory in its place");
+                tracing::warn!(%directory, %parent, "the parent is world-writable, so any user can replace the data directory");
             }
         }
         match fs::metadata(&self.0) {
@@ -61,7 +61,8 @@ impl DataDir {
         }
     }
 
-    /// Reads a file of the directory whose word counts, if it is there and nobody else has written it.
+    /// Reads a security-sensitive file. Returns `None` if it is missing, and fails if another user
+    /// owns it.
     pub fn read_trusted(path: &Path) -> Result<Option<String>> {
         let context = || format!("cannot read {}", path.display());
         let mut file = match File::open(path) {
@@ -77,25 +78,26 @@ impl DataDir {
         Ok(Some(text))
     }
 
-    /// Refuses a directory of etcd: a member would begin there with nothing, beside data that its
-    /// clients expect.
+    /// Rejects an etcd data directory, where a member would start empty although clients expect the
+    /// old data.
     pub fn reject_etcd_data(&self) -> Result<(), Failure> {
         if !self.0.join("member/wal").exists() || self.store().exists() {
             return Ok(());
         }
         let message = format!(
-            "{} holds the data of etcd, which only etcd can read; nothing was started. Name an empty \
-             directory with --data-dir, and take the content along with `synod migrate`, for which \
-             etcd has to run",
+            "{} holds the data of etcd, which only etcd can read; nothing was started. Specify \
+             an empty directory with --data-dir, and copy the data with `synod migrate` while \
+             etcd is running",
             self.0.display()
         );
         Err(Failure::new(FailureKind::Conflict, message))
     }
 
-    /// Refuses a directory with the data of the other protocol: a store would begin there with nothing.
+    /// Rejects a directory with data of the other consensus protocol, where the store would start
+    /// empty.
     pub fn reject_other_consensus(&self, is_pbft: bool) -> Result<(), Failure> {
         let (other, content, hint) = match is_pbft {
-            true => (self.store(), "a Raft store", "name an empty directory with --data-dir"),
+            true => (self.store(), "a Raft store", "specify an empty directory with --data-dir"),
             false => (
                 self.pbft(),
                 "a PBFT member's data",
@@ -109,7 +111,8 @@ impl DataDir {
         Err(Failure::new(FailureKind::Conflict, message))
     }
 
-    /// The files of a PBFT member. They are apart from a Raft store's, which they resemble.
+    /// Returns the PBFT member's directory. It is separate from the Raft store's, because their
+    /// files look alike.
     pub fn pbft(&self) -> PathBuf {
         self.0.join("pbft")
     }
@@ -118,7 +121,8 @@ impl DataDir {
         &self.0
     }
 
-    /// Where its first daemon looks for a port. Another directory's may stand still, and want its own again.
+    /// Returns all ports of `range`, starting at an offset derived from the path. This avoids
+    /// taking the port of another directory whose daemon is stopped.
     pub fn candidate_ports(&self, range: Range<u16>) -> impl Iterator<Item = u16> + use<> {
         let mut hasher = DefaultHasher::new();
         self.path().hash(&mut hasher);
@@ -130,37 +134,38 @@ impl DataDir {
         self.0.join("store")
     }
 
-    /// The report of `--force-new-cluster`. While it exists, the flag has no effect.
+    /// Returns the path of the `--force-new-cluster` report. While it exists, the flag has no
+    /// effect.
     pub fn force_report(&self) -> PathBuf {
         self.store().join("forced.txt")
     }
 
-    /// Spans, logs of SDKs, metrics and events of this node.
+    /// Returns the directory for this node's spans, SDK logs, metrics and events.
     pub fn telemetry(&self) -> PathBuf {
         self.0.join("telemetry")
     }
 
-    /// The members of a cluster of this size on this machine.
+    /// Returns the directory of the local cluster with `size` members.
     pub fn members(&self, size: u8) -> PathBuf {
         self.0.join(format!("members-{size}"))
     }
 
-    /// Names the store that is used in the place of the daemon's own.
+    /// Returns the file that selects a store other than the embedded one.
     pub(crate) fn store_choice(&self) -> PathBuf {
         self.0.join("store.url")
     }
 
-    /// What the daemon has learned of that store's members.
+    /// Returns the file that caches the external store's members.
     pub(crate) fn store_members(&self) -> PathBuf {
         self.0.join("store.members")
     }
 
-    /// What this machine is called in a store that others may use, too.
+    /// Returns the file with this machine's node name in a shared store.
     pub fn node(&self) -> PathBuf {
         self.0.join("node")
     }
 
-    /// What the member of a cluster is called whose data lies here.
+    /// Returns the file with the name of this directory's cluster member.
     pub fn member_name(&self) -> PathBuf {
         self.path().join("member-name")
     }
@@ -169,38 +174,37 @@ impl DataDir {
         self.0.join("api.sock")
     }
 
-    /// What the daemon itself prints.
     pub fn daemon_log(&self) -> PathBuf {
         self.0.join("daemon.log")
     }
 
-    /// Held by the running daemon.
+    /// Returns the lock file that the running daemon holds.
     pub fn lock(&self) -> PathBuf {
         self.0.join("daemon.lock")
     }
 
-    /// What `synod daemon restart` holds from the end of one daemon to the start of the next.
+    /// Returns the lock file that `synod daemon restart` holds between two daemons.
     pub fn restart_lock(&self) -> PathBuf {
         self.0.join("restart.lock")
     }
 
-    /// How the next daemon is started, should this one die.
+    /// Returns the file from which a crashed daemon is restarted.
     pub fn restart_file(&self) -> PathBuf {
         self.0.join("succession.json")
     }
 
-    /// What was built from what.
+    /// Returns the directory of build records.
     pub fn builds(&self) -> PathBuf {
         self.0.join("builds")
     }
 
-    /// The TCP listener's bearer token.
+    /// Returns the file with the TCP listener's bearer token.
     pub fn token(&self) -> PathBuf {
         self.0.join("api.token")
     }
 }
 
-/// Whether it is of this user, or of root, who may do anything anyway.
+/// Returns whether the owner is this user or root, which has full access anyway.
 fn is_trusted(metadata: &Metadata) -> bool {
     [0, user::id()].contains(&metadata.uid())
 }
@@ -208,8 +212,9 @@ fn is_trusted(metadata: &Metadata) -> bool {
 fn wrong_owner(path: &Path, metadata: &Metadata) -> Failure {
     let path = path.display();
     let message = format!(
-        "{path} belongs to user {}, and was not used; run the command as that user, name another \
-         directory with --data-dir, or make this one yours with `chown -hR {} {path}`, if you know what is in it",
+        "{path} belongs to user {}, and was not used; run the command as that user, specify \
+         another directory with --data-dir, or make this one yours with `chown -hR {} {path}`, if \
+         you trust its content",
         metadata.uid(),
         user::id()
     );
@@ -224,7 +229,7 @@ fn default_dir() -> Result<PathBuf> {
     if let Some(home) = non_empty("HOME") {
         return Ok(home.join(".local/state/synod"));
     }
-    bail!("neither XDG_STATE_HOME nor HOME is set; name a directory with --data-dir");
+    bail!("neither XDG_STATE_HOME nor HOME is set; specify a directory with --data-dir");
 }
 
 #[cfg(test)]
@@ -247,7 +252,7 @@ mod tests {
         fs::create_dir(path("theirs")).expect("a directory");
         fs::write(path("store.url"), "etcd://127.0.0.1:1").expect("a file");
         if user::id() != 0 {
-            // Only root can give something away, and only root could use what others have.
+            // Only root can change a file's owner, or use other users' directories.
             return;
         }
         for name in ["link", "theirs", "store.url"] {

@@ -1,4 +1,4 @@
-//! A connection to a cluster that others look after, in either protocol.
+//! A connection to an externally managed etcd or Synod cluster.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use synod_task::Tasks;
 use crate::store_members::StoreMembers;
 use crate::store_url::{StoreProtocol, StoreUrl};
 
-/// A store that `--store` names.
+/// The store selected with `--store`.
 pub struct ExternalStore {
     pub client: StoreClient,
-    /// Where the client looks for members.
+    /// The member addresses that the client dials.
     pub endpoints: SharedEndpoints,
 }
 
@@ -26,17 +26,17 @@ pub enum StoreClient {
     Synod(RemoteStore),
 }
 
-/// Who belongs to a cluster.
+/// A cluster's id and member URLs.
 pub struct ClusterListing {
     pub cluster: ClusterId,
-    /// Where the members speak this client's protocol.
+    /// The URLs for this client's protocol.
     pub store_urls: Vec<String>,
-    /// Where they serve the etcd API and the admin API.
+    /// The URLs of the etcd API and the admin API.
     pub client_urls: Vec<String>,
 }
 
 impl ExternalStore {
-    /// Connects to the first member that answers, of those that are named and those that are `known`.
+    /// Connects to the first reachable member from `url` or `known`.
     pub async fn connect(
         url: &StoreUrl,
         known: Option<&StoreMembers>,
@@ -68,7 +68,7 @@ impl ExternalStore {
             }
         };
         connected.map(|client| Self { client, endpoints }).map_err(|error| {
-            // Asking again would not help.
+            // A retry would not help.
             let is_permanent = matches!(error, synod_store::Error::Unsupported { .. });
             let message = format!(
                 "the store {url} cannot be used, and nothing was started: {error}; `synod up --store \
@@ -85,7 +85,8 @@ impl ExternalStore {
         }
     }
 
-    /// The members that a quorum agrees on. A member that is cut off would list those of long ago.
+    /// Lists the members with a linearizable read, since a partitioned member may have a stale
+    /// list.
     pub async fn list_members(&self) -> Result<ClusterListing, Error> {
         match &self.client {
             StoreClient::Etcd(store) => {
@@ -112,7 +113,7 @@ impl ExternalStore {
     }
 }
 
-/// Both ports to a store that is not in this process.
+/// The `Store` and `Cluster` interfaces of a remote store.
 pub(crate) type StoreAndCluster = (Arc<dyn Store>, Arc<dyn Cluster>);
 
 pub(crate) fn into_handles(store: impl Store + Cluster + Clone) -> StoreAndCluster {

@@ -1,11 +1,10 @@
 //! A cluster of several members on one machine, for `synod up --members 3`.
 //!
-//! Each member is a process, as it would be on a machine of its own, so that any of them can be killed to
-//! see what happens. They are as little part of the daemon as instances are: one that dies leaves them
-//! running, and the next one finds them.
+//! Each member is a separate process, so users can kill one to observe the effect. Like instances,
+//! members survive a daemon crash, and the next daemon adopts them.
 //!
-//! Loopback is open to every user of the machine, so members and daemon know each other by certificates,
-//! which lie in the data directory.
+//! Every local user can reach loopback, so members and the daemon authenticate each other with
+//! certificates from the data directory.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -31,19 +30,19 @@ use crate::data_dir::DataDir;
 use crate::external_store::{StoreAndCluster, into_handles};
 use crate::start_failure;
 
-/// How long calls wait while no member can be reached: all of them come back, on a slow machine late.
+/// Calls wait this long for a reachable member. Members are always restarted, but that can be slow.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 const SUPERVISOR_TASK: TaskKind = TaskKind::long_running("member-keeper");
 
-/// The members, running or not.
+/// A local cluster, whose members may or may not be running.
 #[derive(Clone, Debug)]
 pub struct LocalCluster {
     directory: PathBuf,
     members: Vec<LocalMemberConfig>,
 }
 
-/// One of them, as it is remembered. Members know each other by their ports, so these stay.
+/// A member's saved configuration. The ports are fixed, because peers address each other by them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct LocalMemberConfig {
     name: String,
@@ -53,7 +52,7 @@ struct LocalMemberConfig {
 }
 
 impl LocalCluster {
-    /// The cluster of `size` members in this directory, which is made on first use.
+    /// Loads the directory's cluster of `size` members, creating it on first use.
     pub fn new(data_dir: &DataDir, size: u8) -> Result<Self> {
         let directory = data_dir.members(size);
         let path = directory.join("members.json");
@@ -61,7 +60,7 @@ impl LocalCluster {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let local = Self { directory, members: choose_ports(size)? };
                 local.issue_certificates()?;
-                // Last, since it says that everything else is there.
+                // Write this file last, because it marks the setup as complete.
                 replace(&path, &serde_json::to_vec(&local.members)?, Durability::Durable)?;
                 return Ok(local);
             }
@@ -73,7 +72,7 @@ impl LocalCluster {
         Ok(Self { directory, members })
     }
 
-    /// Keeps all members running until `tasks` are cancelled.
+    /// Keeps all members running until `tasks` is cancelled.
     pub fn supervise(&self, tasks: &Tasks) -> Result<()> {
         self.check_disk_space()?;
         for member in &self.members {
@@ -82,7 +81,8 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Refuses a disk on which not all members can begin: each would only say so in its own log.
+    /// Fails if the disk lacks space for all members, which would otherwise report that only in
+    /// their own logs.
     fn check_disk_space(&self) -> Result<()> {
         let is_new = |member: &&LocalMemberConfig| {
             self.data_dir(member).is_ok_and(|data_dir| !data_dir.store().exists())
@@ -107,36 +107,36 @@ impl LocalCluster {
         options.timeout = RECONNECT_TIMEOUT;
         RemoteStore::connect(options).await.map(into_handles).map_err(|error| {
             let message = format!(
-                "the members on this machine cannot be used, and nothing was started: {error}; their \
-                 messages are in {}",
+                "the members on this machine cannot be used, and nothing was started: {error}; \
+                 see their logs in {}",
                 self.directory.display()
             );
             Failure::new(FailureKind::Unreachable, message).into()
         })
     }
 
-    /// How to speak with the members: to them the data directory's owner is one of them.
+    /// Returns a TLS configuration that authenticates as the first member.
     pub fn tls(&self) -> Result<Arc<ClientConfig>> {
         member_tls_config(&self.data_dir(&self.members[0])?)
     }
 
-    /// Ends all members, once nobody keeps them any more.
+    /// Stops all members. Their supervisors must have stopped first.
     pub async fn stop(self) -> Result<()> {
         let members = self.members.iter().map(|member| self.system_process(member));
         let members = members.collect::<Result<Vec<_>>>()?;
-        // All at once, since none has anything to hand over to the others.
+        // Stop them concurrently, since no leadership transfer is needed.
         let stopped = join_all(members.into_iter().map(SystemProcess::stop)).await;
         let stopped: io::Result<()> = stopped.into_iter().collect();
-        stopped.context("a member on this machine does not end")
+        stopped.context("failed to stop a local member")
     }
 
-    /// Where each member answers its owner.
+    /// Returns the members' admin sockets.
     pub fn sockets(&self) -> Vec<PathBuf> {
         let directories = self.members.iter().filter_map(|member| self.data_dir(member).ok());
         directories.map(|directory| directory.socket()).collect()
     }
 
-    /// The processes that the members were last.
+    /// Returns each member's most recent process.
     pub fn processes(&self) -> Result<Vec<Process>> {
         let mut processes = Vec::new();
         for member in &self.members {
@@ -147,7 +147,7 @@ impl LocalCluster {
 
     fn system_process(&self, member: &LocalMemberConfig) -> Result<SystemProcess> {
         let text = |path: &Path| {
-            path.to_str().map(str::to_owned).context("the data directory's name is no text")
+            path.to_str().map(str::to_owned).context("the data directory's path is not valid UTF-8")
         };
         let data_dir = self.data_dir(member)?;
         let credentials = text(&credentials_file(&data_dir))?;
@@ -167,7 +167,7 @@ impl LocalCluster {
         Ok(SystemProcess::new(&member.name, self.directory.join(&member.name), args))
     }
 
-    /// Gives each member a certificate of the cluster's own authority.
+    /// Creates the cluster's CA and a certificate for each member.
     fn issue_certificates(&self) -> Result<()> {
         let cluster = InitialCluster::parse(&self.token(), &self.initial_cluster())?;
         let first = cluster.bootstrap_config(&self.members[0].name)?.identity();
@@ -199,7 +199,7 @@ impl LocalCluster {
         members.collect::<Vec<_>>().join(",")
     }
 
-    /// Tells the cluster from others whose members had the same ports.
+    /// Returns a token that distinguishes this cluster from others that used the same ports.
     fn token(&self) -> String {
         self.directory.display().to_string()
     }

@@ -1,5 +1,5 @@
-//! Apps that were taken down while no daemon could start: the next one does the rest before it starts
-//! anything.
+//! Records apps that were taken down while no daemon could start. The next daemon removes them
+//! before it starts anything.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -10,7 +10,7 @@ use synod_sys::file::{Durability, replace};
 
 use crate::data_dir::DataDir;
 
-/// Leaves a note for the next daemon.
+/// Writes a marker for the next daemon.
 pub fn record(data_dir: &DataDir, app: &str) -> Result<()> {
     let directory = marker_dir(data_dir);
     fs::create_dir_all(&directory)
@@ -18,7 +18,7 @@ pub fn record(data_dir: &DataDir, app: &str) -> Result<()> {
         .with_context(|| format!("cannot write below {}", directory.display()))
 }
 
-/// Removes the note, since the app is started again.
+/// Removes the marker of an app that is being started again.
 pub fn cancel(data_dir: &DataDir, app: &str) -> Result<()> {
     let marker = marker_dir(data_dir).join(app);
     match fs::remove_file(&marker) {
@@ -29,7 +29,7 @@ pub fn cancel(data_dir: &DataDir, app: &str) -> Result<()> {
     }
 }
 
-/// Takes down the apps that there are notes for.
+/// Takes down all marked apps.
 pub async fn apply(data_dir: &DataDir, jobs: &Jobs) -> Result<()> {
     let markers = match fs::read_dir(marker_dir(data_dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -39,7 +39,7 @@ pub async fn apply(data_dir: &DataDir, jobs: &Jobs) -> Result<()> {
         let marker = marker?;
         let Ok(app) = marker.file_name().into_string() else { continue };
         match jobs.down(&app).await {
-            Ok(()) => tracing::info!(app, "taken down, as was asked for without a daemon"),
+            Ok(()) => tracing::info!(app, "taken down, as requested while no daemon was running"),
             Err(AppChangeError::NotFound(_)) => {}
             Err(error) => return Err(error.into()),
         }

@@ -1,4 +1,4 @@
-//! Why a daemon could not start, with the code that explains it.
+//! Locks the data directory at startup, and assigns error codes to startup failures.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use synod_sys::lock::{self, LockFile};
 
 use crate::data_dir::DataDir;
 
-/// How often the lock is tried: who only looks whether it is held, holds it for that moment.
+/// The lock is retried, because a process that only checks it also holds it briefly.
 const LOCK_ATTEMPTS: u32 = 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Takes the directory for a daemon.
+/// Locks the directory for a daemon.
 pub fn lock(data_dir: &DataDir) -> Result<LockFile> {
-    acquire(data_dir, "daemon", "use it, or end it with `synod daemon stop`")
+    acquire(data_dir, "daemon", "use it, or stop it with `synod daemon stop`")
 }
 
-/// Takes the directory for `synod server`.
+/// Locks the directory for `synod server`.
 pub fn lock_for_member(data_dir: &DataDir) -> Result<LockFile> {
     acquire(data_dir, "member or daemon", "each member needs its own --data-dir")
 }
@@ -43,16 +43,17 @@ fn acquire(data_dir: &DataDir, holder_kind: &str, hint: &str) -> Result<LockFile
     }
 }
 
-/// Says what is wrong with the store.
+/// Converts a failure to open the store into an error with a code and a hint.
 pub fn from_open_error(error: OpenMemberError) -> anyhow::Error {
     let code = match &error {
         OpenMemberError::DiskFull { .. } => {
             let message = format!(
-                "{error}; make room, or name a directory elsewhere with --data-dir [SYN-0009]"
+                "{error}; free some disk space, or specify another directory with --data-dir \
+                 [SYN-0009]"
             );
             return Failure::new(FailureKind::Failed, message).into();
         }
-        // These errors name their own remedies.
+        // These errors include their own hints.
         OpenMemberError::Diverged(_) | OpenMemberError::PbftData { .. } => {
             return Failure::new(FailureKind::Failed, format!("{:#}", anyhow::Error::new(error)))
                 .into();

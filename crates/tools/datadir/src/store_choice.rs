@@ -1,6 +1,6 @@
-//! Which store a data directory uses: one of its own, several members beside it, or a cluster elsewhere.
+//! Selects a data directory's store: embedded, a local cluster or an external cluster.
 //!
-//! The choice stays with the directory, so that every later daemon finds its apps again.
+//! The choice is saved in the directory, so that later daemons find the same apps.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -20,41 +20,41 @@ use crate::local_cluster::LocalCluster;
 use crate::store_members::StoreMembers;
 use crate::store_url::StoreUrl;
 
-/// Where a daemon keeps what it knows.
+/// The store that holds a daemon's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum StoreChoice {
-    /// In a cluster that others look after.
+    /// An externally managed cluster.
     External(StoreUrl),
-    /// In a cluster of so many members on this machine.
+    /// A local cluster with this many members.
     Members(u8),
-    /// In its own process.
+    /// One member in the daemon's process.
     #[default]
     Embedded,
 }
 
-/// From when a choice counts.
+/// Indicates whether a new choice is already in effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChoiceEffect {
-    /// The daemon that runs cannot take it: it has other credentials, is bound to the cluster from before a restore,
-    /// or is of an earlier release.
+    /// The running daemon cannot switch: it has other credentials, is bound to the cluster from
+    /// before a restore, or is an earlier release.
     ForNextDaemon,
     InUse,
 }
 
-/// What the cluster behind a new list is to the one that keeps the directory's apps.
+/// The relation of a new URL's cluster to the one that holds the directory's apps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClusterRelation {
-    /// Its id is not the known one, but it holds this directory's instances, as after a restore.
+    /// The cluster has a different id but holds this directory's instances, as after a restore.
     Restored,
     Unrelated,
     Same,
 }
 
-/// How long a daemon may take to notice a new list, and how often to look whether it has.
+/// The wait for a running daemon to pick up a new member list.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How many members are named.
+/// The prefix of `members:N`.
 const MEMBERS_PREFIX: &str = "members:";
 
 impl FromStr for StoreChoice {
@@ -82,7 +82,7 @@ impl fmt::Display for StoreChoice {
 }
 
 impl StoreChoice {
-    /// What the directory's daemons use.
+    /// Reads the directory's saved choice.
     pub fn load(data_dir: &DataDir) -> Result<Self> {
         let path = data_dir.store_choice();
         let Some(text) = DataDir::read_trusted(&path)? else { return Ok(Self::Embedded) };
@@ -91,13 +91,15 @@ impl StoreChoice {
         })
     }
 
-    /// Whether a daemon of this directory may have kept something: always, where others keep it, too.
+    /// Returns whether the directory's store may hold state. Always true unless the store is
+    /// embedded.
     pub fn may_have_state(data_dir: &DataDir) -> Result<bool> {
         Ok(Self::load(data_dir)? != Self::Embedded || data_dir.store().exists())
     }
 
-    /// Has the directory's daemons use this store, if it can be used. Nothing that runs may be left behind in the
-    /// one before, so while something runs only another way to the same store is taken.
+    /// Makes this the directory's store, if it is usable. While a daemon or instance runs, only
+    /// another URL of the same store is accepted, so that nothing running is left behind in the old
+    /// one.
     pub async fn choose(&self, data_dir: &DataDir) -> Result<ChoiceEffect> {
         let current = Self::load(data_dir)?;
         if current == *self {
@@ -122,7 +124,7 @@ impl StoreChoice {
             };
         }
         if let Self::Members(size) = current {
-            // Those of a daemon that was killed.
+            // Stop any members left by a killed daemon.
             LocalCluster::new(data_dir, size)?.stop().await?;
         }
         if let Self::External(url) = self {
@@ -137,9 +139,9 @@ impl StoreChoice {
 
     fn conflict(&self, current: &Self, data_dir: &DataDir) -> Failure {
         let message = format!(
-            "{} keeps its apps in {}, and not in {}; end them with `synod down --all`, and a daemon \
-             that stays with `synod daemon stop`, or name another directory with --data-dir \
-             [SYN-0015]",
+            "{} keeps its apps in {}, and not in {}; stop them with `synod down --all` and any \
+             remaining daemon with `synod daemon stop`, or specify another directory with \
+             --data-dir [SYN-0015]",
             data_dir.path().display(),
             current.description(),
             self.description()
@@ -194,7 +196,7 @@ async fn cluster_relation(
     Ok(relation)
 }
 
-/// Whether the daemon writes down in time that it uses this list.
+/// Waits for the daemon to record that it uses `url`. Returns `false` on timeout.
 async fn wait_for_switch(data_dir: &DataDir, url: &StoreUrl) -> bool {
     let switched = async {
         while StoreMembers::load(data_dir, url).is_none() {

@@ -1,4 +1,4 @@
-//! What a data directory has learned of the cluster that keeps its apps. Only the daemon writes the file.
+//! The cached member list of an external store. Only the daemon writes the file.
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -9,30 +9,31 @@ use synod_sys::file::{Durability, replace};
 use crate::data_dir::DataDir;
 use crate::store_url::StoreUrl;
 
-/// The members of a store, as they were listed last.
+/// The most recently listed members of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreMembers {
-    /// The URL that the daemon uses. The rest says nothing about any other store.
+    /// The URL that the daemon uses. The other fields are valid only for it.
     pub store: String,
     /// The cluster's id, in hexadecimal.
     pub cluster: String,
-    /// Where the members speak the store's protocol.
+    /// The members' URLs for the store protocol.
     pub store_urls: Vec<String>,
-    /// Where commands reach them.
+    /// The members' URLs for CLI commands.
     pub client_urls: Vec<String>,
-    /// The address that answered. The next daemon begins there, and does not wait for machines that are gone.
+    /// The last address that responded. The next daemon tries it first, to avoid waiting for
+    /// removed machines.
     pub reached: Option<String>,
 }
 
 impl StoreMembers {
-    /// What is known of this store. Without a readable file nothing is, and the named addresses have to do.
+    /// Reads the cached members of `url`. On `None`, callers use only the addresses in the URL.
     pub fn load(data_dir: &DataDir, url: &StoreUrl) -> Option<Self> {
         let path = data_dir.store_members();
         let read = || -> Result<Option<Self>> {
             Ok(DataDir::read_trusted(&path)?.as_deref().map(serde_json::from_str).transpose()?)
         };
         let known = read().unwrap_or_else(|error| {
-            tracing::warn!(file = %path.display(), %error, "the store's members are learned anew");
+            tracing::warn!(file = %path.display(), %error, "failed to read the cached store members; rediscovering them");
             None
         });
         known.filter(|known| known.store == url.to_string())

@@ -1,6 +1,6 @@
-//! Names of clusters that can keep a daemon's apps: `synod://HOST:PORT` and `etcd://HOST:PORT`. What they
-//! ask for follows as in any URL, `?cacert=FILE&cert=FILE&key=FILE&user=NAME&password-file=FILE`. There
-//! `&` is written `%26`, and `%` is `%25`.
+//! URLs of external stores: `synod://HOST:PORT` and `etcd://HOST:PORT`. Credentials go in the
+//! query:
+//! `?cacert=FILE&cert=FILE&key=FILE&user=NAME&password-file=FILE`. In values, `&` is written `%26`, and `%` is `%25`.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -13,17 +13,17 @@ use anyhow::Result;
 
 use crate::access::{ClusterAccess, is_tls};
 
-/// A cluster, by what it speaks and where its members are.
+/// A cluster's protocol, member addresses and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreUrl {
     pub kind: StoreProtocol,
     /// As `host:port`.
     members: Vec<String>,
-    /// What comes after the question mark, by its name.
+    /// The query parameters.
     fields: BTreeMap<&'static str, OsString>,
 }
 
-/// What a store may ask for. All but the user are files.
+/// The allowed query parameters. All except `user` are paths.
 const FIELDS: [&str; 5] = ["cacert", "cert", "key", "password-file", "user"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,13 +37,12 @@ impl StoreUrl {
         &self.members
     }
 
-    /// Whether both name the same keys, if they name the same cluster. A Synod cluster keeps those of its etcd API
-    /// apart.
+    /// Returns whether both URLs use the same protocol. A Synod cluster exposes different keys
+    /// through its etcd API.
     pub(crate) fn has_same_protocol(&self, other: &Self) -> bool {
         self.kind == other.kind
     }
 
-    /// Whether they differ in nothing but their members.
     pub fn differs_only_in_members(&self, other: &Self) -> bool {
         self.has_same_protocol(other) && self.fields == other.fields
     }
@@ -65,15 +64,15 @@ impl FromStr for StoreUrl {
     fn from_str(text: &str) -> Result<Self, String> {
         let invalid = || {
             format!(
-                "{text:?} names no store; write synod://HOST:PORT or etcd://HOST:PORT, with a comma \
-                 between several members, or own"
+                "{text:?} is not a valid store; use synod://HOST:PORT or etcd://HOST:PORT, with \
+                 a comma between several members, or own"
             )
         };
         let (scheme, rest) = text.split_once("://").ok_or_else(invalid)?;
         let (members, query) = rest.split_once('?').unwrap_or((rest, ""));
         if members.contains('@') {
-            return Err("a password would be seen and kept here; name a user and a file with \
-                        ?user=NAME&password-file=FILE"
+            return Err("a password in the URL would be visible and stored; use \
+                 ?user=NAME&password-file=FILE"
                 .into());
         }
         let kind = match scheme {
@@ -83,10 +82,12 @@ impl FromStr for StoreUrl {
         };
         let fields = parse_query(query)?;
         if is_tls(text) && !fields.contains_key("cacert") {
-            return Err("name the authority of the store's certificates with ?cacert=FILE".into());
+            return Err("specify the store's CA certificate with ?cacert=FILE".into());
         }
         if kind == StoreProtocol::Synod && fields.contains_key("user") {
-            return Err("only etcd:// has users; synod:// knows its clients by ?cert=FILE".into());
+            return Err(
+                "only etcd:// has users; synod:// authenticates clients with ?cert=FILE".into()
+            );
         }
         let members: Vec<&str> = members.trim_end_matches('/').split(',').collect();
         if !members.iter().all(|member| is_address(member)) {
@@ -96,20 +97,20 @@ impl FromStr for StoreUrl {
     }
 }
 
-/// Reads what follows the question mark.
 fn parse_query(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> {
     let mut given = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let field = FIELDS.into_iter().find(|field| *field == name && !value.is_empty());
         let field = field.ok_or_else(|| {
-            format!("{name:?} is not understood; after ? there can be {}=", FIELDS.join("=, "))
+            format!("{name:?} is not a valid parameter; expected one of {}=", FIELDS.join("=, "))
         })?;
-        let value = decode(value).ok_or_else(|| format!("{pair}: a % is written %25 here"))?;
+        let value =
+            decode(value).ok_or_else(|| format!("{pair}: invalid escape; write % as %25"))?;
         let value = match field {
-            "user" if value.to_str().is_none() => return Err(format!("{pair}: this is no text")),
+            "user" if value.to_str().is_none() => return Err(format!("{pair}: not valid UTF-8")),
             "user" => value,
-            // Later daemons are started elsewhere.
+            // Later daemons have a different working directory.
             _ => std::path::absolute(value).map_err(|error| format!("{pair}: {error}"))?.into(),
         };
         given.insert(field, value);
@@ -128,13 +129,13 @@ fn parse_query(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> 
     Ok(given)
 }
 
-/// Puts bytes in the place of their numbers, as RFC 3986 §2.1 has them.
+/// Percent-decodes `text` (RFC 3986 §2.1).
 fn decode(text: &str) -> Option<OsString> {
     let mut parts = text.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
         let (digits, rest) = part.split_at_checked(2)?;
-        // Signs are no digits, though numbers may have them.
+        // `from_str_radix` accepts a leading `+`.
         let number = u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?;
         bytes.push(number);
         bytes.extend(rest.bytes());
@@ -142,7 +143,7 @@ fn decode(text: &str) -> Option<OsString> {
     Some(OsString::from_vec(bytes))
 }
 
-/// Writes what [`decode`] reads. Paths need not be text.
+/// Percent-encodes `value`, which need not be UTF-8.
 fn encode(value: &OsStr, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     for &byte in value.as_bytes() {
         match byte {
@@ -198,9 +199,9 @@ mod tests {
             ("etcd://a:1?cert=/c&cacert=/a", "cert= needs key="),
             ("etcd://a:1?cert=/c&key=/k", "cert= needs cacert="),
             ("etcd://a:1?user=me", "user= needs password-file="),
-            ("etcd://a:1?password=secret", "\"password\" is not understood"),
+            ("etcd://a:1?password=secret", "\"password\" is not a valid parameter"),
             ("synod://a:1?user=me&password-file=/p", "only etcd://"),
-            ("etcd://a:1?user=%FF&password-file=/p", "no text"),
+            ("etcd://a:1?user=%FF&password-file=/p", "not valid UTF-8"),
             ("etcd://a:1?cacert=/100%", "%25"),
             ("etcd://a:1?cacert=/%+1", "%25"),
         ] {

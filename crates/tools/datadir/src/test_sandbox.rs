@@ -1,4 +1,5 @@
-//! Detects a daemon that runs in the sandbox of `synod test`, where the real `data` is covered.
+//! Detects a daemon that runs in the sandbox of `synod test`, where the real `data` is hidden by a
+//! mount.
 //!
 //! Each sandbox has a marker mount, so the kernel's mount table identifies it, also after a crash.
 
@@ -15,17 +16,18 @@ use crate::data_dir::DataDir;
 
 const MARKER: &str = "test-sandbox";
 
-/// The directory over which a sandbox mounts its marker.
+/// Returns the directory over which a sandbox mounts its marker.
 pub fn marker(data_dir: &DataDir) -> PathBuf {
     data_dir.path().join(MARKER)
 }
 
-/// Whether this process runs in the sandbox of a test.
+/// Returns whether this process runs in the sandbox of a test.
 pub(crate) fn is_inside() -> bool {
     sandbox_of(std::process::id()).is_some()
 }
 
-/// Whether the daemon or its gateway, which restarts it, is in a sandbox that this process is not in.
+/// Returns whether the daemon or its gateway, which restarts it, is in a sandbox that this process
+/// is not in.
 pub fn is_foreign(data_dir: &DataDir) -> bool {
     let own = sandbox_of(std::process::id());
     let gateway = marker(data_dir).exists().then(|| gateway_pid(data_dir)).flatten();
@@ -33,7 +35,7 @@ pub fn is_foreign(data_dir: &DataDir) -> bool {
     processes.filter_map(sandbox_of).any(|sandbox| Some(sandbox) != own)
 }
 
-/// Whether the daemon is in the same sandbox as this process, or both are in none.
+/// Returns whether the daemon is in the same sandbox as this process, or both are in none.
 pub fn is_shared(data_dir: &DataDir) -> bool {
     daemon_pid(data_dir).and_then(sandbox_of) == sandbox_of(std::process::id())
 }
@@ -69,7 +71,8 @@ fn gateway_pid(data_dir: &DataDir) -> Option<u32> {
     })
 }
 
-/// The device number of the process's latest marker, which is unique while the sandbox exists.
+/// Returns the device number of the process's latest marker, which is unique while the sandbox
+/// exists.
 fn sandbox_of(pid: u32) -> Option<String> {
     let mounts = fs::read(format!("/proc/{pid}/mountinfo")).ok()?;
     String::from_utf8_lossy(&mounts).lines().rev().find_map(|line| {
