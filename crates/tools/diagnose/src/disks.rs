@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use synod_diagnosis::DiskFacts;
 use synod_spec::{Service, TemplateSegment};
 
-/// Where a service of an app writes most, and its name as `app/service`.
+/// Returns the directory that a service mainly writes to, and its name as `app/service`.
 pub fn write_dir(app: &str, service: &Service) -> (PathBuf, String) {
     let data = service.data.as_ref().and_then(|data| match data.segments.first() {
         Some(TemplateSegment::Literal(path)) => Some(PathBuf::from(path)),
@@ -17,11 +17,11 @@ pub fn write_dir(app: &str, service: &Service) -> (PathBuf, String) {
     (data.unwrap_or_else(|| service.dir.clone()), name)
 }
 
-/// The disks behind the directories that services write to.
+/// Groups the services' directories by file system.
 pub fn group_by_disk(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
     let mut disks: BTreeMap<u64, DiskFacts> = BTreeMap::new();
     for (path, service) in writes {
-        // A directory that is not there yet will be on its parent's disk.
+        // A directory that does not exist yet will be on its parent's disk.
         let Some(path) = path.ancestors().find(|path| path.exists()) else { continue };
         let Ok(device) = path.metadata().map(|found| found.dev()) else { continue };
         let Some(space) = synod_sys::file::disk_space(path) else { continue };
@@ -36,7 +36,7 @@ pub fn group_by_disk(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
     disks.into_values().collect()
 }
 
-/// The highest directory above the path on the same device.
+/// Returns the topmost ancestor of `path` on the same device.
 fn mount_point(path: &Path, device: u64) -> &Path {
     let is_same = |path: &&Path| path.metadata().is_ok_and(|found| found.dev() == device);
     path.ancestors().take_while(is_same).last().unwrap_or(path)

@@ -8,7 +8,7 @@ mod poll;
 
 use serde::Serialize;
 
-/// What was looked at, and how it is.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DoctorFinding {
     pub check: &'static str,
@@ -34,8 +34,8 @@ impl DoctorFinding {
 #[serde(rename_all = "kebab-case")]
 pub enum CheckState {
     Good,
-    /// It works, and should be better.
+    /// Works, but should be improved.
     Warning,
-    /// Someone must act.
+    /// Requires action.
     Bad,
 }

@@ -17,7 +17,7 @@ use crate::stalled;
 pub use facts::diagnose_offline;
 pub use trace::diagnose_trace;
 
-/// All that is not well in these apps.
+/// Diagnoses all of `apps`.
 pub async fn diagnose_all(
     client: &AdminClient,
     reader: &LogReader,
@@ -33,14 +33,16 @@ pub async fn diagnose_all(
 }
 
 fn trace_hint(trace: &str) -> Reason {
-    let text = "services that tell of traces soon tell more about this request".to_owned();
+    let text = "the spans of this request arrive in a few seconds".to_owned();
     Reason { text, at_ms: None, command: Some(format!("synod why {trace}")) }
 }
 
 pub fn no_daemon(error: Option<anyhow::Error>) -> Cause {
     let reason = Reason {
-        text: error
-            .map_or_else(|| "instances run on without it".to_owned(), |error| format!("{error:#}")),
+        text: error.map_or_else(
+            || "instances keep running without it".to_owned(),
+            |error| format!("{error:#}"),
+        ),
         at_ms: None,
         command: Some("synod ps".into()),
     };
@@ -48,9 +50,11 @@ pub fn no_daemon(error: Option<anyhow::Error>) -> Cause {
         app: None,
         service: None,
         rule: "no-daemon",
-        problem: "no daemon runs, so nobody restarts what ends, and what waits is not known".into(),
+        problem: "no daemon is running, so exited instances are not restarted and pending work is \
+             unknown"
+            .into(),
         reasons: vec![reason],
-        remedy: "`synod daemon start` takes everything up again".into(),
+        remedy: "`synod daemon start` resumes all apps".into(),
     }
 }
 

@@ -10,16 +10,16 @@ use synod_operation::{Failure, FailureKind};
 use super::poll::{self, MemberPollOutcome, PolledMember, responses};
 use super::{DoctorFinding, maintenance};
 
-/// Clocks of members should differ by less: log lines are compared by them, and certificates looked
-/// at. The protocol itself needs no clock.
+/// The maximum skew between members. Clocks matter for comparing logs and validating certificates;
+/// the protocol needs none.
 const CLOCK_OFFSET_MAX_MS: u64 = 500;
 
-/// A member that is so many entries behind does not just lag by a moment.
+/// The lag in entries beyond which a member is reported.
 const LAG_MAX: u64 = 10_000;
 
-pub const NO_QUORUM_REMEDY: &str = "Start the missing members. If they have moved, see `synod \
-    member readdress --help`; if they are lost for good, `synod server --force-new-cluster` begins anew \
-    from one survivor";
+pub const NO_QUORUM_REMEDY: &str = "Start the missing members. If they have moved, see `synod member readdress --help`; if they \
+     are permanently lost, `synod server --force-new-cluster` starts a new cluster from one \
+     survivor";
 
 /// Checks the cluster of the member behind `client`. `client_at` creates a client for the URL of another member.
 pub async fn check(
@@ -39,12 +39,12 @@ pub async fn check(
 
 /// Returns the error for a member that runs PBFT, which [`check`] cannot judge.
 pub fn pbft_error() -> Failure {
-    let message = "this member runs PBFT, so its word alone proves nothing; `synod doctor --roster \
-                   FILE` asks all members";
+    let message = "this member runs PBFT, so its own report cannot be trusted; `synod doctor --roster \
+         FILE` checks all members";
     Failure::new(FailureKind::Usage, message)
 }
 
-/// The names of the members of which such was heard.
+/// Returns the names of the members whose outcome satisfies `predicate`.
 fn names_where(
     cluster: &[PolledMember],
     predicate: impl Fn(&MemberPollOutcome) -> bool,
@@ -56,7 +56,7 @@ fn voters(cluster: &[PolledMember]) -> impl Iterator<Item = &PolledMember> {
     cluster.iter().filter(|polled| !polled.member.is_learner)
 }
 
-/// A member that does not let this command in is there all the same.
+/// Checks the quorum. A member that this command cannot access still counts toward it.
 fn quorum(cluster: &[PolledMember]) -> DoctorFinding {
     let count = |predicate: fn(&MemberPollOutcome) -> bool| {
         voters(cluster).filter(|polled| predicate(&polled.outcome)).count()
@@ -67,17 +67,17 @@ fn quorum(cluster: &[PolledMember]) -> DoctorFinding {
     let (voters, inaccessible) =
         (count(|_| true), count(|outcome| matches!(outcome, MemberPollOutcome::Inaccessible(_))));
     let needed = voters / 2 + 1;
-    let mut summary = format!("{up} of {voters} voters answer, {needed} are needed");
+    let mut summary = format!("{up} of {voters} voters respond, {needed} are needed");
     let has_quorum = up + inaccessible >= needed;
     let mut all_reachable = true;
     for polled in cluster {
         if let MemberPollOutcome::Inaccessible(reason) = &polled.outcome {
-            summary += &format!("; this command cannot ask {}: {reason}", polled.name());
+            summary += &format!("; this command cannot query {}: {reason}", polled.name());
             all_reachable = false;
         }
     }
     if !all_reachable {
-        summary += ". Ask a member instead, with `synod doctor --endpoint URL`";
+        summary += ". Query a member instead, with `synod doctor --endpoint URL`";
     }
     let mut unresponsive = Vec::new();
     for polled in
@@ -91,7 +91,8 @@ fn quorum(cluster: &[PolledMember]) -> DoctorFinding {
     }
     if let Some(first) = unresponsive.first() {
         let names = unresponsive.iter().map(|polled| polled.name()).collect::<Vec<_>>().join(", ");
-        summary += &format!("; no answer from {names}. {}", remedy(first.name_or_id(), has_quorum));
+        summary +=
+            &format!("; no response from {names}. {}", remedy(first.name_or_id(), has_quorum));
     }
     match (has_quorum, all_reachable) {
         (true, true) => DoctorFinding::good("quorum", summary),
@@ -113,7 +114,7 @@ fn stop_reason(cluster: &[PolledMember], stopped: &PolledMember) -> Option<Strin
     Some(format!("{reason} [{code}]. Keep its directory, and see `synod explain {code}`"))
 }
 
-/// What to do about a member that is silent.
+/// Returns the remedy for an unresponsive member.
 fn remedy(member: &str, has_quorum: bool) -> String {
     match has_quorum {
         true => format!(
@@ -143,11 +144,11 @@ fn leader(cluster: &[PolledMember]) -> DoctorFinding {
                 return DoctorFinding::good("leader", summary);
             }
             let leaderless = leaderless.join(", ");
-            DoctorFinding::warning("leader", format!("{summary}, but is not heard by {leaderless}"))
+            DoctorFinding::warning("leader", format!("{summary}, but does not reach {leaderless}"))
         }
         _ => DoctorFinding::warning(
             "leader",
-            "members name different leaders: one was elected just now. Run `synod doctor` again",
+            "members report different leaders: one was elected just now. Run `synod doctor` again",
         ),
     }
 }
@@ -190,7 +191,8 @@ fn clocks(cluster: &[PolledMember]) -> DoctorFinding {
     DoctorFinding::warning("clocks", detail)
 }
 
-/// Members that have applied the same hold the same.
+/// Checks that members at the same applied index have the same digest, and that none lags far
+/// behind.
 fn states(cluster: &[PolledMember]) -> DoctorFinding {
     let mut by_index = BTreeMap::<u64, BTreeMap<&str, Vec<&str>>>::new();
     for (polled, health) in responses(cluster) {
@@ -220,31 +222,31 @@ fn states(cluster: &[PolledMember]) -> DoctorFinding {
             );
             DoctorFinding::warning("states", detail)
         }
-        None => DoctorFinding::good("states", "members that have applied the same hold the same"),
+        None => DoctorFinding::good("states", "members at the same entry have the same state"),
     }
 }
 
 fn size(cluster: &[PolledMember]) -> DoctorFinding {
     let voters = voters(cluster).count();
-    let summary = format!("{voters} voters bear the loss of {}", voters.saturating_sub(1) / 2);
+    let summary = format!("{voters} voters tolerate the loss of {}", voters.saturating_sub(1) / 2);
     let add = "`synod server --join ADDRESS` adds one";
     match voters {
         1 => DoctorFinding::warning(
             "size",
-            format!("{summary}; three bear the loss of one, and {add}"),
+            format!("{summary}; three tolerate the loss of one, and {add}"),
         ),
         even if even % 2 == 0 => {
             let fewer = even.saturating_sub(1);
             DoctorFinding::warning(
                 "size",
-                format!("{summary}, as {fewer} would with less to wait for; {add}"),
+                format!("{summary}, as {fewer} would with a smaller quorum; {add}"),
             )
         }
         _ => DoctorFinding::good("size", summary),
     }
 }
 
-/// Members on one host go down together.
+/// Checks for voters that share a host, and would fail together.
 fn hosts(cluster: &[PolledMember]) -> DoctorFinding {
     let mut by_host = BTreeMap::<&str, BTreeSet<&str>>::new();
     for PolledMember { member, .. } in voters(cluster) {
@@ -275,7 +277,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::doctor::CheckState;
 
-    /// Members n1, n2 and so on, each on a host of that name.
+    /// Returns members n1, n2 and so on, each on a host of that name.
     fn cluster_with<const N: usize>(outcome: [MemberPollOutcome; N]) -> Vec<PolledMember> {
         let polled = |(outcome, number)| {
             let name = format!("n{number}");

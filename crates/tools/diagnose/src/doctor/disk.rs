@@ -14,19 +14,19 @@ use synod_operation::{Failure, FailureKind};
 
 use super::DoctorFinding;
 
-/// Syncs that are timed: enough for the slowest of a hundred to mean something.
+/// The number of timed syncs: enough for a 99th percentile.
 const SYNCS: usize = 100;
-/// What is written before each: about a small batch of the log.
+/// Bytes written before each sync: about one small log batch.
 const WRITE_BYTES: usize = 4096;
-/// A write is as slow as the disk's sync. Past this, elections come too early under load.
+/// The maximum acceptable sync latency. Slower syncs cause spurious elections under load.
 const SYNC_MAX: Duration = Duration::from_millis(25);
 
-/// Looks at the data directory of a member.
+/// Checks a member's data directory.
 pub fn check(directory: &Path) -> Result<Vec<DoctorFinding>> {
     let data_dir = DataDir::resolve(Some(directory.to_owned()))?;
     if data_dir.pbft().is_dir() {
-        let detail =
-            "a PBFT member's, which only its start checks; see `synod doctor --roster FILE`";
+        let detail = "belongs to a PBFT member, and is checked only at startup; see `synod doctor \
+             --roster FILE`";
         return Ok(vec![DoctorFinding::warning("data", detail), sync_latency(data_dir.path())?]);
     }
     if !data_dir.store().is_dir() {
@@ -52,7 +52,7 @@ fn inspection_findings(inspection: &DirectoryInspection) -> Vec<DoctorFinding> {
     let mut findings = vec![DoctorFinding::good(
         "data",
         format!(
-            "member {} of cluster {}: a snapshot at entry {} and {} entries behind it",
+            "member {} of cluster {}: a snapshot at entry {} and {} entries after it",
             inspection.identity.member,
             inspection.identity.cluster,
             report.snapshot,
@@ -63,37 +63,39 @@ fn inspection_findings(inspection: &DirectoryInspection) -> Vec<DoctorFinding> {
     if let Some(rejection) = &inspection.rejection {
         findings.push(DoctorFinding::bad(
             "member",
-            format!("it does not start from here: {rejection}"),
+            format!("it cannot start from this directory: {rejection}"),
         ));
     }
     if let Some(damage) = &report.log_damage {
-        let detail = format!("{damage}; the other members bring back what is missing");
+        let detail = format!("{damage}; the other members will restore the missing entries");
         findings.push(DoctorFinding::warning("log", detail));
     }
     for file in report.corrupt_snapshots.iter().chain(&report.missing) {
-        let detail = format!("{file} is damaged or lost, and can be done without");
+        let detail = format!("{file} is damaged or lost, but is not needed");
         findings.push(DoctorFinding::warning("snapshots", detail));
     }
     findings
 }
 
-/// How far a directory is of use that a start refuses.
+/// Reports how much of the log can be salvaged from a directory that fails to open.
 fn salvageable(data_dir: &DataDir) -> Option<DoctorFinding> {
     let last = synod_member::salvage(&data_dir.store()).ok()?.report.last;
-    let remedy = "if no other member is left, `synod server --force-new-cluster` keeps that much";
+    let remedy =
+        "if no other member is left, `synod server --force-new-cluster` recovers up to that entry";
     Some(DoctorFinding::warning("position", format!("{}; {remedy}", describe_position(last))))
 }
 
-/// Of several survivors, the one with the highest term has the most, and then the one with the highest index.
+/// Formats the last log position. Among survivors, the highest term and then the highest index has
+/// the most data.
 fn describe_position(LogPosition { term, index }: LogPosition) -> String {
     format!("the last entry is (term {term}, index {index})")
 }
 
-/// How long the disk takes to keep a write.
+/// Measures the disk's sync latency.
 fn sync_latency(directory: &Path) -> Result<DoctorFinding> {
     let path = directory.join("doctor.tmp");
     let times = time_syncs(&path);
-    // The times count, the file does not.
+    // A failed cleanup does not affect the result.
     let _ = fs::remove_file(&path);
     let mut times = times.with_context(|| format!("cannot write in {}", directory.display()))?;
     times.sort_unstable();

@@ -1,7 +1,7 @@
-//! What will hurt a running cluster soon, unless somebody sees to it.
+//! Checks for problems that will soon affect a running cluster.
 //!
-//! A check gives one finding for each trouble, or one that says that all is well. It gives none where it does not
-//! apply, as for the certificates of a cluster without any.
+//! Each check returns one finding per problem, or one good finding. A check that does not apply
+//! returns none, such as the certificate check in a cluster without TLS.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,10 @@ use super::poll::{MemberPollOutcome, PolledMember, now_ms, responses};
 
 const DAY: u64 = 86_400;
 
-/// Time enough to get a new certificate from whoever makes them.
+/// The warning period in seconds: long enough to obtain a new certificate.
 const EXPIRY_WARNING: u64 = 30 * DAY;
 
-/// So much free space is no worry, however large the disk is.
+/// Free space that is sufficient on a disk of any size.
 const AMPLE_FREE_BYTES: u64 = 10 << 30;
 
 pub(super) fn check(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
@@ -32,7 +32,7 @@ pub(super) fn check(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
     findings
 }
 
-/// The troubles, or else what is good.
+/// Returns `problems`, or the `good` finding if there are none.
 fn or_good(
     problems: Vec<DoctorFinding>,
     check: &'static str,
@@ -44,7 +44,7 @@ fn or_good(
     }
 }
 
-/// Members that are up, and that others cannot connect to.
+/// Reports members that are up but unreachable for their peers.
 fn addresses(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
     let up = cluster.iter().filter(|polled| {
         matches!(polled.outcome, MemberPollOutcome::Responded(_) | MemberPollOutcome::Connected)
@@ -71,7 +71,8 @@ fn addresses(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
     or_good(unreached.collect(), "addresses", (up.count() > 1).then_some(good))
 }
 
-/// That is a sound set-up where each client runs beside a member.
+/// Returns whether a remote member serves clients only on loopback. That is valid if each client
+/// runs next to a member.
 fn serves_loopback_only(PolledMember { member, .. }: &PolledMember) -> bool {
     let are_loopback = |urls: &[String]| urls.iter().all(|url| is_loopback_url(url));
     !member.client_urls.is_empty()
@@ -79,15 +80,17 @@ fn serves_loopback_only(PolledMember { member, .. }: &PolledMember) -> bool {
         && !are_loopback(&member.peer_urls)
 }
 
-/// Members as which two processes have called: a machine was cloned with its data directory.
+/// Reports member ids that two processes have used, as happens when a machine is cloned with its
+/// data directory.
 fn clones(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
     cluster.iter().filter_map(move |polled| {
-        let seen = responses(cluster).filter(|(_, health)| health.duplicated.contains(&polled.member.id));
+        let seen =
+            responses(cluster).filter(|(_, health)| health.duplicated.contains(&polled.member.id));
         let others: Vec<&str> = seen.map(|(other, _)| other.name()).collect();
         let detail = format!(
-            "{} is there twice: two processes have called {} in its name in the last ten minutes, so \
-             its data directory was cloned. Stop the one that is not at {} and empty its directory; see \
-             `synod explain SYN-0017`",
+            "{} is running twice: two processes have connected to {} with its identity in the \
+             last ten minutes, so its data directory was cloned. Stop the one that is not at {} \
+             and empty its directory; see `synod explain SYN-0017`",
             polled.name(),
             others.join(", "),
             polled.member.peer_urls.join(" "),
@@ -96,23 +99,30 @@ fn clones(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
     })
 }
 
-/// A member that waits answers, but is of no use to a quorum.
+/// Reports members that run from a copied directory. They respond, but do not vote yet.
 fn copies(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
-    responses(cluster).filter(|(_, health)| !health.awaited.is_empty()).map(move |(polled, health)| {
-        let awaited = health.awaited.iter().map(|id| {
-            cluster.iter().find(|other| other.member.id == *id).map_or(&**id, PolledMember::name)
-        });
-        let detail = format!(
-            "{} runs from a copy of its directory, and does not vote until it has heard from {}. Start \
-             or remove those, or see `synod explain SYN-0018` about --moved",
-            polled.name(),
-            awaited.collect::<Vec<_>>().join(", "),
-        );
-        DoctorFinding::warning("copies", detail)
-    })
+    responses(cluster).filter(|(_, health)| !health.awaited.is_empty()).map(
+        move |(polled, health)| {
+            let awaited = health.awaited.iter().map(|id| {
+                cluster
+                    .iter()
+                    .find(|other| other.member.id == *id)
+                    .map_or(&**id, PolledMember::name)
+            });
+            let detail = format!(
+                "{} runs from a copy of its directory, and does not vote until it has been in \
+             contact with {}. Start or remove those, or see `synod explain SYN-0018` about \
+             --moved",
+                polled.name(),
+                awaited.collect::<Vec<_>>().join(", "),
+            );
+            DoctorFinding::warning("copies", detail)
+        },
+    )
 }
 
-/// After a restore or a forced start, members of the old cluster that come back meet the new one.
+/// Reports contact with another cluster, as when old members return after a restore or a forced
+/// start.
 fn other_clusters(cluster: &[PolledMember]) -> Option<DoctorFinding> {
     let hosts: BTreeSet<&str> = responses(cluster)
         .flat_map(|(_, health)| &health.foreign_hosts)
@@ -120,14 +130,14 @@ fn other_clusters(cluster: &[PolledMember]) -> Option<DoctorFinding> {
         .collect();
     let calling = (!hosts.is_empty()).then(|| {
         let hosts = Vec::from_iter(hosts).join(", ");
-        format!("members of another cluster have called from {hosts} in the last ten seconds")
+        format!("members of another cluster have connected from {hosts} in the last ten seconds")
     });
     let is_displaced = |polled: &&PolledMember| {
         responses(cluster).any(|(_, health)| health.displaced.contains(&polled.member.id))
     };
     let displaced = cluster.iter().filter(is_displaced).map(|polled| {
         let urls = polled.member.peer_urls.join(" ");
-        format!("another cluster answers at {urls}, the address of {}", polled.name())
+        format!("another cluster responds at {urls}, the address of {}", polled.name())
     });
     let symptoms: Vec<String> = calling.into_iter().chain(displaced).collect();
     let detail = format!(
@@ -138,7 +148,7 @@ fn other_clusters(cluster: &[PolledMember]) -> Option<DoctorFinding> {
     (!symptoms.is_empty()).then(|| DoctorFinding::bad("clusters", detail))
 }
 
-/// Commands can't tell members of one name apart.
+/// Reports duplicate names, which are ambiguous in commands.
 fn duplicate_names(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
     let mut ids = BTreeMap::<&str, Vec<&str>>::new();
     for PolledMember { member, .. } in
@@ -196,7 +206,7 @@ fn certificates(cluster: &[PolledMember], now: u64) -> Vec<DoctorFinding> {
     or_good(
         expiring,
         "certificates",
-        first.map(|left| format!("the first ends in {}", format_seconds(left))),
+        first.map(|left| format!("the first expires in {}", format_seconds(left))),
     )
 }
 
@@ -211,11 +221,11 @@ fn expiry_finding(
     match *ends > now {
         true => DoctorFinding::warning(
             "certificates",
-            format!("{certificate} ends in {time}; new connections fail after that. {remedy}"),
+            format!("{certificate} expires in {time}; new connections fail after that. {remedy}"),
         ),
         false => DoctorFinding::bad(
             "certificates",
-            format!("{certificate} ended {time} ago, so new connections fail. {remedy}"),
+            format!("{certificate} expired {time} ago, so new connections fail. {remedy}"),
         ),
     }
 }
@@ -228,7 +238,8 @@ fn format_seconds(seconds: u64) -> String {
     }
 }
 
-/// Without the authority no new member can join, so no lost one can be replaced.
+/// Checks that several members hold the certificate authority. Without it no member can join, so a
+/// lost one can't be replaced.
 fn authority(cluster: &[PolledMember]) -> Option<DoctorFinding> {
     let having = |has| {
         let matching =
@@ -236,13 +247,14 @@ fn authority(cluster: &[PolledMember]) -> Option<DoctorFinding> {
         matching.map(|(polled, _)| polled).collect::<Vec<_>>()
     };
     let (holders, others) = (having(true), having(false));
-    // A member that has not said may have it.
+    // A member that did not report may have it.
     let is_certain = holders.len() + others.len() == cluster.len();
     match (&holders[..], others.first()) {
         ([], Some(_)) => Some(DoctorFinding::warning(
             "authority",
-            "no member that answers has it, so no new member can join. Start the member that has it, or \
-             put your copy of authority.pem into a member's data directory and send that member SIGHUP",
+            "no member that responds has it, so no new member can join. Start the member that \
+             has it, or put your copy of authority.pem into a member's data directory and send \
+             that member SIGHUP",
         )),
         ([only], Some(other)) if is_certain => {
             let detail = format!(
@@ -312,7 +324,7 @@ mod tests {
         let found: Vec<DoctorFinding> =
             clones(&responding([witness, MemberHealthReport::default()])).collect();
         assert_eq!(found.len(), 1);
-        assert!(found[0].detail.starts_with("n2 is there twice"), "{}", found[0].detail);
+        assert!(found[0].detail.starts_with("n2 is running twice"), "{}", found[0].detail);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Checks of a PBFT store: how its members stand, and whether they are independent.
+//! Checks the status and the independence of a PBFT store's members.
 
 mod clocks;
 mod independence;
@@ -14,7 +14,7 @@ use synod_pbft_client::{MemberCondition, PbftClusterStatus};
 use super::DoctorFinding;
 use clocks::ClockReadings;
 
-/// Members tell each other how they stand ten times a second.
+/// The longest acceptable silence of a peer. Members exchange their status ten times a second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 pub async fn check(path: &Path) -> Result<Vec<DoctorFinding>> {
@@ -43,9 +43,9 @@ fn quorum(statuses: &PbftClusterStatus, clocks: &ClockReadings<'_>) -> DoctorFin
     let healthy =
         roster.members().iter().filter(|it| statuses.is_healthy(it) && !clocks.is_skewed(&it.name));
     let (healthy, all, needed) = (healthy.count(), roster.members().len(), roster.quorum());
-    let summary = format!("{healthy} of {all} members are sound, {needed} are needed");
+    let summary = format!("{healthy} of {all} members are healthy, {needed} are needed");
     match healthy.checked_sub(needed) {
-        None => DoctorFinding::bad("quorum", format!("{summary}; the store may not answer")),
+        None => DoctorFinding::bad("quorum", format!("{summary}; the store may be unavailable")),
         Some(0) => DoctorFinding::warning(
             "quorum",
             format!("{summary}; no margin is left, and one more fault stops the store"),
@@ -59,7 +59,7 @@ fn members(statuses: &PbftClusterStatus) -> DoctorFinding {
     for (member, response) in &statuses.members {
         let name = &member.name;
         problems.extend(match (response, statuses.condition(member)) {
-            (Err(reason), _) => Some(format!("{name} is silent ({reason})")),
+            (Err(reason), _) => Some(format!("{name} does not respond ({reason})")),
             (Ok(overview), MemberCondition::Behind) => {
                 let (epoch, view, executed) =
                     (overview.status.epoch, overview.status.view, overview.status.executed);
@@ -74,7 +74,8 @@ fn members(statuses: &PbftClusterStatus) -> DoctorFinding {
             (Ok(_), _) => {
                 statuses.silent_for(member).filter(|time| *time > SILENCE_MAX).map(|time| {
                     format!(
-                        "{name} answers here, and its peers have not heard it for {} s",
+                        "{name} responds here, but its peers have received nothing from it for \
+                         {} s",
                         time.as_secs()
                     )
                 })
@@ -82,14 +83,14 @@ fn members(statuses: &PbftClusterStatus) -> DoctorFinding {
         });
     }
     match problems.is_empty() {
-        true => DoctorFinding::good("members", "all answer, vote and keep up"),
+        true => DoctorFinding::good("members", "all respond, vote and keep up"),
         false => DoctorFinding::warning("members", problems.join("; ")),
     }
 }
 
 fn view(statuses: &PbftClusterStatus) -> DoctorFinding {
     let Some(view) = statuses.view() else {
-        return DoctorFinding::warning("view", "too few members answer to tell");
+        return DoctorFinding::warning("view", "too few members respond to determine the view");
     };
     let members = statuses.members.iter().map(|(member, _)| member);
     let changing =
@@ -112,7 +113,7 @@ fn view(statuses: &PbftClusterStatus) -> DoctorFinding {
     }
 }
 
-/// Evidence against a key that is retired needs no more action.
+/// Checks for evidence of conflicting votes. Evidence against a retired key needs no action.
 fn evidence(statuses: &PbftClusterStatus) -> DoctorFinding {
     let members = statuses.members.iter().map(|(member, _)| member);
     let convicted: Vec<&str> =
@@ -130,6 +131,8 @@ fn evidence(statuses: &PbftClusterStatus) -> DoctorFinding {
             "evidence",
             format!("only against retired keys, such as that of {}", former.name),
         ),
-        None => DoctorFinding::good("evidence", "no member is known to have lied"),
+        None => {
+            DoctorFinding::good("evidence", "no member is known to have signed conflicting votes")
+        }
     }
 }

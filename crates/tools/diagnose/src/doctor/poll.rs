@@ -1,7 +1,8 @@
-//! Finding out how each member of a running cluster stands.
+//! Polls the status of each member of a running cluster.
 //!
-//! The member that is asked asks the others over its peer connections. Members of the first release do not know that
-//! question, and a daemon whose store is elsewhere cannot put it. Such members are asked where their clients connect.
+//! The contacted member queries the others over its peer connections. Members of the first release
+//! lack that RPC, and a daemon with an external store cannot send it. In those cases, members are
+//! queried at their client URLs.
 
 use std::time::Duration;
 
@@ -13,16 +14,15 @@ use synod_datadir::access::is_loopback_url;
 use synod_operation::{FailureKind, kind_of};
 use synod_sys::clock::unix_time;
 
-/// How long a member may take to say how it stands, which it knows by itself.
+/// The timeout for a member's local status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long it may take to ask the others, too.
+/// The timeout for a health check, in which the member also queries its peers.
 const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The longest pause before a member dials a peer again.
+/// The longest backoff before a member redials a peer.
 const REDIAL_BACKOFF_MAX: Duration = Duration::from_millis(2200);
 
-/// A member, and what was heard of it.
 #[derive(Clone, Debug)]
 pub(super) struct PolledMember {
     pub(super) member: ClusterMember,
@@ -31,16 +31,16 @@ pub(super) struct PolledMember {
 
 #[derive(Clone, Debug)]
 pub(super) enum MemberPollOutcome {
-    /// Its clock is compared with that of the member that was asked first.
+    /// The member's health. Its clock offset is relative to the contacted member.
     Responded(Box<MemberHealthReport>),
-    /// It may be up, and this command can't ask it for this reason.
+    /// The member may be up, but this command cannot query it, for the given reason.
     Inaccessible(String),
-    /// The member that was asked first is connected to it, and can't ask it more.
+    /// The contacted member is connected to this one, but cannot get its status.
     Connected,
     NoResponse,
 }
 
-/// A member's status, and its clock against this machine's in milliseconds.
+/// A member's status, and its clock offset from this machine.
 pub(super) struct StatusSample {
     pub(super) status: MemberStatus,
     clock_offset_ms: i64,
@@ -51,7 +51,7 @@ impl PolledMember {
         self.member.display_name()
     }
 
-    /// How commands name it.
+    /// Returns the argument that identifies the member in commands.
     pub(super) fn name_or_id(&self) -> &str {
         if self.member.name.is_empty() { &self.member.id } else { &self.member.name }
     }
@@ -61,14 +61,14 @@ impl PolledMember {
     }
 }
 
-/// The members that answered, with their answers.
+/// Returns the members that responded, with their health.
 pub(super) fn responses(
     cluster: &[PolledMember],
 ) -> impl Iterator<Item = (&PolledMember, &MemberHealthReport)> + Clone {
     cluster.iter().filter_map(|polled| Some((polled, polled.health()?)))
 }
 
-/// The clock is compared with the middle of the time that the answer took.
+/// Fetches a member's status, and compares its clock with the midpoint of the round trip.
 pub(super) async fn fetch_status(client: &AdminClient) -> Result<StatusSample> {
     let before = now_ms();
     let status = client.show_status().await?;
@@ -77,17 +77,17 @@ pub(super) async fn fetch_status(client: &AdminClient) -> Result<StatusSample> {
     Ok(StatusSample { status, clock_offset_ms })
 }
 
-/// Surveys the cluster of the member behind `client`, which has answered `first`.
+/// Polls the cluster through the member behind `client`, whose status is `first`.
 pub(super) async fn poll_members(
     client_at: &dyn Fn(&str) -> Result<AdminClient>,
     client: &AdminClient,
     first: &StatusSample,
 ) -> Result<Vec<PolledMember>> {
-    // What this member knows, since there may be no quorum to ask.
+    // Use the member's local view, since there may be no quorum.
     let MemberList { members } = client.list_members_locally().await?;
     let mut checked = fetch_health(client).await;
     if has_one_way_link(&checked) {
-        // A member that has just started is not dialled again at once.
+        // Peers do not redial a restarted member immediately.
         tokio::time::sleep(REDIAL_BACKOFF_MAX).await;
         checked = fetch_health(client).await;
     }
@@ -105,7 +105,7 @@ pub(super) async fn poll_members(
     Ok(join_all(polls).await)
 }
 
-/// Empty where the question is not known.
+/// Returns the health of all members, or nothing if the request is unsupported or fails.
 async fn fetch_health(client: &AdminClient) -> Vec<CheckedMember> {
     match tokio::time::timeout(HEALTH_CHECK_TIMEOUT, client.show_checkup()).await {
         Ok(Ok(checkup)) => checkup.members.unwrap_or_default(),
@@ -113,7 +113,7 @@ async fn fetch_health(client: &AdminClient) -> Vec<CheckedMember> {
     }
 }
 
-/// Whether a member misses one that is up.
+/// Returns whether a member cannot reach another that is up.
 fn has_one_way_link(checked: &[CheckedMember]) -> bool {
     let health = checked.iter().filter_map(|member| member.health.as_ref());
     let mut missing = health.flat_map(|health| &health.missing);

@@ -1,10 +1,10 @@
-//! Sagas that are stuck: all services may be well while somebody waits for a refund.
+//! Stuck sagas. All services may be healthy while a customer waits for a refund.
 
 use synod_client::AdminClient;
 use synod_diagnosis::{Cause, Reason};
 use synod_sagas::SagaView;
 
-/// So many are named of each app.
+/// The maximum number of sagas to list per app.
 const LISTED_MAX: usize = 5;
 
 const REMEDY: &str =

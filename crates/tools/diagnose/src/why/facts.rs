@@ -1,4 +1,4 @@
-//! Gathering what is known: from the daemon, from what instances printed, and from the machine.
+//! Collects facts from the daemon, the service logs and the machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,14 +21,13 @@ use super::history::AppHistory;
 use super::log_text::{self, line_text};
 use crate::disks;
 
-/// Among how many lines of a service those of its last run are looked for.
+/// The number of log lines to search for a service's last run.
 const LINES_TO_SEARCH: usize = 1000;
-/// How many lines of a run are read: more than the longest trace.
+/// The number of lines to keep of a run: more than the longest stack trace.
 const RUN_LINES_MAX: usize = 200;
-/// What running instances printed before that is over.
+/// Output and requests older than this are ignored.
 pub(super) const RECENT_WINDOW: Duration = Duration::from_secs(600);
 
-/// What is known of these apps.
 pub(super) async fn collect(
     client: &AdminClient,
     reader: &LogReader,
@@ -59,7 +58,7 @@ pub(super) async fn collect(
     Ok(facts)
 }
 
-/// The others that a service names in what it runs or is told.
+/// Returns the other services that `service` refers to in `run` or `env`.
 fn referenced_services<'a>(
     service: &Applied,
     others: impl Iterator<Item = &'a String>,
@@ -81,7 +80,7 @@ fn referenced_services<'a>(
     others.filter(|other| **other != service.name).filter(is_referenced).cloned().collect()
 }
 
-/// The last lines that a service printed, and the errors that its SDK logged in their place.
+/// Returns a service's last output lines, merged with the errors that its SDK logged.
 async fn recent_lines(
     client: &AdminClient,
     reader: &LogReader,
@@ -151,7 +150,7 @@ fn service_facts(
     })
 }
 
-/// What is wrong as far as it can be told without a daemon: from what was printed.
+/// Diagnoses services from their logs alone, when no daemon is running.
 pub async fn diagnose_offline(data_dir: &DataDir, selector: Option<&str>) -> Result<Vec<Cause>> {
     let dir = data_dir.path();
     let reader = LogReader::new(dir);
@@ -207,7 +206,7 @@ pub async fn diagnose_offline(data_dir: &DataDir, selector: Option<&str>) -> Res
     }
     if let Some(selector) = selector.filter(|_| facts.services.is_empty()) {
         let message = format!(
-            "nothing is known of {selector} without a daemon; `synod daemon start` starts one \
+            "no information about {selector} without a daemon; `synod daemon start` starts one \
              [SYN-0005]"
         );
         return Err(Failure::new(FailureKind::Unreachable, message).into());
@@ -215,17 +214,17 @@ pub async fn diagnose_offline(data_dir: &DataDir, selector: Option<&str>) -> Res
     Ok(diagnose_services(&facts, None))
 }
 
-/// The lines that a query finds.
+/// Collects all lines that match `query`.
 pub(super) async fn read_lines(reader: &LogReader, query: LogQuery) -> Result<Vec<LogLine>> {
-    let mut lines = reader.query(query).context("the logs cannot be read")?;
+    let mut lines = reader.query(query).context("failed to read the logs")?;
     let mut read = Vec::new();
-    while let Some(line) = lines.next().await.context("the logs cannot be read")? {
+    while let Some(line) = lines.next().await.context("failed to read the logs")? {
         read.push(line);
     }
     Ok(read)
 }
 
-/// What the last of these instances printed.
+/// Returns the output of the last instance whose id satisfies `predicate`.
 fn last_run(lines: &[LogLine], predicate: impl Fn(&str) -> bool) -> Vec<String> {
     let Some(last) = lines.iter().rfind(|line| predicate(&line.instance)) else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Gathering the requests that services have failed lately, or answered slowly.
+//! Collects the services' recent failed and slow requests.
 
 use anyhow::Result;
 use synod_api::{MetricParams, ServiceUsage, TraceParams, UsageParams};
@@ -12,12 +12,13 @@ use super::facts::{RECENT_WINDOW, ago_us};
 use super::history::timeline;
 use super::trace::{add_output, fetch};
 
-/// How many traces of a search are looked into: the errors in them may all have been handled.
+/// The number of traces to inspect per search, since a trace's errors may all have been handled.
 const TRACES_MAX: usize = 5;
-/// The answers that are searched for by their status, when handled errors hide them.
+/// Statuses to search for directly, in case traces with handled errors crowd out the failures.
 const STATUSES: [u16; 4] = [500, 502, 503, 504];
 
-/// Tells it of all services, or of the one with this name. Slow answers are told only of that: most apps have some.
+/// Adds failed requests to the facts of all services, or of `only`. Slow requests are added just
+/// for `only`, since most apps have some.
 pub(super) async fn add(
     client: &AdminClient,
     reader: &LogReader,
@@ -53,7 +54,7 @@ pub(super) async fn add(
     Ok(())
 }
 
-/// The last request that the service has failed, if that was lately.
+/// Returns the service's last failed request, if it is recent.
 async fn last_failed(
     client: &AdminClient,
     service: &ServiceFacts,
@@ -74,7 +75,7 @@ async fn last_failed(
     None
 }
 
-/// Of the newest traces that a search finds of the service, the first that is meant.
+/// Returns the service's newest trace that matches `search` and `predicate`.
 async fn find_trace(
     client: &AdminClient,
     service: &ServiceFacts,
@@ -99,10 +100,11 @@ async fn find_trace(
     None
 }
 
-/// How many of how many requests have failed lately, if any: the counts of now less the last that were kept before.
+/// Returns the recent failed and total request counts, if any failed: the current counters minus
+/// their last samples before the window.
 async fn recent_counts(client: &AdminClient, now: &ServiceUsage) -> Result<Option<(u64, u64)>> {
     let ServiceUsage { app, service, .. } = now;
-    // Counts begin anew with the daemon.
+    // Counters reset when the daemon restarts.
     let since_us = timeline(client, app, "started").await.last().map_or(0, |event| event.at_us);
     let until_us = ago_us(RECENT_WINDOW)?.max(since_us);
     let params = MetricParams {

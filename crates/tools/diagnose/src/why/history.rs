@@ -1,4 +1,4 @@
-//! What the timeline tells of a service: changes, exits and stops.
+//! Reads a service's changes, exits and stops from the timeline.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,10 +14,11 @@ use synod_telemetry::TimelineEvent;
 
 use super::facts::ago_us;
 
-/// How much later than it happened the timeline may date a deployment.
+/// The maximum delay of a deployment's timestamp in the timeline.
 const TIMELINE_LAG_MS: u64 = 1500;
 
-/// What has happened to an app, by kind: one that fails again and again has many ends for each deployment.
+/// An app's timeline events. Each kind is fetched separately, since a crash loop's exits would
+/// crowd out the deployments.
 pub(super) struct AppHistory {
     deployed: Vec<TimelineEvent>,
     exited: Vec<TimelineEvent>,
@@ -43,7 +44,7 @@ impl AppHistory {
         })
     }
 
-    /// Adds it to what is known of a service that has printed these lines.
+    /// Adds the history to the facts of a service whose log is `lines`.
     pub(super) fn apply_to(&self, service: &mut ServiceFacts, lines: &[LogLine]) -> Result<()> {
         service.failing_since_ms = failing_since_ms(service, &self.exited);
         service.crashes = crashes(service, &self.exited);
@@ -59,10 +60,11 @@ impl AppHistory {
     }
 }
 
-/// Whether the last lines of instances that have ended are those of a run before the one that failed last.
+/// Returns whether the last failed run printed nothing, so that the last output belongs to an
+/// earlier run.
 ///
-/// An exit does not name its instance, so it is told by the time: the lines are older than the version that failed, or
-/// another failure in their slot lies between.
+/// Exit events have no instance id, so this compares times: the output predates the failed version,
+/// or another failure in its slot lies in between.
 fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -> bool {
     let is_running = |id: &str| {
         let mut statuses = service.instances.iter().filter_map(|(_, status)| status.as_ref());
@@ -73,7 +75,7 @@ fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -
         return false;
     };
     let printed_ms = line.at_us / 1000;
-    // Only the first run of a version can have printed before the timeline knew of it.
+    // Only a version's first run can print before the timeline records the deployment.
     let is_first = service.instances.iter().all(|(instance, _)| instance.restarts < 2);
     let is_older = printed_ms + if is_first { TIMELINE_LAG_MS } else { 0 } < changed_ms;
     let slot = format!("{}/{} ", line.service, line.slot);
@@ -83,7 +85,7 @@ fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -
         || last.text.starts_with(&slot) && before.iter().any(is_between)
 }
 
-/// What of a kind happened to an app, oldest first. Nothing where nobody can say.
+/// Returns an app's events of one kind, oldest first, or nothing if the request fails.
 pub(super) async fn timeline(client: &AdminClient, app: &str, kind: &str) -> Vec<TimelineEvent> {
     let params = TimelineParams {
         app: Some(app.into()),
@@ -94,7 +96,7 @@ pub(super) async fn timeline(client: &AdminClient, app: &str, kind: &str) -> Vec
     client.show_timeline(&params).await.map(|timeline| timeline.events).unwrap_or_default()
 }
 
-/// When the first of the failures was that the service has had in a row.
+/// Returns the time of the first of the service's consecutive failures.
 fn failing_since_ms(service: &ServiceFacts, exits: &[TimelineEvent]) -> Option<u64> {
     let failures = service.instances.iter().map(|(instance, status)| {
         let exit = status.as_ref().and_then(|status| status.exit.as_ref());
@@ -106,7 +108,8 @@ fn failing_since_ms(service: &ServiceFacts, exits: &[TimelineEvent]) -> Option<u
     exits.nth(before).map(|event| event.at_us / 1000)
 }
 
-/// The ends that were failures. The timeline has the last one a second late, so the instances are asked, too.
+/// Returns the failed exits. The timeline lags by a second, so this also reads the instances'
+/// statuses.
 fn crashes(service: &ServiceFacts, exits: &[TimelineEvent]) -> Vec<InstanceCrash> {
     let name = &service.summary.service;
     let recorded = exits
@@ -125,7 +128,7 @@ fn crashes(service: &ServiceFacts, exits: &[TimelineEvent]) -> Vec<InstanceCrash
     recorded.chain(last).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// From each stop until an instance was ready again.
+/// Returns the periods from each stop until an instance was ready again.
 fn stops(
     service: &ServiceFacts,
     stopped: &[TimelineEvent],
@@ -140,7 +143,7 @@ fn stops(
         |from_ms: u64| ready.iter().copied().find(|at_ms| *at_ms > from_ms).unwrap_or(u64::MAX);
     let mut stops: Vec<_> =
         times(stopped).into_iter().map(|from_ms| from_ms..until(from_ms)).collect();
-    // The timeline has a stop a second late.
+    // The timeline records a stop a second late.
     if matches!(service.summary.state, ServiceState::Stopped | ServiceState::Stopping) {
         stops.push(ago_us(Duration::ZERO)? / 1000..u64::MAX);
     }

@@ -1,4 +1,4 @@
-//! What services say, wherever they say it: in plain lines, in the fields of structured ones, or through an SDK.
+//! Extracts messages from plain log lines, structured lines and SDK log records.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use synod_diagnosis::{SpanException, matches_rule};
 use synod_logs::{LogLevel, LogLine, LogStream};
 use synod_telemetry::Log;
 
-/// ERROR, as OTLP counts.
+/// OTLP's severity number for ERROR.
 pub(super) const SEVERITY_ERROR: u8 = 17;
 
-/// The errors that SDKs have logged and that `params` selects, as if they were printed. The handler of
-/// Python's SDK takes the place of the one that prints.
+/// Returns the SDK error records that match `params`, as log lines. Python's SDK replaces the
+/// handler that prints, so these may be missing from the output.
 pub(super) async fn errors(client: &AdminClient, params: LogRecordParams) -> Vec<LogLine> {
     let params = LogRecordParams { severity: Some(SEVERITY_ERROR), ..params };
     let logs = client.list_log_records(&params).await.unwrap_or_default().logs;
@@ -49,7 +49,7 @@ pub(super) fn trace_params(app: &str, trace: &str) -> LogRecordParams {
     LogRecordParams { app: Some(app.into()), trace: Some(trace.into()), ..Default::default() }
 }
 
-/// What a record says, with its exception.
+/// Returns a record's message, with its exception.
 pub(super) fn record_text(log: &Log) -> String {
     match parse_exception(&log.attributes)
         .filter(|exception| !log.text.contains(&exception.message))
@@ -65,9 +65,9 @@ pub(super) fn parse_exception(attributes: &Map<String, Value>) -> Option<SpanExc
     (!kind.is_empty() || !message.is_empty()).then_some(SpanException { kind, message, stack })
 }
 
-/// A line without colours. Of a structured one the message, and the error that stands in its fields.
+/// Returns a line's text without colours. For a structured line, appends the error from its fields.
 pub(super) fn line_text(line: &LogLine) -> String {
-    // The fields of other lines are often what clients have sent.
+    // At lower levels, fields often contain client input.
     let error = line
         .level
         .is_none_or(|level| level >= LogLevel::Warn)
@@ -79,7 +79,7 @@ pub(super) fn line_text(line: &LogLine) -> String {
     )
 }
 
-/// The field that loggers have for errors, or else any text that a rule knows.
+/// Returns the error in a conventional field, or any field text that matches a rule.
 fn error_from_fields(line: &LogLine) -> Option<String> {
     let conventional = ["err", "error", "exception"].iter().find_map(|name| {
         let error = line.fields.get(*name)?;

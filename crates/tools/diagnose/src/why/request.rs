@@ -1,4 +1,4 @@
-//! Asking for a URL once, and finding what was printed about a request.
+//! Sends one request to a gateway URL, and collects the logs about it.
 
 use std::time::{Duration, Instant};
 
@@ -20,22 +20,22 @@ use tokio::net::TcpStream;
 use super::facts::{ago_us, read_lines};
 use super::log_text::{self, line_text};
 
-/// How long an answer may take: longer than a route lets it, unless its `timeout` was raised.
+/// Longer than a route's default `timeout`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
-/// How many redirects are followed. Browsers give up after 20.
+/// Browsers also give up after 20 redirects.
 const REDIRECTS_MAX: usize = 20;
-/// After so long without a line, a service has said what it has to say about a request.
+/// The silence after which a service's output about a request is considered complete.
 const QUIET_PERIOD: Duration = Duration::from_millis(200);
-/// How long it may go on about it, since it may have much to do besides.
+/// The maximum time to follow the output, since a busy service is never quiet.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many lines are read of those that the whole app printed meanwhile.
+/// The maximum number of lines to read from the whole app.
 const APP_LINES_MAX: usize = 2000;
-/// How long SDKs take to send what is logged: five seconds at most, unless they are told otherwise.
+/// The time to wait for log records. By default, SDKs export them within five seconds.
 const LOG_EXPORT_TIMEOUT: Duration = Duration::from_secs(6);
-/// How much of an answer is read.
+/// The maximum number of response bytes to read.
 const BODY_MAX: usize = 64 << 10;
 
-/// What the gateway says in the place of a service.
+/// The body of an error response that the gateway generated.
 #[derive(Default, Deserialize)]
 struct GatewayProblem {
     cause: Option<String>,
@@ -43,7 +43,8 @@ struct GatewayProblem {
     service: Option<String>,
 }
 
-/// Asks the gateway for a URL as a browser would, and follows where that leads as long as it is the gateway's.
+/// Requests `url` from the gateway as a browser would, and follows redirects that stay on the
+/// gateway.
 pub(super) async fn fetch(
     client: &AdminClient,
     reader: &LogReader,
@@ -61,8 +62,8 @@ pub(super) async fn fetch(
         let Ok(result) = result else {
             let responder = routed_service(apps, &next).unwrap_or_else(|| "the gateway".to_owned());
             let message = format!(
-                "{responder} has not answered {next} for {} s; `synod why {trace}` soon tells \
-                 more",
+                "{responder} did not respond to {next} within {} s; run `synod why {trace}` in a \
+                 few seconds for details",
                 RESPONSE_TIMEOUT.as_secs()
             );
             return Err(Failure::new(FailureKind::TimedOut, message).into());
@@ -79,7 +80,7 @@ pub(super) async fn fetch(
         if is_loop || response.redirects.len() > REDIRECTS_MAX {
             break;
         }
-        // What is elsewhere is not ours to ask.
+        // Never send requests to other servers.
         let Ok(to) = parse_gateway_url(&to, gateway_port) else { break };
         next = to;
     }
@@ -92,7 +93,7 @@ pub(super) async fn fetch(
             ..LogQuery::new(app)
         };
         response.output = read_until_quiet(reader, query).await?;
-        // Where services log the trace, these lines are about no other request, whoever printed them.
+        // Lines with the trace id belong to this request, whichever service printed them.
         let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };
         let since_ms = Some(start_us / 1000);
         let traced =
@@ -116,7 +117,8 @@ pub(super) async fn fetch(
     Ok(response)
 }
 
-/// The errors that SDKs log about a request, once that of the service has sent one. Only one that logs is waited for.
+/// Returns the SDK error records of a request. Waits for one from `service`, but only if that
+/// service exports logs.
 async fn wait_for_error_records(
     client: &AdminClient,
     app: &str,
@@ -140,21 +142,22 @@ async fn wait_for_error_records(
     }
 }
 
-/// What a service prints until it is quiet: its answer may come before the lines about it are in the log.
+/// Follows a service's output until it is quiet, since the response may arrive before its log
+/// lines.
 async fn read_until_quiet(reader: &LogReader, query: LogQuery) -> Result<Vec<String>> {
-    let mut lines = reader.query(query).context("the logs cannot be read")?;
+    let mut lines = reader.query(query).context("failed to read the logs")?;
     let mut printed = Vec::new();
     let deadline = Instant::now() + OUTPUT_TIMEOUT;
     while Instant::now() < deadline
         && let Ok(line) = tokio::time::timeout(QUIET_PERIOD, lines.next()).await
     {
-        let Some(line) = line.context("the logs cannot be read")? else { break };
+        let Some(line) = line.context("failed to read the logs")? else { break };
         printed.push(line_text(&line));
     }
     Ok(printed)
 }
 
-/// The URL, if the gateway of this machine answers to it.
+/// Parses `url`, which must point to this machine's gateway.
 fn parse_gateway_url(url: &str, gateway_port: u16) -> Result<Uri, Failure> {
     let usage_error = |reason: String| Failure::new(FailureKind::Usage, format!("{url}: {reason}"));
     let uri = url.parse::<Uri>().map_err(|error| usage_error(error.to_string()))?;
@@ -162,7 +165,7 @@ fn parse_gateway_url(url: &str, gateway_port: u16) -> Result<Uri, Failure> {
     let is_local = host == "localhost" || host.ends_with(".localhost") || host == "127.0.0.1";
     if uri.scheme_str() != Some("http") || uri.port_u16().unwrap_or(80) != gateway_port || !is_local
     {
-        let reason = "only URLs of the gateway here are asked for; `synod ps` lists them";
+        let reason = "only URLs of the local gateway are supported; `synod ps` lists them";
         return Err(usage_error(reason.to_owned()));
     }
     Ok(uri)
@@ -176,9 +179,9 @@ struct FetchedResponse {
 
 async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<FetchedResponse> {
     let stream = TcpStream::connect(("127.0.0.1", gateway_port)).await;
-    let stream =
-        stream.with_context(|| format!("the gateway does not answer on port {gateway_port}"))?;
-    let Some(authority) = uri.authority() else { bail!("{uri} names no host") };
+    let stream = stream
+        .with_context(|| format!("failed to connect to the gateway on port {gateway_port}"))?;
+    let Some(authority) = uri.authority() else { bail!("{uri} has no host") };
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
     let request = Request::get(path)
         .header(HOST, authority.as_str())
@@ -187,7 +190,7 @@ async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<FetchedRespons
         .header("user-agent", concat!("synod-why/", env!("CARGO_PKG_VERSION")))
         .body(ClientBody::empty())?;
     let response =
-        send_once(Box::new(stream), request).await.context("the gateway ended the connection")?;
+        send_once(Box::new(stream), request).await.context("the gateway closed the connection")?;
     let status = response.status().as_u16();
     let location =
         response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).map(str::to_owned);
@@ -199,7 +202,7 @@ async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<FetchedRespons
     Ok(FetchedResponse { status, location, problem })
 }
 
-/// Where a redirect leads, as a whole URL.
+/// Resolves a redirect's location to an absolute URL.
 fn resolve_redirect(from: &Uri, to: &str) -> String {
     let authority = from.authority().map_or("", Authority::as_str);
     if to.contains("://") {
@@ -212,7 +215,8 @@ fn resolve_redirect(from: &Uri, to: &str) -> String {
     }
 }
 
-/// The service to which the gateway sends what is asked for, as `app/service`: of a route the first one.
+/// Returns the service that the gateway routes `uri` to, as `app/service`. Of several targets,
+/// returns the first.
 fn routed_service(apps: &[AppStatus], uri: &Uri) -> Option<String> {
     let host = uri.host()?.to_ascii_lowercase();
     let matches_route = |route: &Route| {

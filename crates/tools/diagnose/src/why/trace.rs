@@ -1,4 +1,4 @@
-//! Gathering what is known of a trace: its spans, and the lines about it.
+//! Collects a trace's spans and related log lines.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,13 @@ use synod_telemetry::Span as TracedSpan;
 use super::facts::{self, read_lines};
 use super::log_text::{self, SEVERITY_ERROR, line_text, parse_exception, record_text};
 
-/// How long after a request has failed a service may still print about it, as when it ends of it.
+/// The time after a failure in which a service may still log about it, for example while it
+/// crashes.
 const LOG_WINDOW_US: u64 = 2_000_000;
-/// How many lines of a service are read of those that it printed meanwhile.
+/// The maximum number of lines to read per service.
 const LINES_MAX: usize = 10_000;
 
-/// What went wrong with the request of this trace: by its spans, or else by the lines that name it.
+/// Diagnoses a trace from its spans, or else from the log lines with its id.
 pub async fn diagnose_trace(
     client: &AdminClient,
     reader: &LogReader,
@@ -39,7 +40,7 @@ pub async fn diagnose_trace(
     diagnose_from_logs(client, reader, id).await
 }
 
-/// Its spans and what SDKs logged in it, if the daemon has any.
+/// Fetches a trace's spans and SDK log records, if the daemon has any.
 pub(super) async fn fetch(client: &AdminClient, id: &str) -> Option<RequestTrace> {
     let details = client.show_trace(id).await.ok()?;
     let (spans, logs) = (details.trace.spans, details.logs);
@@ -58,13 +59,13 @@ pub(super) async fn fetch(client: &AdminClient, id: &str) -> Option<RequestTrace
     })
 }
 
-/// Adds what services printed while something failed in them, or while a call of them failed.
+/// Adds each service's output from the time when its spans, or calls to it, failed.
 pub(super) async fn add_output(
     reader: &LogReader,
     trace: &mut RequestTrace,
     facts: &SystemFacts,
 ) -> Result<()> {
-    // Names become paths, so only those count that have a log.
+    // Names from spans become paths, so accept only services that have a log.
     let known = reader.services()?;
     let mut times: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
     for span in trace.spans.iter().filter(|span| span.is_error) {
@@ -82,9 +83,9 @@ pub(super) async fn add_output(
     for ((app, service), (start_us, end_us)) in times {
         let since_ms = Some(start_us / 1000);
         let query = LogQuery { services: vec![service.to_owned()], since_ms, ..LogQuery::new(app) };
-        let mut lines = reader.query(query).context("the logs cannot be read")?;
+        let mut lines = reader.query(query).context("failed to read the logs")?;
         for _ in 0..LINES_MAX {
-            let line = lines.next().await.context("the logs cannot be read")?;
+            let line = lines.next().await.context("failed to read the logs")?;
             let Some(line) = line.filter(|line| line.at_us <= end_us) else { break };
             trace.lines.push(TraceLogLine {
                 app: app.to_owned(),
@@ -100,7 +101,7 @@ pub(super) async fn add_output(
     Ok(())
 }
 
-/// A span as the rules want it. SDKs name attributes by old and by new conventions.
+/// Converts a stored span for diagnosis. Accepts both old and new attribute conventions.
 fn convert_span(span: TracedSpan) -> RequestSpan {
     let first = |names: &[&str]| {
         names.iter().find_map(|name| span.attributes.get(*name)).map(|value| match value {
@@ -139,7 +140,7 @@ fn convert_span(span: TracedSpan) -> RequestSpan {
     }
 }
 
-/// The first error that services printed with the trace's id.
+/// Reports the first error that was logged with the trace id.
 async fn diagnose_from_logs(
     client: &AdminClient,
     reader: &LogReader,
@@ -160,11 +161,11 @@ async fn diagnose_from_logs(
         );
         return Err(Failure::new(FailureKind::NotFound, message).into());
     };
-    // What failed first has most likely made the others fail.
+    // The first error most likely caused the others.
     let is_error = |line: &LogLine| line.level >= Some(LogLevel::Error);
     let Some((app, first_error)) = lines.iter().find(|(_, line)| is_error(line)) else {
         let evidence = Reason {
-            text: format!("{} lines name it, and none is an error", lines.len()),
+            text: format!("{} log lines have this trace id, and none is an error", lines.len()),
             at_ms: None,
             command: command(first),
         };
@@ -172,9 +173,9 @@ async fn diagnose_from_logs(
             app: Some(first.clone()),
             service: None,
             rule: "no-error",
-            problem: format!("nothing that was printed about {trace} is an error"),
+            problem: format!("no error was logged for {trace}"),
             reasons: vec![evidence],
-            remedy: "read what was printed about it".into(),
+            remedy: "read the trace's logs".into(),
         }]);
     };
     let (rule, explanation, remedy) = explain_line(&line_text(first_error));

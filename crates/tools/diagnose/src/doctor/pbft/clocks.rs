@@ -1,5 +1,5 @@
-//! A backup refuses the batches of a primary whose clock differs from its own. Members refuse the
-//! requests of a client whose clock is far off.
+//! Checks clock skew. A backup rejects batches from a primary whose clock differs from its own, and
+//! members reject requests from a client whose clock is far off.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use synod_sys::clock::unix_time;
 
 use crate::doctor::DoctorFinding;
 
-/// How far this machine's clock may be from the members'.
+/// The maximum offset between this machine's clock and the members'.
 const LOCAL_OFFSET_MAX: Duration = Duration::from_secs(60);
 
-/// Readings of clocks, as times since 1970.
+/// Wall clock readings, as durations since the Unix epoch.
 pub(super) struct ClockReadings<'a> {
     members: Vec<(&'a str, Duration)>,
     local: Duration,
@@ -20,7 +20,7 @@ pub(super) struct ClockReadings<'a> {
 }
 
 impl<'a> ClockReadings<'a> {
-    /// The survey began at `start`, and has just ended.
+    /// Collects the readings of a poll that started at `start` and has just finished.
     pub(super) fn new(statuses: &'a PbftClusterStatus, start: Instant) -> Self {
         let members = statuses.members.iter().filter_map(|(member, response)| {
             Some((
@@ -40,7 +40,7 @@ impl<'a> ClockReadings<'a> {
 
     pub(super) fn finding(&self) -> DoctorFinding {
         if self.members.is_empty() {
-            return DoctorFinding::warning("clocks", "no member answers");
+            return DoctorFinding::warning("clocks", "no member responds");
         }
         let members = self.members.iter().map(|(name, wall)| (*name, *wall, skew_max()));
         let all = members.chain([("this machine", self.local, LOCAL_OFFSET_MAX)]);
@@ -48,14 +48,14 @@ impl<'a> ClockReadings<'a> {
             .filter_map(|(name, wall, max)| Some(format!("{name} is {}", self.offset(wall, max)?)))
             .collect();
         if problems.is_empty() {
-            return DoctorFinding::good("clocks", "the members that answer agree on the time");
+            return DoctorFinding::good("clocks", "the members that respond agree on the time");
         }
         let detail =
             format!("against the members' median, {}; synchronise the clocks", problems.join(", "));
         DoctorFinding::warning("clocks", detail)
     }
 
-    /// How far a reading is from the median, if that is surely more than `max`.
+    /// Describes a reading's offset from the median, if it certainly exceeds `max`.
     fn offset(&self, wall: Duration, max: Duration) -> Option<String> {
         let median = self.median()?;
         let (distance, side) =
@@ -63,7 +63,7 @@ impl<'a> ClockReadings<'a> {
         (distance > max + self.spread).then(|| format!("{} s {side}", distance.as_secs()))
     }
 
-    /// Of two readings in the middle, this takes the one that is nearer to this machine's.
+    /// Returns the median. Of two middle readings, picks the one closer to this machine's clock.
     fn median(&self) -> Option<Duration> {
         let mut walls: Vec<Duration> = self.members.iter().map(|(_, wall)| *wall).collect();
         walls.sort_unstable();
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
     use crate::doctor::CheckState;
 
-    /// All in seconds.
+    /// All arguments are in seconds.
     fn clocks(members: [u64; 4], local: u64, spread: u64) -> ClockReadings<'static> {
         let walls = members.map(Duration::from_secs);
         ClockReadings {

@@ -1,5 +1,6 @@
-//! PBFT survives f liars. Whoever controls a host, an operator or a key controls every member that
-//! depends on it, so none of these may stand behind more than f members.
+//! Checks that members fail independently. PBFT tolerates f faulty members. A compromised host,
+//! operator or key compromises every member that depends on it, so none may be shared by more than
+//! f members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,10 +15,10 @@ use crate::doctor::DoctorFinding;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The names of the members that have something in common, by what it is.
+/// Member names, grouped by host, operator or key.
 type MemberGroups<'a> = BTreeMap<String, BTreeSet<&'a str>>;
 
-/// The addresses of each member's host, in the roster's order; none if its name does not resolve.
+/// Resolves each member's host, in roster order. A failed lookup gives no addresses.
 pub(super) async fn resolve(roster: &Roster) -> Vec<Vec<IpAddr>> {
     let lookup = async |member: &RosterMember| {
         let found =
@@ -74,7 +75,8 @@ pub(super) fn keys(roster: &Roster) -> DoctorFinding {
     let shared = roster.clients().iter().filter_map(|client| {
         let (member, name) = (&roster.member_by_key(client.key)?.name, &client.name);
         Some(match client.access {
-            AccessLevel::Write => format!("{member} shares its key with the client {name}, so {member} alone can write whatever it likes"),
+            AccessLevel::Write => format!("{member} shares its key with the client {name}, so {member} alone can write \
+                 arbitrary data"),
             AccessLevel::Read => format!("{member} shares its key with the client {name}, so that client can vote as {member}"),
         })
     });
@@ -84,7 +86,7 @@ pub(super) fn keys(roster: &Roster) -> DoctorFinding {
     }
 }
 
-/// Explains a file that is refused as a roster, if members in it have one key.
+/// Explains an invalid roster file, if several of its members have the same key.
 pub(super) fn duplicate_key(path: &Path) -> Option<DoctorFinding> {
     let text = std::fs::read_to_string(path).ok()?;
     let document = TomlNode::parse(&text).ok()?;
@@ -104,7 +106,7 @@ pub(super) fn duplicate_key(path: &Path) -> Option<DoctorFinding> {
     Some(DoctorFinding::bad("keys", detail))
 }
 
-/// `None` if no two members have the same `what`.
+/// Reports members that share a `resource`. Returns `None` if none do.
 fn check_shared(
     check: &'static str,
     resource: &str,
@@ -122,7 +124,7 @@ fn check_shared(
     Some(if largest > f {
         DoctorFinding::bad(
             check,
-            format!("{summary}; that is more than f = {f}, so one {resource} can forge answers"),
+            format!("{summary}; that is more than f = {f}, so one {resource} can forge responses"),
         )
     } else {
         DoctorFinding::warning(
@@ -146,7 +148,7 @@ mod tests {
     use super::*;
     use crate::doctor::CheckState;
 
-    /// One member for each of these operators.
+    /// Returns a roster with one member per operator.
     fn roster(operators: &[&str], clients: Vec<RosterClient>) -> Roster {
         let member = |(number, operator): (u8, &&str)| {
             let name = format!("n{number}");
