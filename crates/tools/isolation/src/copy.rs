@@ -68,22 +68,22 @@ impl DataCopy {
         }
     }
 
-    /// Whether services may run as other users than this one.
+    /// Returns whether services may run as other users than the current one.
     pub fn has_other_users(&self) -> bool {
         self.has_other_users
     }
 
-    /// The real directories, resolved. Some may not exist.
+    /// Returns the resolved real directories. Some may not exist.
     pub fn directories(&self) -> BTreeSet<PathBuf> {
         self.owners.keys().map(|directory| resolve(directory)).collect()
     }
 
-    /// The real paths that have been saved, each with its working copy. Parents come first.
+    /// Returns each saved real path with its working copy, parents first.
     pub fn copies(&self) -> impl Iterator<Item = (&Path, PathBuf)> {
         self.saved.iter().map(|real| (real.as_path(), self.mirror_path(DATA, real)))
     }
 
-    /// The services whose `data` is one of these resolved directories.
+    /// Returns the services whose `data` is one of these resolved directories.
     pub fn services(&self, directories: &[PathBuf]) -> BTreeSet<String> {
         let owners = self.owners.iter().filter(|(dir, _)| directories.contains(&resolve(dir)));
         owners.flat_map(|(_, services)| services).cloned().collect()
@@ -171,7 +171,7 @@ impl DataCopy {
         Ok(())
     }
 
-    /// Lets exactly those users reach the working copy who can reach the real data.
+    /// Makes the working copy accessible to exactly the users who can access the real data.
     fn mirror_permissions(&self) -> std::io::Result<()> {
         let parents = self.saved.iter().flat_map(|real| real.ancestors().skip(1));
         let parents = parents.filter(|parent| parent.exists());
@@ -184,7 +184,7 @@ impl DataCopy {
         fs::set_permissions(&self.base, Permissions::from_mode(0o711))
     }
 
-    /// Whether the link is redirected to a copy of its target.
+    /// Returns whether the link should be redirected to a copy of its target.
     fn should_copy_target(&self, link: &Path, target: &Path, allowed: &[String]) -> Result<bool> {
         let kind = fs::metadata(target).map(|metadata| metadata.file_type()).ok();
         if self.directories().iter().any(|dir| target.starts_with(dir)) {

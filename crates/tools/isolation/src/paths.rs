@@ -18,7 +18,7 @@ pub fn resolve(path: &Path) -> PathBuf {
     resolved
 }
 
-/// Whether `--allow` names the file, the database that it belongs to, or a directory that it is in.
+/// Returns whether `--allow` names the file, its SQLite database, or one of its parent directories.
 pub fn is_allowed(file: &Path, allowed: &[String]) -> bool {
     let text = file.to_string_lossy();
     let database =

@@ -17,9 +17,10 @@ use synod_spec::{App, Service};
 use crate::resolve;
 
 pub struct RealApp {
-    /// The data directories in which it may run: the command's, the shell's and the default one.
+    /// The data directories in which the app may run: the command's, the shell's and the default
+    /// one.
     pub(crate) daemon_dirs: BTreeSet<PathBuf>,
-    /// Its resolved `data` directories, which a profile may have replaced in the copy.
+    /// The app's resolved `data` directories, which a profile may have replaced in the copy.
     pub data: BTreeSet<PathBuf>,
     /// The services of the running app, as they were applied.
     running: Vec<Service>,
@@ -104,7 +105,8 @@ impl RealApp {
     }
 }
 
-/// The app as a plain `synod up` would start it, if the manifest is valid without a profile.
+/// Returns the app as a plain `synod up` would start it, if the manifest is valid without a
+/// profile.
 fn without_profile(manifest: &Path, data_dir: &DataDir) -> Option<App> {
     let text = synod_manifest::decode_text(&fs::read(manifest).ok()?).ok()?;
     let options = ManifestOptions {

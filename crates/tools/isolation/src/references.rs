@@ -52,7 +52,7 @@ pub fn check_references(
     Ok(())
 }
 
-/// The service's arguments and variables, each with the name that `--allow` takes for it.
+/// Returns the service's arguments and variables, each with the name that `--allow` takes for it.
 fn settings(service: &Service, caller: &SuppliedEnvironment) -> Vec<(String, String)> {
     let expand = |segment: &TemplateSegment| match segment {
         TemplateSegment::Env { name, default } => {
@@ -72,7 +72,8 @@ fn settings(service: &Service, caller: &SuppliedEnvironment) -> Vec<(String, Str
     arguments.map(|(_, word)| (format!("{}.run", service.name), word)).chain(variables).collect()
 }
 
-/// The parts of a text that could be paths. In `sqlite:///data/x`, the path may be relative.
+/// Returns the parts of `text` that could be paths. In `sqlite:///data/x`, the path may be
+/// relative.
 fn path_candidates(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| c.is_whitespace() || "\"'=:,;<>?".contains(c))
         .flat_map(|word| [Some(word), word.strip_prefix("///")])

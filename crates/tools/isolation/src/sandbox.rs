@@ -18,7 +18,7 @@ use crate::{DataCopy, RealApp, is_allowed, resolve};
 /// Database clients without a host connect to sockets here, which a network namespace does not hide.
 const SOCKET_DIRS: [&str; 3] = ["/run/mysqld", "/run/postgresql", "/run/redis"];
 
-/// Returns why this user cannot create the namespaces, if the system refuses.
+/// Returns the reason if this user cannot create the namespaces.
 pub fn unavailable_reason(network: NetworkMode) -> Result<Option<String>> {
     let probe = Command::new(env::current_exe()?)
         .args(["probe-sandbox", "--color", "never", "--data-dir", "/"])
@@ -36,7 +36,7 @@ pub fn required_paths(app: &App) -> Result<Vec<PathBuf>> {
     Ok(needed)
 }
 
-/// Returns the real app's directories that have no copy, and hold nothing that is [`required_paths`].
+/// Returns the real app's directories that have no copy and contain none of the [`required_paths`].
 pub fn hidden_directories(
     real: &RealApp,
     app: &App,
@@ -66,7 +66,7 @@ impl Sandbox {
     pub fn enter(network: NetworkMode, hidden: &BTreeSet<PathBuf>) -> Result<Self> {
         let namespaces = Namespaces::enter(network)
             .context("cannot create the sandbox; --sandbox off runs without it")?;
-        // A directory below a hidden one is gone by its turn.
+        // The lazy filter skips directories whose parent has just been hidden.
         for dir in hidden.iter().filter(|dir| dir.is_dir()) {
             namespaces.hide(dir).with_context(|| cannot_hide(dir))?;
         }

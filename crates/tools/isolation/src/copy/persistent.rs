@@ -26,7 +26,7 @@ impl DataCopy {
         Ok(true)
     }
 
-    /// Like [`Self::save`], but the result becomes the working copy once it is whole.
+    /// Like [`Self::save`], but the result becomes the working copy once it is complete.
     pub fn save_once(&mut self, allowed: &[String]) -> Result<Vec<PathBuf>> {
         let original = self.base.join(ORIGINAL);
         // An interrupted command leaves a partial copy.
