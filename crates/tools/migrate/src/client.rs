@@ -1,4 +1,4 @@
-//! The two sides of a migration: stores that speak the etcd API, asked until they answer.
+//! A retrying etcd API client for the source or the target of a migration.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -13,21 +13,20 @@ use synod_store::{
 };
 use synod_task::Tasks;
 
-/// How long a cluster may be without a leader, or away.
+/// The time for which requests to an unreachable or leaderless cluster are retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause before it is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How long a lease lives that nobody needs.
+/// The TTL of the temporary lease in [`MigrationClient::is_same_cluster`].
 const PROBE_LEASE_TTL: Duration = Duration::from_secs(60);
 
-/// It does not say how to go on: that would undo what was written since the cut-over.
-const SUPERSEDED_MESSAGE: &str = "a later `synod migrate` has taken over, or this one was cut off from the new \
-    cluster for a minute. It has ended, and has changed nothing since";
+/// This has no hint to resume, because resuming would undo the writes since the cut-over.
+const SUPERSEDED_MESSAGE: &str = "a later `synod migrate` has taken over, or this one was cut off from the new cluster for a \
+     minute. This migration has stopped, and has changed nothing since";
 
-/// Why a migration does not go on.
+/// The reason why copying or following stopped.
 pub(crate) enum MigrationError {
-    /// The copy and the changes since do not fit together any more; another copy mends that.
+    /// The replay cannot continue from the copy. Another copy recovers.
     CopyAgain(&'static str),
     Failed(anyhow::Error),
     /// Another migration has taken over.
@@ -38,10 +37,10 @@ impl From<Error> for MigrationError {
     fn from(error: Error) -> Self {
         match error {
             Error::Rejected(Refusal::Compacted { .. }) => {
-                Self::CopyAgain("the source has compacted what was to be read next")
+                Self::CopyAgain("the source has compacted a revision that was still needed")
             }
             Error::Rejected(Refusal::LeaseNotFound(_)) => {
-                Self::CopyAgain("a lease ran out at the target, and its keys with it")
+                Self::CopyAgain("a lease expired at the target, which deleted its keys")
             }
             error => Self::Failed(error.into()),
         }
@@ -60,7 +59,6 @@ impl From<MigrationError> for anyhow::Error {
     }
 }
 
-/// One of the two clusters.
 #[derive(Clone)]
 pub(crate) struct MigrationClient {
     name: String,
@@ -74,7 +72,7 @@ impl fmt::Display for MigrationClient {
 }
 
 impl MigrationClient {
-    /// The cluster at `url`, whose scheme is to be one of these.
+    /// Connects to the cluster at `url`, which must use one of `schemes`.
     pub(crate) async fn connect(
         url: &str,
         schemes: &[&str],
@@ -83,29 +81,28 @@ impl MigrationClient {
         tasks: &Tasks,
     ) -> Result<Self> {
         let Some(members) = schemes.iter().find_map(|scheme| parse_endpoints(url, scheme)) else {
-            let message = format!("{url:?} is not understood here; write {}HOST:PORT", schemes[0]);
+            let message = format!("invalid URL {url:?}; expected {}HOST:PORT", schemes[0]);
             return Err(Failure::new(FailureKind::Usage, message).into());
         };
         if access.cacert.is_none() && is_tls(url) {
-            let message = format!(
-                "{url}: name the authority of its certificate with --source-cacert or --to-cacert"
-            );
+            let message =
+                format!("{url}: pass its CA certificate with --source-cacert or --to-cacert");
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
         let mut options = EtcdStoreOptions::new(&members);
         options.tls = access.tls(&["h2"])?;
         options.user = access.user(&members)?;
-        // All keys are meant, as they are.
+        // Access all keys under their real names.
         options.prefix = String::new();
         if !prefix.is_empty() {
-            // The user may have no right to any other.
+            // The user may have no permission outside the prefix.
             options.probe_key = prefix.to_owned();
         }
         options.tasks = tasks.child();
-        // Whoever copies keys chooses the member to believe.
+        // The operator chose this member, and so trusts it.
         options.allow_unverified = true;
         let store = EtcdStore::connect(options).await.map_err(|error| {
-            let message = format!("{url} cannot be used, and nothing was changed: {error}");
+            let message = format!("failed to connect to {url}, and nothing was changed: {error}");
             let is_denied = matches!(error, Error::Denied { .. });
             Failure::new(
                 if is_denied { FailureKind::Denied } else { FailureKind::Unreachable },
@@ -120,7 +117,7 @@ impl MigrationClient {
         with_retries(read).await
     }
 
-    /// Reads a page; a shorter one when nothing comes of the first.
+    /// Reads a page, and halves its limit after each attempt that gets no response.
     pub(crate) async fn page(&self, request: &mut RangeRequest) -> Result<RangeResponse, Error> {
         with_retries(async || {
             let found = self.store.range(request.clone(), Consistency::Linearizable).await;
@@ -141,24 +138,24 @@ impl MigrationClient {
         Ok(self.range(&RangeRequest { count_only: true, ..all }).await?.count)
     }
 
-    /// How full it is, and what it may hold.
     pub(crate) async fn storage_usage(&self) -> Result<StorageUsage, Error> {
         with_retries(async || self.store.storage_usage().await).await
     }
 
-    /// Whether both lead to one cluster, whatever they are called and whoever is between. Then a lease that
-    /// is granted here can be revoked there. The ids of clusters do not tell: those that were founded with
-    /// the same flags have the same.
+    /// Returns whether both clients reach the same cluster, even through different names or
+    /// proxies. If so, a lease granted through one can be revoked through the other. Cluster ids do
+    /// not help, because clusters bootstrapped with the same flags share an id.
     pub(crate) async fn is_same_cluster(&self, other: &Self) -> Result<bool> {
         let id = u64::from_le_bytes(synod_sys::random::bytes()?) >> 1;
-        // With another lease each time, so that one that is gone was never there.
+        // Use a new id for each attempt, so that "not found" cannot result from an earlier
+        // attempt's revocation.
         let mut ids = (id.max(1)..).map(LeaseId::new);
         let is_same = with_retries(async || {
-            let id = ids.next().expect("there are enough");
+            let id = ids.next().expect("the id range is unbounded");
             self.store.lease_grant(Some(id), PROBE_LEASE_TTL).await?;
             let is_known = none_if_missing(other.store.lease_revoke(id).await)?.is_some();
             if !is_known {
-                // It ends by itself, too.
+                // If this fails, the lease expires.
                 let _ = self.store.lease_revoke(id).await;
             }
             Ok(is_known)
@@ -167,7 +164,7 @@ impl MigrationClient {
     }
 }
 
-/// A lease that does not live is an answer here, not an error.
+/// Maps `LeaseNotFound` to `None`.
 pub(crate) fn none_if_missing<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Ok(result) => Ok(Some(result)),
@@ -176,7 +173,8 @@ pub(crate) fn none_if_missing<T>(result: Result<T, Error>) -> Result<Option<T>, 
     }
 }
 
-/// The members as `host:port`. Those who copy etcdctl's endpoints have the scheme before each.
+/// Parses a URL into `host:port` endpoints. Each may repeat the scheme, as in etcdctl's
+/// `--endpoints`.
 fn parse_endpoints(url: &str, scheme: &str) -> Option<Vec<String>> {
     let members = url.strip_prefix(scheme)?.split(',');
     let members = members.map(|member| {
@@ -186,7 +184,7 @@ fn parse_endpoints(url: &str, scheme: &str) -> Option<Vec<String>> {
     members.collect()
 }
 
-/// Asks again while nobody answers. Whatever a migration asks may be done twice.
+/// Retries `request` after transient errors. All requests of a migration are safe to repeat.
 pub(crate) async fn with_retries<T>(
     mut request: impl AsyncFnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {

@@ -1,4 +1,4 @@
-//! The copy: both sides are read in the order of their keys, and what differs is written.
+//! Copies keys by scanning both clusters in key order and writing the differences.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -10,28 +10,28 @@ use crate::client::{MigrationClient, MigrationError};
 use crate::write::KeyChange;
 use crate::{Migration, is_ahead};
 
-/// About how much is asked for at once, and written before more is. As many keys as etcd's own mirror reads
-/// fit into an answer whatever their values are.
+/// The approximate size of a page that is read or written at once. [`PAGE_KEYS_MAX`] is the page
+/// size of etcd's own mirror tool, which fits into a response whatever the values.
 const PAGE_BYTES: usize = 1 << 20;
 const FIRST_PAGE_KEYS: usize = 100;
 const PAGE_KEYS_MAX: usize = 1000;
 
-/// Whether the key is somebody's turn in a lock or an election of etcd's clients: it is called after its
-/// lease, and among its like the one that was created first has the lock.
+/// Returns whether a key is an entry in a lock or election queue. Such keys end in their lease id,
+/// and the oldest one holds the lock.
 pub(crate) fn is_lock_key(kv: &KeyValue) -> bool {
     kv.lease.is_some_and(|lease| kv.key.ends_with(format!("{:x}", lease.get()).as_bytes()))
 }
 
-/// Keys in their order, a page at a time.
+/// Reads a range in key order, a page at a time.
 pub(crate) struct KeyScanner<'a> {
     cluster: &'a MigrationClient,
-    /// What to ask for next, if anything is left.
+    /// `None` after the last page.
     next_request: Option<RangeRequest>,
     page: vec::IntoIter<Arc<KeyValue>>,
 }
 
 impl<'a> KeyScanner<'a> {
-    /// The keys as they were at `revision`, or as they are.
+    /// Scans `keys` at `revision`, or else in their current state.
     pub(crate) fn new(
         cluster: &'a MigrationClient,
         keys: &KeyRange,
@@ -66,21 +66,21 @@ fn size(kvs: &[Arc<KeyValue>]) -> usize {
     kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
 }
 
-/// What is asked for after a page that ended with `last` and had so many bytes.
+/// Returns the request that follows a page of `bytes` bytes that ended with `last`.
 fn next_page_request(last: &KeyValue, bytes: usize, request: RangeRequest) -> RangeRequest {
     let next = Bytes::from([&last.key[..], b"\0"].concat());
     let range = match request.range {
         KeyRange::Span(_, end) => KeyRange::Span(next, end),
         KeyRange::From(_) | KeyRange::Key(_) => KeyRange::From(next),
     };
-    // As many as fit, if the next ones are like these; they may not be.
+    // Estimate the limit from this page, but at most double it, because later values may be larger.
     let fitting = |limit: usize| (limit * PAGE_BYTES / bytes.max(1)).clamp(1, limit * 2);
     let limit = request.limit.map(|limit| fitting(limit).min(PAGE_KEYS_MAX));
     RangeRequest { range, limit, ..request }
 }
 
 impl Migration<'_> {
-    /// Makes the target's keys what the source had at revision `at`.
+    /// Makes the target's keys equal to the source's at `source_revision`.
     pub(crate) async fn copy(&self, source_revision: Revision) -> Result<(), MigrationError> {
         let mut source = KeyScanner::new(&self.source, &self.keys, Some(source_revision));
         let mut target = KeyScanner::new(&self.target, &self.keys, None);
@@ -133,8 +133,8 @@ impl Migration<'_> {
         self.copy_lock_keys(desired_locks, existing_locks, source_revision).await
     }
 
-    /// Makes turns follow each other as at the source. Those that do so from the first one on stay; the
-    /// others go, and come anew one by one.
+    /// Copies lock keys in their order of creation. The leading keys that already match are kept.
+    /// The rest are deleted and recreated one by one.
     async fn copy_lock_keys(
         &self,
         mut desired: Vec<Arc<KeyValue>>,
@@ -156,8 +156,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Without `--replace` only what the migration has brought is changed. The target was empty, so
-    /// anything else is of somebody who uses it already.
+    /// Records a target key. Without `--replace`, fails if the migration did not write it: the
+    /// target started empty, so another client must be using it.
     fn check_ownership(&self, existing: &KeyValue) -> Result<(), MigrationError> {
         if !self.options.replace && !self.known_revisions.is_unchanged(existing) {
             self.on_foreign_write(existing)?;
@@ -166,7 +166,7 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Brings the leases that these changes need.
+    /// Copies the leases that `changes` need.
     pub(crate) async fn copy_leases(
         &self,
         changes: &mut [KeyChange],
@@ -175,14 +175,15 @@ impl Migration<'_> {
         self.leases.copy(&needed).await?;
         for change in changes {
             if let KeyChange::Put(kv) = change {
-                // One that has ended since took the key with it: that change is yet to come.
+                // A lease that no longer exists is dropped here. The deletion of its key is
+                // replayed later.
                 kv.lease = kv.lease.filter(|lease| self.leases.is_copied(*lease));
             }
         }
         Ok(())
     }
 
-    /// Makes these changes, each of another key.
+    /// Writes `changes`, whose keys must be distinct.
     pub(crate) async fn write(&self, mut changes: Vec<KeyChange>) -> Result<(), MigrationError> {
         self.lock.confirm().await?;
         self.copy_leases(&mut changes).await?;
@@ -193,14 +194,14 @@ impl Migration<'_> {
     }
 }
 
-/// Whether the target's key need not be written.
+/// Returns whether the target's key needs no write.
 fn is_up_to_date(desired: &KeyValue, existing: &KeyValue, source_revision: Revision) -> bool {
     (&desired.value, desired.lease) == (&existing.value, existing.lease)
         && !predates_migration(existing, source_revision)
 }
 
-/// Whether the target's key is from before the migration. It has to come anew, since its revisions could be
-/// taken for the source's.
+/// Returns whether a target key predates the migration. It must then be recreated, because its
+/// revisions could be mistaken for the source's.
 fn predates_migration(existing: &KeyValue, source_revision: Revision) -> bool {
     !is_ahead(existing.create_revision, source_revision)
 }
@@ -221,7 +222,7 @@ mod tests {
             assert!(matches!(next.range, KeyRange::From(start) if start[..] == *b"k\0"));
             next.limit.unwrap()
         };
-        assert_eq!(next(100, 0), 200, "not at once, since the next ones may be longer");
+        assert_eq!(next(100, 0), 200, "the limit at most doubles");
         assert_eq!(next(800, 1000), PAGE_KEYS_MAX);
         assert_eq!(next(100, PAGE_BYTES), 100);
         assert_eq!(next(100, 10 * PAGE_BYTES), 10);

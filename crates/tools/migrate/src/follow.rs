@@ -1,8 +1,8 @@
-//! Following: every change that the source has made since the copy is repeated, in its order.
+//! Replays the source's changes after the copy, in order.
 //!
-//! All of the source's keys are watched, also when only some are to move: each of its revisions has a
-//! change, so the newest one that was seen tells how far the target is behind. Where the user may read only
-//! what moves, a copy of what differs brings the target up to a revision.
+//! All source keys are watched, even if only a prefix is migrated. Every revision then produces an
+//! event, so the last event shows how far the target lags. If the user may read only the prefix,
+//! another differential copy brings the target up to a revision.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -20,22 +20,22 @@ use crate::client::{MigrationError, with_retries};
 use crate::copy::is_lock_key;
 use crate::write::{KeyChange, OPS_MAX};
 
-/// How often the leases are compared and the lag is looked at.
+/// The interval at which leases are synced and the lag is measured.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a further batch is waited for, and how many events are repeated together.
+/// The time to wait for a further batch to replay together with the current one.
 const COALESCE_TIMEOUT: Duration = Duration::from_millis(2);
 const COALESCE_EVENTS_MAX: usize = 10_000;
 
-/// What the source changes.
 struct SourceWatch {
     watch: Watch,
-    /// Whether only those of the keys that move are seen.
+    /// Whether the watch covers only the migrated prefix.
     is_partial: bool,
 }
 
 impl Migration<'_> {
-    /// Repeats what the source changed after revision `at`, as long as the operator wants.
+    /// Replays the changes after `start` until the target is in sync or, with `--follow`, until the
+    /// cut-over.
     pub(crate) async fn follow(&self, start: Revision) -> Result<(), MigrationError> {
         let mut source_watch = self.watch_source(start).await?;
         self.synced_revision.set(Some(start));
@@ -43,13 +43,14 @@ impl Migration<'_> {
         if self.options.follow && !self.cut_over.is_requested.get() {
             self.cut_over.is_possible.set(true);
             self.progress.print(&format!(
-                "{} is in step; to cut over, end what writes to {} and press Ctrl-C here: what is on \
-                 its way still comes over",
+                "{} is in sync; to cut over, stop all writers to {} and press Ctrl-C here. \
+                 Changes in flight are still copied",
                 self.target, self.source
             ));
             self.catch_up(&mut source_watch, None).await?;
         }
-        // What comes with a new lease needs it, and what ended with an old one is on its way.
+        // Run twice: new keys need their new leases, and the deletions caused by expired leases may
+        // still be in flight.
         for _ in 0..2 {
             self.leases.sync(&self.lock).await?;
             self.sync_to_newest(&mut source_watch).await?;
@@ -60,7 +61,7 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// What the source changes after revision `at`.
+    /// Watches the source for changes after `start`.
     async fn watch_source(&self, start: Revision) -> Result<SourceWatch, MigrationError> {
         let watch = async |range: KeyRange| {
             let request = WatchRequest { keyspace: SYNOD, range, from: Some(start.next()) };
@@ -74,7 +75,7 @@ impl Migration<'_> {
         }
     }
 
-    /// Sees to it that everything is here that the source has now.
+    /// Brings the target up to the source's current revision.
     async fn sync_to_newest(&self, source_watch: &mut SourceWatch) -> Result<(), MigrationError> {
         let newest = self.source.revision().await?;
         if !source_watch.is_partial {
@@ -82,14 +83,14 @@ impl Migration<'_> {
         }
         if self.synced_revision.get() < Some(newest) {
             self.copy(newest).await?;
-            // What the old watch still has is older than the copy.
+            // The old watch's pending events are older than the copy.
             *source_watch = self.watch_source(newest).await?;
             self.synced_revision.set(Some(newest));
         }
         Ok(())
     }
 
-    /// Repeats changes up to the revision `goal`, or until the cut-over.
+    /// Replays changes up to the revision `goal`, or else until the cut-over.
     async fn catch_up(
         &self,
         source_watch: &mut SourceWatch,
@@ -106,11 +107,12 @@ impl Migration<'_> {
                     let started = Instant::now();
                     tokio::select! {
                         biased;
-                        // A source that is away is waited for, however long that takes.
+                        // Abandon the poll if the source is unreachable, so that an outage of any
+                        // length is tolerated.
                         _ = unreachable.wait_for(Option::is_some) => {}
                         result = self.poll_source(*is_partial) => result?,
                     }
-                    // Over a slow link a look takes long. Changes get as much time.
+                    // Polling is slow over a slow link, so give the replay at least as much time.
                     next_poll = Instant::now() + started.elapsed().max(POLL_INTERVAL);
                 }
                 batch = watch.next() => {
@@ -123,7 +125,7 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Compares the leases, and sees how far the target is behind, if that can be told.
+    /// Syncs the leases and, unless the watch is partial, updates the lag.
     async fn poll_source(&self, is_partial: bool) -> Result<(), MigrationError> {
         self.leases.sync(&self.lock).await?;
         if !is_partial {
@@ -133,22 +135,23 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// How many of the source's revisions are not here yet.
+    /// Returns the number of source revisions that the target lacks.
     fn lag(&self, newest: Revision) -> u64 {
         newest.get().saturating_sub(self.synced_revision.get().map_or(0, Revision::get))
     }
 
-    /// Makes these changes. What changed at once does so here, as far as a transaction holds it.
+    /// Applies `events` to the target. The changes of one revision stay atomic if they fit into a
+    /// transaction.
     async fn replay(&self, events: &[Arc<Event>]) -> Result<(), MigrationError> {
         let selected = events.iter().filter(|event| self.keys.contains(&event.kv.key));
         let selected: Vec<&Arc<Event>> = selected.collect();
         let mut changes: Vec<KeyChange> = selected.iter().map(|event| to_change(event)).collect();
-        // All at once, because each is asked for at the source.
+        // Copy all leases together, because each needs a request to the source.
         self.copy_leases(&mut changes).await?;
         let mut changes = changes.into_iter();
         let mut pending: BTreeMap<Bytes, KeyChange> = BTreeMap::new();
         for events in selected.chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision) {
-            // Revisions tell whose turn came first, so each turn has one of its own.
+            // Lock keys are ordered by create revision, so each needs its own transaction.
             let is_new = |event: &Event| event.kv.create_revision == event.kv.mod_revision;
             let creates_lock_key =
                 events.iter().any(|event| is_new(event) && is_lock_key(&event.kv));
@@ -165,8 +168,8 @@ impl Migration<'_> {
     }
 }
 
-/// A batch with those that are right behind it: each costs a way to the source and back, if only for its
-/// leases.
+/// Merges `batch` with the batches that follow immediately, because each replay costs a round trip
+/// to the source for its leases.
 async fn coalesce(mut batch: WatchBatch, watch: &mut Watch) -> Result<WatchBatch, Error> {
     while batch.events.len() < COALESCE_EVENTS_MAX
         && let Ok(next) = timeout(COALESCE_TIMEOUT, watch.next()).await

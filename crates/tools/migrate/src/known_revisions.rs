@@ -1,26 +1,25 @@
-//! How the target's keys were when they were read or written last, so that it shows when somebody else
-//! writes them.
+//! Tracks the last known revision of each target key, to detect writes by other clients.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
 
 use synod_store::{Bytes, Compare, CompareOp, KeyCheck, KeyRange, KeyValue, Revision, SYNOD};
 
-/// The revision that wrote each key, by the key's checksum. Those that are not here are not there.
+/// Maps each key's checksum to its mod revision. A key without an entry is expected not to exist.
 #[derive(Default)]
 pub(crate) struct KnownRevisions(RefCell<HashMap<u64, Revision>>);
 
-/// Stands for a write whose answer is not known.
+/// Marks a write whose outcome is unknown.
 const UNKNOWN: Revision = Revision::ZERO;
 
 impl KnownRevisions {
-    /// Whether the key is as it was, as far as is known.
+    /// Returns whether `kv` has the recorded revision, or the recorded revision is unknown.
     pub(crate) fn is_unchanged(&self, kv: &KeyValue) -> bool {
         let known = self.0.borrow().get(&checksum(&kv.key)).copied();
         known.is_some_and(|known| known == UNKNOWN || known == kv.mod_revision)
     }
 
-    /// The key was found like this.
+    /// Records a key's current state. `None` means that it does not exist.
     pub(crate) fn record_state(&self, key: &Bytes, kv: Option<&KeyValue>) {
         match kv {
             Some(kv) => self.record_write(key, kv.mod_revision),
@@ -28,17 +27,17 @@ impl KnownRevisions {
         }
     }
 
-    /// The key was written at this revision.
     pub(crate) fn record_write(&self, key: &Bytes, revision: Revision) {
         self.0.borrow_mut().insert(checksum(key), revision);
     }
 
-    /// The key is about to be written.
+    /// Records that `key` is about to be written.
     pub(crate) fn record_pending_write(&self, key: &Bytes) {
         self.record_write(key, UNKNOWN);
     }
 
-    /// Holds if nobody else has written the key. `None` where that can't be told.
+    /// Returns a compare that holds if no other client has written `key`, or `None` if its revision
+    /// is unknown.
     pub(crate) fn condition(&self, key: &Bytes) -> Option<Compare> {
         let check = match self.0.borrow().get(&checksum(key)) {
             None => KeyCheck::Absent,

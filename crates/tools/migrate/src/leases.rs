@@ -1,7 +1,7 @@
-//! Leases: the target's have the source's ids and times, and live as long as those do.
+//! Mirrors the source's leases to the target, with the same ids, TTLs and lifetimes.
 //!
-//! Until the cut-over, whoever holds a lease renews it at the source. So it is renewed for them here, and
-//! has its full time when they come over, as it has after a change of leaders.
+//! Until the cut-over, clients renew their leases at the source, so the migration renews them at
+//! the target. At the cut-over each lease has its full TTL, as after a leader change.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,18 +14,18 @@ use synod_store::{Error, LeaseId, Store};
 use crate::client::{MigrationClient, MigrationError, none_if_missing, with_retries};
 use crate::lock::MigrationLock;
 
-/// How often it is looked which leases are to be renewed. The shortest live for about two seconds.
+/// The interval of checks for due renewals. The shortest TTL is about two seconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Leases asked for at once: over half a second there and back, a thousand in some seconds.
+/// Concurrent lease requests. With a round trip of 500 ms, a thousand leases take a few seconds.
 const CONCURRENCY: usize = 128;
 
 pub(crate) struct LeaseMirror {
     source: MigrationClient,
     target: MigrationClient,
-    /// Whether only some of the keys move. The others may have moved before, and the owners of their leases
-    /// with them.
+    /// Whether only a prefix is migrated. Other keys, and the owners of their leases, may already
+    /// have moved to the target.
     is_partial: bool,
-    /// Those that were brought, with the time when they are to be renewed.
+    /// The copied leases, with the time of their next renewal.
     copied: RefCell<BTreeMap<LeaseId, Instant>>,
 }
 
@@ -39,12 +39,12 @@ impl LeaseMirror {
         Self { source, target, is_partial, copied: RefCell::default() }
     }
 
-    /// They may not be there any more.
+    /// Forgets all copied leases after an error, because they may have expired at the target.
     pub(crate) fn reset(&self) {
         self.copied.borrow_mut().clear();
     }
 
-    /// Brings those that the target lacks, and ends what has ended at the source.
+    /// Copies new leases, and removes those that no longer exist at the source.
     pub(crate) async fn sync(&self, lock: &MigrationLock) -> Result<(), MigrationError> {
         let listed = with_retries(async || self.source.store.leases().await).await?;
         let listed: BTreeSet<LeaseId> = listed.into_iter().collect();
@@ -57,14 +57,14 @@ impl LeaseMirror {
         Ok(for_each_concurrent(&missing, async |id| self.remove(id).await).await?)
     }
 
-    /// Sees to it that the target has these leases, as far as the source still does.
+    /// Grants these leases at the target, if they still exist at the source.
     pub(crate) async fn copy(&self, ids: &BTreeSet<LeaseId>) -> Result<(), Error> {
         let new_ids = ids.iter().filter(|id| !self.is_copied(**id)).copied().collect();
         for_each_concurrent(&new_ids, async |id| {
             let Some(ttl) = self.ttl_at_source(id).await? else { return Ok(()) };
             let grant = async || self.target.store.lease_grant(Some(id), ttl).await;
             match with_retries(grant).await {
-                // An interrupted migration has brought it, or an answer was lost.
+                // The lease exists if an interrupted migration copied it, or a response was lost.
                 Ok(_) | Err(Error::Rejected(Refusal::LeaseExists(_))) => {}
                 Err(error) => return Err(error),
             }
@@ -74,33 +74,32 @@ impl LeaseMirror {
         .await
     }
 
-    /// Whether the target has this lease.
     pub(crate) fn is_copied(&self, id: LeaseId) -> bool {
         self.copied.borrow().contains_key(&id)
     }
 
-    /// Ends a lease that was not among those of the source, with its keys. A member that lags lists too few,
-    /// so it is asked for by name.
+    /// Revokes a lease that the source no longer lists, which deletes its keys. It is first looked
+    /// up by id, because a lagging member's list may be incomplete.
     async fn remove(&self, id: LeaseId) -> Result<(), Error> {
         if self.ttl_at_source(id).await?.is_some() {
             return Ok(());
         }
         self.copied.borrow_mut().remove(&id);
         if self.is_partial {
-            // If nobody renews it at the target either, it runs out.
+            // The lease expires, unless its owner now renews it at the target.
             return Ok(());
         }
         none_if_missing(with_retries(async || self.target.store.lease_revoke(id).await).await)
             .map(drop)
     }
 
-    /// What the source granted it for, if it still has it.
+    /// Returns a lease's granted TTL, or `None` if it does not exist at the source.
     async fn ttl_at_source(&self, id: LeaseId) -> Result<Option<Duration>, Error> {
         let result = with_retries(async || self.source.store.lease_status(id).await).await;
         Ok(none_if_missing(result)?.map(|status| status.ttl))
     }
 
-    /// Renews them in time, for ever.
+    /// Renews leases when they are due, until a renewal fails.
     pub(crate) async fn renew_loop(&self) -> MigrationError {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -113,7 +112,7 @@ impl LeaseMirror {
         }
     }
 
-    /// Gives all of them their full time.
+    /// Resets every lease to its full TTL.
     pub(crate) async fn renew_all(&self) -> Result<(), MigrationError> {
         let all = self.copied.borrow().keys().copied().collect();
         self.renew(&all).await
@@ -122,7 +121,7 @@ impl LeaseMirror {
     async fn renew(&self, ids: &BTreeSet<LeaseId>) -> Result<(), MigrationError> {
         let renewed = for_each_concurrent(ids, async |id| {
             let renewed = with_retries(async || self.target.store.lease_keep_alive(id).await).await;
-            // Those that have ended at the source meanwhile are not known any more, and may be gone.
+            // Ignore the result for a lease that was removed during the request.
             let mut known = self.copied.borrow_mut();
             let Some(due) = known.get_mut(&id) else { return Ok(()) };
             *due = Instant::now() + renewed?.ttl / 3;
@@ -132,7 +131,6 @@ impl LeaseMirror {
     }
 }
 
-/// Does this for many of them at once.
 async fn for_each_concurrent(
     ids: &BTreeSet<LeaseId>,
     action: impl AsyncFn(LeaseId) -> Result<(), Error>,

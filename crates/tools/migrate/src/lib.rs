@@ -1,12 +1,12 @@
 //! Copies the keys and leases of a running etcd to a running Synod cluster.
 //!
-//! The keys are copied as they were at one revision, and then every change since is repeated in the
-//! source's order, until the target is in step and the source's users can be sent there. Whatever
-//! breaks that off, doing it again is right: a copy writes what differs and nothing else.
+//! The keys are copied at one revision. Later changes are then replayed in order, until the target
+//! is in sync and clients can cut over. An interrupted migration is safe to repeat, because a copy
+//! writes only the differences.
 //!
-//! Keys can't keep their revisions. So the target's revisions first go on far past all that the source
-//! has made or will make: whoever comes over with a revision of the source is told that it is compacted,
-//! as after a restored backup, and no comparison with one can hold by chance.
+//! Keys cannot keep their revisions, so the target's revision is first advanced far beyond any that
+//! the source will reach. A client that presents a source revision then gets a "compacted" error,
+//! as after a restore, and no compare against such a revision can succeed by chance.
 
 mod client;
 mod copy;
@@ -36,10 +36,11 @@ use crate::leases::LeaseMirror;
 use crate::lock::MigrationLock;
 use crate::progress::MigrationProgress;
 
-/// How far the target's revisions go on past the source's: further than it comes while it moves.
+/// The amount by which the target's revision is advanced past the source's. The source cannot catch
+/// up during a migration.
 const REVISION_OFFSET: u64 = 1 << 40;
 
-/// Whether a revision of the target can't be taken for one of the source's, which is at `at`.
+/// Returns whether a target revision is too high to be mistaken for one of the source's.
 fn is_ahead(revision: Revision, source_revision: Revision) -> bool {
     revision.get() > source_revision.get() + REVISION_OFFSET / 2
 }
@@ -91,7 +92,7 @@ pub async fn run(
     let migration = Migration {
         admin: AdminClient::from_url(to, access.tls(&["http/1.1"])?)?,
         keys: match &options.prefix[..] {
-            // No key is empty, and etcd takes no range that begins with one that is.
+            // Keys are never empty, and etcd rejects a range that starts with an empty key.
             "" => KeyRange::From("\0".into()),
             prefix => KeyRange::prefix(prefix),
         },
@@ -128,7 +129,7 @@ pub async fn run(
     }
 }
 
-/// What moves from where to where.
+/// The state of a running migration.
 struct Migration<'a> {
     source: MigrationClient,
     target: MigrationClient,
@@ -143,11 +144,11 @@ struct Migration<'a> {
     /// Whether something may have been written to the target.
     has_started: Cell<bool>,
     known_revisions: KnownRevisions,
-    /// Keys of others that became what the source has.
+    /// The number of overwritten keys that other clients had written.
     replaced: Cell<u64>,
-    /// Everything up to this revision of the source is at the target; none while it is copied.
+    /// The source revision up to which the target is complete. `None` during the initial copy.
     synced_revision: Cell<Option<Revision>>,
-    /// Since when the source does not answer.
+    /// The time at which the source stopped responding.
     unreachable_since: watch::Sender<Option<SystemTime>>,
 }
 
@@ -170,7 +171,7 @@ impl Migration<'_> {
             };
             match cause {
                 MigrationError::CopyAgain(reason) => {
-                    self.progress.print(&format!("{reason}; what differs is copied again"));
+                    self.progress.print(&format!("{reason}; copying the differences again"));
                 }
                 MigrationError::Failed(error) => {
                     return Err(self
@@ -182,8 +183,7 @@ impl Migration<'_> {
         }
     }
 
-    /// Copies and follows, until the target is to take over or the way from the one to the other is
-    /// lost.
+    /// Copies the keys and replays changes, until the cut-over or an error.
     async fn copy_and_follow(&self) -> Result<(), MigrationError> {
         self.synced_revision.set(None);
         let source_revision = self.source.revision().await?;
@@ -191,37 +191,36 @@ impl Migration<'_> {
         self.has_started.set(true);
         self.leases.sync(&self.lock).await?;
         let warning = match self.options.replace {
-            true => "whose keys become what the source has",
-            false => "for this ends where it finds their keys",
+            true => "because their keys would be overwritten or deleted",
+            false => "because the migration stops if it finds their keys",
         };
         self.progress.print(&format!(
-            "copying what {} had at revision {source_revision}; until the cut-over let no others \
-             write to {}, {warning}",
+            "copying {} at revision {source_revision}; until the cut-over, other clients must \
+             not write to {}, {warning}",
             self.source, self.target
         ));
         self.copy(source_revision).await?;
         self.follow(source_revision).await
     }
 
-    /// What of the source is at the target.
+    /// Describes how much of the source has been copied.
     fn progress_summary(&self) -> String {
         match self.synced_revision.get() {
             Some(revision) => format!(
-                "everything up to its revision {revision} is at {}, and whether it has changed since is not \
-                 known",
+                "everything up to revision {revision} was copied to {}, but later changes may be \
+                 missing",
                 self.target
             ),
-            None if self.has_started.get() => format!("not everything is at {}", self.target),
+            None if self.has_started.get() => format!("the copy to {} is incomplete", self.target),
             None => "no key was changed".into(),
         }
     }
 
-    /// What there is to say when it ends early.
+    /// Describes the state after an early exit, and how to resume.
     fn resume_hint(&self) -> String {
         let summary = self.progress_summary();
         format!(
-            "{summary}. The source is as it was, and the same command with --replace goes on \
-             from here"
+            "{summary}. The source is unchanged; to resume, run the same command with --replace"
         )
     }
 
@@ -233,17 +232,17 @@ impl Migration<'_> {
     }
 }
 
-/// The operator's word that the target is to take over.
+/// The operator's request to switch to the target.
 #[derive(Default)]
 struct CutOver {
-    /// Whether the target is close behind, so that it makes sense.
+    /// Whether the target has caught up.
     is_possible: Cell<bool>,
     is_requested: Cell<bool>,
     requested: Notify,
 }
 
 impl CutOver {
-    /// Answers whether it can be had and was not asked for before.
+    /// Requests the cut-over. Returns `false` if it is not possible yet, or was already requested.
     fn request(&self) -> bool {
         let is_accepted = self.is_possible.get() && !self.is_requested.replace(true);
         if is_accepted {

@@ -1,9 +1,9 @@
-//! One migration at a time: the newest has a mark at the target, a lease of its own. It ends the marks of
-//! others, and they end when they miss theirs.
+//! Allows one migration per prefix at a time. Each migration holds a lease at the target as its
+//! lock. The newest revokes the other migrations' leases, which makes them stop.
 //!
-//! One that was forgotten would do harm after the cut-over. Whoever holds a lease renews it at the target then,
-//! so it runs out at the source, and what followed the source on would end it at the target, too, with the
-//! lock that hangs on it.
+//! A forgotten migration would do harm after the cut-over. Clients then renew their leases at the
+//! target, so the leases expire at the source. The migration would mirror that by revoking them at
+//! the target, and so release the clients' locks.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -14,11 +14,12 @@ use tokio::time::sleep;
 
 use crate::client::{MigrationClient, MigrationError, none_if_missing, with_retries};
 
-/// How long the mark of one that was killed stays. One that is cut off from the target for so long ends.
+/// The time after which the lock of a killed migration expires. A migration that is cut off from
+/// the target for this long stops.
 const TTL: Duration = Duration::from_secs(60);
-/// How long the mark is relied on without a look.
+/// The time for which the lock is trusted after a renewal.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
-/// What tells marks of the same keys apart.
+/// The random bits of the lease id. The other bits are a hash of the prefix.
 const RANDOM_BITS: u64 = (1 << 20) - 1;
 
 pub(crate) struct MigrationLock {
@@ -28,19 +29,19 @@ pub(crate) struct MigrationLock {
 }
 
 impl MigrationLock {
-    /// A mark for a migration of the keys that begin with `prefix`. Parts may move beside each other.
+    /// Creates the lock for `prefix`. Different prefixes can be migrated concurrently.
     pub(crate) fn new(target: &MigrationClient, prefix: &str) -> std::io::Result<Self> {
         let prefix_hash = synod_base::checksum(0, format!("synod migrate {prefix}").as_bytes());
         let random = u64::from_le_bytes(synod_sys::random::bytes()?);
-        // Etcd's ids are positive.
+        // etcd's lease ids are positive.
         let id = LeaseId::new((prefix_hash >> 1) & !RANDOM_BITS | random & RANDOM_BITS);
         Ok(Self { target: target.clone(), id, confirmed_at: Cell::new(None) })
     }
 
-    /// Takes over from whoever moves the same keys.
+    /// Acquires the lock, and preempts any other migration of the same prefix.
     pub(crate) async fn acquire(&self) -> Result<(), Error> {
         match with_retries(async || self.target.store.lease_grant(Some(self.id), TTL).await).await {
-            // An answer was lost.
+            // The lease exists if the response to an earlier attempt was lost.
             Ok(_) | Err(Error::Rejected(Refusal::LeaseExists(_))) => {}
             Err(error) => return Err(error),
         }
@@ -54,7 +55,7 @@ impl MigrationLock {
         Ok(())
     }
 
-    /// Fails when another migration has taken over. To be asked before each change of the target.
+    /// Fails if another migration has taken over. Call this before each write to the target.
     pub(crate) async fn confirm(&self) -> Result<(), MigrationError> {
         match self.confirmed_at.get() {
             Some(confirmed_at) if confirmed_at.elapsed() < RENEW_INTERVAL => Ok(()),
@@ -62,7 +63,7 @@ impl MigrationLock {
         }
     }
 
-    /// The same, as of now.
+    /// Like [`Self::confirm`], but always checks with the target.
     pub(crate) async fn renew(&self) -> Result<(), MigrationError> {
         let sent_at = Instant::now();
         let renewed =
@@ -74,10 +75,10 @@ impl MigrationLock {
         Ok(())
     }
 
-    /// Confirms it until another migration has taken over.
+    /// Renews the lock until another migration takes over.
     pub(crate) async fn renew_loop(&self) -> MigrationError {
         loop {
-            // A target that is away ends nothing as long as there is nothing to write.
+            // An unreachable target is not an error while there is nothing to write.
             if let Err(MigrationError::Superseded) = self.confirm().await {
                 return MigrationError::Superseded;
             }
@@ -85,9 +86,8 @@ impl MigrationLock {
         }
     }
 
-    /// Leaves nothing behind.
     pub(crate) async fn release(&self) {
-        // It ends by itself, too.
+        // If this fails, the lease expires.
         let _ = self.target.store.lease_revoke(self.id).await;
     }
 }

@@ -1,5 +1,5 @@
-//! What must hold before a migration changes anything: that there are two clusters, and that the target can
-//! take in what the source has.
+//! Checks before a migration changes any key: the clusters must differ, and the source's data must
+//! fit into the target.
 
 use anyhow::Result;
 use synod_operation::{Failure, FailureKind, kind_of};
@@ -10,13 +10,13 @@ use crate::copy::KeyScanner;
 use crate::{Migration, REVISION_OFFSET, is_ahead};
 
 impl Migration<'_> {
-    /// Refuses whatever would cost either side something that nobody gave up.
+    /// Rejects a migration that would destroy data without the operator's consent.
     pub(crate) async fn preflight(&self) -> Result<()> {
         let (source, target) = (&self.source, &self.target);
         if target.is_same_cluster(source).await? {
             let message = format!(
-                "{source} and {target} lead to the same cluster, and nothing was changed; name the new one \
-                 with --to"
+                "{source} and {target} are the same cluster, and nothing was changed; pass the \
+                 new cluster with --to"
             );
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
@@ -26,14 +26,14 @@ impl Migration<'_> {
         }
         let message = if !self.options.replace {
             format!(
-                "{target} holds {key_count} keys there already, and nothing was changed; with --replace they \
-                 become what {source} has, and those that it lacks go. That is also how an interrupted \
-                 migration goes on"
+                "{target} already has {key_count} keys in this range, and nothing was changed; \
+                 pass --replace to overwrite them and to delete keys that {source} lacks. This \
+                 also resumes an interrupted migration"
             )
         } else if source.count(&self.keys).await? == 0 {
             format!(
-                "{source} holds no keys there and {target} holds {key_count}, and nothing was changed; if they \
-                 are the right way round, delete those keys first"
+                "{source} has no keys in this range but {target} has {key_count}, and nothing \
+                 was changed; if source and target are not swapped, delete those keys first"
             )
         } else {
             return Ok(());
@@ -41,8 +41,8 @@ impl Migration<'_> {
         Err(Failure::new(FailureKind::Conflict, message).into())
     }
 
-    /// Sees to it that the target has room for what the source had at revision `at`, and that every key is
-    /// written there at a revision that the source will not come to. Its own keys stay as they are.
+    /// Checks the target's quota, and advances its revision beyond any that the source will reach.
+    /// The target's keys are not changed.
     pub(crate) async fn prepare(&self, source_revision: Revision) -> Result<(), MigrationError> {
         self.check_quota(source_revision).await?;
         if is_ahead(self.target.revision().await?, source_revision) {
@@ -52,8 +52,9 @@ impl Migration<'_> {
         result.map_err(|error| {
             let target = &self.target;
             let message = format!(
-                "{target} does not take in what another cluster has, and its keys are as they were: \
-                 {error:#}. It has to be a Synod, and all its members of a release that can do so"
+                "failed to advance the revision of {target}, and its keys are unchanged: \
+                 {error:#}. The target must be a Synod cluster whose members all support \
+                 migration"
             );
             MigrationError::Failed(Failure::new(kind_of(&error), message).into())
         })
@@ -64,7 +65,7 @@ impl Migration<'_> {
         if self.source.storage_usage().await?.used <= quota {
             return Ok(());
         }
-        // Much of that may be history, which stays.
+        // The source's size includes history, which is not copied.
         let mut scanner = KeyScanner::new(&self.source, &self.keys, Some(source_revision));
         let mut needed = 0;
         while let Some(kv) = scanner.next().await? {
@@ -74,8 +75,9 @@ impl Migration<'_> {
             return Ok(());
         }
         let message = format!(
-            "the keys of {} take {needed} bytes, and {} may hold {quota}; its keys are as they were. \
-             Called by the name etcd, its members hold more with --quota-backend-bytes",
+            "the keys of {} need {needed} bytes, but the quota of {} is {quota}; its keys are \
+             unchanged. To raise the quota, run its members under the name etcd with \
+             --quota-backend-bytes",
             self.source, self.target
         );
         Err(MigrationError::Failed(Failure::new(FailureKind::Conflict, message).into()))

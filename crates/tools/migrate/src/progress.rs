@@ -1,4 +1,4 @@
-//! What the operator sees: how much was written, how fast, and how far the target is behind.
+//! Reports the number of keys written, the write rate and the target's lag.
 
 use std::cell::Cell;
 use std::time::{Instant, SystemTime};
@@ -11,11 +11,11 @@ pub(crate) struct MigrationProgress {
     reporter: Box<dyn Reporter>,
     /// Keys written or deleted.
     written: Cell<u64>,
-    /// The source's revisions that are not here yet, while it is followed.
+    /// Source revisions that the target lacks. Set only while following.
     lag: Cell<Option<u64>>,
-    /// Since when the source does not answer.
+    /// The time at which the source stopped responding.
     unreachable_since: watch::Receiver<Option<SystemTime>>,
-    /// When it was shown last, and how many keys there were then.
+    /// The time and key count of the last status line.
     last_report: Cell<(Instant, u64)>,
 }
 
@@ -34,7 +34,6 @@ impl MigrationProgress {
         }
     }
 
-    /// So many keys more were written.
     pub(crate) fn add_written(&self, keys: usize) {
         self.written.set(self.written.get() + keys as u64);
         self.report();
@@ -45,28 +44,29 @@ impl MigrationProgress {
         self.report();
     }
 
-    /// Says something that stays.
+    /// Prints a permanent line.
     pub(crate) fn print(&self, line: &str) {
         self.reporter.clear_status();
         self.reporter.message(line);
     }
 
-    /// Everything up to a revision is here; the source has made so many since.
+    /// Reports that everything up to `revision` was copied, and warns if the source has `lag` newer
+    /// revisions.
     pub(crate) fn finish(&self, revision: Revision, lag: u64) {
         let keys = self.written.get();
         self.reporter.clear_status();
         self.reporter.success(&format!(
-            "everything up to revision {revision} is here; {keys} keys were written"
+            "everything up to revision {revision} was copied; {keys} keys were written"
         ));
         if lag > 0 {
             self.print(&format!(
-                "the source is still written to, {lag} times since; with --follow --replace the \
-                 target stays in step until you cut over"
+                "the source is still being written to ({lag} newer revisions); with --follow \
+                 --replace the target stays in sync until you cut over"
             ));
         }
     }
 
-    /// Shows how it stands, unless that was done a moment ago.
+    /// Updates the status line, at most once per status interval.
     pub(crate) fn report(&self) {
         let (reported_at, _) = self.last_report.get();
         if reported_at.elapsed() >= self.reporter.status_interval() {
@@ -81,7 +81,7 @@ impl MigrationProgress {
         let rate =
             (written - before) * 1000 / u64::try_from(elapsed.as_millis()).unwrap_or(1).max(1);
         let suffix = match (*self.unreachable_since.borrow(), self.lag.get()) {
-            // How far behind it is, nobody can tell now.
+            // The lag is unknown while the source is unreachable.
             (Some(since), _) => {
                 format!(", source unreachable since {}", humantime::format_rfc3339_seconds(since))
             }

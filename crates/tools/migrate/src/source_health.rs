@@ -1,5 +1,5 @@
-//! Whether the source still answers. A cluster that is gone changes nothing, and so would seem to be in
-//! step for ever.
+//! Detects an unreachable source. It produces no events, so the target would otherwise appear to be
+//! in sync forever.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,22 +10,22 @@ use tokio::time::{sleep, timeout};
 use crate::Migration;
 use crate::client::MigrationError;
 
-/// From one question to the next, and after how long without an answer the source counts as silent.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A cluster that is silent for longer does not just elect a leader.
+/// An outage longer than this is not just a leader election.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
 
 impl Migration<'_> {
-    /// Asks the source for a sign of life now and then. Ends a cut-over that waits for one in vain.
+    /// Probes the source periodically. Returns an error if a cut-over is waiting for an unreachable
+    /// source.
     pub(crate) async fn monitor_source(&self) -> MigrationError {
         let start_probe = || (SystemTime::now(), Box::pin(self.source.store.newest_revision()));
         let (mut sent_at, mut probe) = start_probe();
         loop {
-            // A late answer counts, so the question stays: a new one would begin a slow login anew.
+            // Keep the probe running after a timeout, because a new one would restart a slow login.
             let result = timeout(PROBE_TIMEOUT, &mut probe).await;
-            // Also a refusal is an answer.
+            // A rejection also proves that the source is reachable.
             let is_reachable =
                 matches!(result, Ok(Ok(_) | Err(Error::Denied { .. } | Error::Rejected(_))));
             let has_changed = self.unreachable_since.send_if_modified(|since| {
@@ -50,15 +50,15 @@ impl Migration<'_> {
         }
     }
 
-    /// What there is to say when the source is gone.
+    /// Returns the error to report if the source has been unreachable for longer than an election.
     pub(crate) fn unreachable_error(&self) -> Option<Failure> {
         let since = (*self.unreachable_since.borrow())?;
         if since.elapsed().unwrap_or_default() < ELECTION_MAX {
             return None;
         }
         let message = format!(
-            "the source, {}, has been unreachable since {}: {}. Once it answers, the same command with \
-             --replace goes on",
+            "the source, {}, has been unreachable since {}: {}. Once it is reachable, resume by \
+             running the same command with --replace",
             self.source,
             humantime::format_rfc3339_seconds(since),
             self.progress_summary()

@@ -1,4 +1,4 @@
-//! Writing to the target: many keys at a time, in transactions that every server takes.
+//! Writes changes to the target, in transactions that fit the default limits.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use synod_keyspace::Error as Refusal;
@@ -12,17 +12,16 @@ use synod_store::{
 use crate::Migration;
 use crate::client::{MigrationClient, MigrationError, with_retries};
 
-/// A server takes 128 operations and 1.5 MiB at once, unless it is told otherwise.
+/// By default, a server accepts 128 operations and 1.5 MiB per request.
 pub(crate) const OPS_MAX: usize = 100;
 const BYTES_MAX: usize = 1 << 20;
 
-/// Keys that others wrote and that are named before the rest is not.
+/// The number of overwritten keys that are reported by name.
 const REPORTED_CONFLICTS_MAX: u64 = 10;
 
-/// Transactions under way at once.
+/// Transactions in flight.
 const CONCURRENCY: usize = 8;
 
-/// What is to become of one key.
 #[derive(Clone, Debug)]
 pub(crate) enum KeyChange {
     Delete(Bytes),
@@ -51,7 +50,7 @@ impl KeyChange {
         }
     }
 
-    /// Whether the key is what it is to become.
+    /// Returns whether the target's key already has the desired state.
     fn is_applied(&self, existing: Option<&KeyValue>) -> bool {
         match self {
             Self::Delete(_) => existing.is_none(),
@@ -75,20 +74,21 @@ impl KeyChange {
     }
 }
 
-/// A change, and what holds if nobody else has written the key.
+/// A change, with a compare that holds if no other client has written the key.
 struct GuardedWrite {
     change: KeyChange,
     condition: Option<Compare>,
 }
 
 impl Migration<'_> {
-    /// Makes these changes, each of another key, in any order. Few and short ones happen at once.
+    /// Applies changes to distinct keys, in any order. They are atomic if they fit into one
+    /// transaction.
     pub(crate) async fn commit_all(&self, changes: Vec<KeyChange>) -> Result<(), MigrationError> {
         let txns = into_batches(changes).into_iter().map(|changes| self.commit(changes));
         stream::iter(txns).buffer_unordered(CONCURRENCY).try_collect().await
     }
 
-    /// Makes these changes at once, or in several parts where the target was told to take no more.
+    /// Applies changes in one transaction, and splits it if the target has lower limits.
     async fn commit(&self, changes: Vec<KeyChange>) -> Result<(), MigrationError> {
         let writes: Vec<GuardedWrite> =
             changes.into_iter().map(|change| self.guard(change)).collect();
@@ -112,14 +112,14 @@ impl Migration<'_> {
     }
 
     fn guard(&self, change: KeyChange) -> GuardedWrite {
-        // A long one leaves no room for more in its request.
+        // A large change leaves no space for a compare in its request.
         let is_small = change.size() <= BYTES_MAX;
         let condition = self.known_revisions.condition(change.key()).filter(|_| is_small);
         self.known_revisions.record_pending_write(change.key());
         GuardedWrite { change, condition }
     }
 
-    /// Remembers the keys as they were written.
+    /// Records the revisions of the written keys.
     fn record_writes(&self, writes: &[GuardedWrite], response: &TxnResponse) {
         let written_at = response.changed.first().map(|(_, revision)| *revision);
         for GuardedWrite { change, .. } in writes {
@@ -132,7 +132,7 @@ impl Migration<'_> {
         }
     }
 
-    /// What is left of changes of which nothing was done, because a key is not as it was left.
+    /// Handles a transaction whose compares failed, and returns the writes to retry.
     fn resolve_conflicts(
         &self,
         writes: Vec<GuardedWrite>,
@@ -143,7 +143,7 @@ impl Migration<'_> {
             let OpResponse::Range(found) = response else { continue };
             let (key, existing) = (write.change.key(), found.kvs.first().map(|kv| &**kv));
             if write.change.is_applied(existing) {
-                // The answer to an earlier try was lost.
+                // An earlier attempt succeeded, but its response was lost.
                 self.known_revisions.record_state(key, existing);
                 continue;
             }
@@ -160,12 +160,15 @@ impl Migration<'_> {
         Ok(Some(remaining).filter(|remaining| !remaining.is_empty()))
     }
 
-    /// Somebody else has written this to the target. That stays, unless the operator wants otherwise.
+    /// Handles a target key that another client wrote. Fails without `--replace`, and otherwise
+    /// reports the overwrite.
     pub(crate) fn on_foreign_write(&self, existing: &KeyValue) -> Result<(), MigrationError> {
         let (key, target) = (existing.key.to_text_lossy(), &self.target);
         if !self.options.replace {
-            let message =
-                format!("somebody else has written {key:?} to {target}, and it was left as it is");
+            let message = format!(
+                "another client has written {key:?} to {target}, and the key was left \
+                     unchanged"
+            );
             return Err(MigrationError::Failed(
                 Failure::new(FailureKind::Conflict, message).into(),
             ));
@@ -173,10 +176,13 @@ impl Migration<'_> {
         let count = self.replaced.get() + 1;
         self.replaced.set(count);
         if count <= REPORTED_CONFLICTS_MAX {
-            let suffix =
-                if count == REPORTED_CONFLICTS_MAX { "; further ones are not named" } else { "" };
+            let suffix = if count == REPORTED_CONFLICTS_MAX {
+                "; further conflicts are not listed"
+            } else {
+                ""
+            };
             self.progress.print(&format!(
-                "somebody else has written {key:?} to {target}: it becomes what {} has{suffix}",
+                "another client has written {key:?} to {target}; changing it to match {}{suffix}",
                 self.source
             ));
         }
@@ -195,7 +201,7 @@ impl GuardedWrite {
     }
 }
 
-/// Makes all changes, or tells how their keys are if one is not as it was left.
+/// Builds a transaction that applies all writes, or reads their keys if a compare fails.
 fn build_txn(writes: &[GuardedWrite]) -> Txn {
     let compares: Vec<_> = writes.iter().filter_map(|write| write.condition.clone()).collect();
     let read = |write: &GuardedWrite| {
@@ -206,7 +212,7 @@ fn build_txn(writes: &[GuardedWrite]) -> Txn {
     Txn { compares, then: writes.iter().map(|write| write.change.op()).collect(), otherwise }
 }
 
-/// As few transactions as these changes fit in.
+/// Groups changes into as few transactions as the limits allow.
 fn into_batches(changes: Vec<KeyChange>) -> Vec<Vec<KeyChange>> {
     let (mut txns, mut bytes): (Vec<Vec<KeyChange>>, usize) = (Vec::new(), 0);
     for change in changes {
@@ -225,18 +231,18 @@ fn into_batches(changes: Vec<KeyChange>) -> Vec<Vec<KeyChange>> {
     txns
 }
 
-/// Says what to do where the target has to be started otherwise.
+/// Converts a write error, and adds a hint if a limit of the target must be raised.
 fn write_error(target: &MigrationClient, key: &Bytes, error: Error) -> MigrationError {
     let message = match error {
         Error::TooLarge { len, max } => format!(
-            "{:?} needs a request of {len} bytes, and {target} takes {max}: called by the name etcd, its \
-             members take more with --max-request-bytes={}",
+            "{:?} needs a request of {len} bytes, but the limit of {target} is {max}; to raise \
+             it, run its members under the name etcd with --max-request-bytes={}",
             key.to_text_lossy(),
             len.next_multiple_of(1 << 20)
         ),
         Error::Rejected(Refusal::QuotaExceeded { .. }) => format!(
-            "{target} is full ({error}): called by the name etcd, its members hold more with \
-             --quota-backend-bytes"
+            "{target} is full ({error}); to raise the quota, run its members under the name etcd \
+             with --quota-backend-bytes"
         ),
         error => return error.into(),
     };
