@@ -1,4 +1,4 @@
-//! The signals with which a user asks a command to end.
+//! Handles the signals that interrupt a command.
 
 use anyhow::{Context, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -6,23 +6,24 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::failure::{Failure, FailureKind};
 use crate::reporter::Reporter;
 
-/// Ctrl-C, and the polite signal that ends processes.
+/// Listens for SIGINT and SIGTERM.
 pub struct Interrupts {
     int: Signal,
     term: Signal,
-    /// One came that nobody has acted on.
+    /// Whether a signal was received and not yet handled.
     is_pending: bool,
 }
 
 impl Interrupts {
     pub fn new() -> Result<Self> {
-        let listen = |kind| signal(kind).context("signals cannot be listened for");
+        let listen = |kind| signal(kind).context("failed to install signal handlers");
         let (int, term) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
         Ok(Self { int, term, is_pending: false })
     }
 
-    /// What `asked` comes to, which the daemon is asked for. It takes long while the store is away. The first
-    /// interrupt meanwhile is kept for what follows, and the second one leaves.
+    /// Awaits a daemon request, which can be slow while the store is unavailable. The first
+    /// interrupt is deferred to the next call of [`next`](Self::next), and a second one abandons
+    /// the request.
     pub async fn defer_during<T>(
         &mut self,
         reporter: &dyn Reporter,
@@ -34,7 +35,7 @@ impl Interrupts {
             result = &mut request => return result,
             () = self.next() => {}
         }
-        reporter.message("waiting for the daemon's answer; Ctrl-C again leaves");
+        reporter.message("waiting for the daemon's response; press Ctrl-C again to exit");
         tokio::select! {
             biased;
             result = &mut request => {
@@ -42,13 +43,13 @@ impl Interrupts {
                 result
             }
             () = self.next() => {
-                let message = "left before the daemon answered: it may still do what it was asked to";
+                let message = "interrupted before the daemon responded; the request may still take effect";
                 Err(Failure::new(FailureKind::Interrupted, message).into())
             }
         }
     }
 
-    /// The next one. Cancel safety: none is lost.
+    /// Waits for the next signal. Cancel safety: no signal is lost.
     pub async fn next(&mut self) {
         if std::mem::take(&mut self.is_pending) {
             return;

@@ -16,16 +16,16 @@ impl fmt::Display for DirectoryHeldError {
 
 impl std::error::Error for DirectoryHeldError {}
 
-/// Why nothing was done: this process holds the data directory, and does not answer.
+/// A daemon holds the data directory but does not respond.
 #[derive(Debug)]
 pub struct DaemonUnresponsiveError(pub LockHolder);
 
 impl DaemonUnresponsiveError {
-    /// Returns the message without the remedy.
+    /// Returns the message without the hint.
     pub fn summary(&self) -> String {
         match self.0 {
-            LockHolder::Process(pid) => format!("the daemon (pid {pid}) does not answer"),
-            LockHolder::Unknown => "the daemon does not answer".to_owned(),
+            LockHolder::Process(pid) => format!("the daemon (pid {pid}) is not responding"),
+            LockHolder::Unknown => "the daemon is not responding".to_owned(),
         }
     }
 }
@@ -38,8 +38,9 @@ impl fmt::Display for DaemonUnresponsiveError {
         };
         write!(
             f,
-            "{}, and nothing was changed; `kill -CONT {pid}` wakes it if it was stopped, and `kill -KILL {pid}` \
-             ends it: instances run on, and the next daemon takes them up [SYN-0005]",
+            "{}, and nothing was changed; `kill -CONT {pid}` wakes it if it was stopped, and \
+             `kill -KILL {pid}` kills it: instances keep running, and the next daemon adopts them \
+             [SYN-0005]",
             self.summary()
         )
     }
