@@ -1,4 +1,4 @@
-//! Where an app's programs ask Synod: `$SYNOD_URL`.
+//! Serves the app API at `$SYNOD_URL`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,35 +14,37 @@ use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer
 use synod_task::Tasks;
 use tokio::runtime::{EnterGuard, Runtime};
 
-/// Connections that programs may have: some keep one for each of their threads.
+/// High, because some apps keep one connection per thread.
 const CONNECTIONS_MAX: usize = 4096;
 
-/// Below those that the system gives to outgoing connections, which would take ours while no daemon runs.
+/// Below the ephemeral range, so that no outgoing connection takes the port while the daemon is
+/// down.
 const PORTS: Range<u16> = 30_000..32_768;
 
-/// The file with the port, beside the store.
+/// The file in the data directory that stores the port.
 const PORT_FILE: &str = "programs.port";
 
-/// An empty file that says that the daemon accepts app tokens that expire. A daemon of release 0.2.0, which may still
-/// run after an upgrade, does not create it.
+/// An empty file which indicates that the daemon accepts app tokens that expire. A daemon of
+/// release 0.2.0, which may still run after an upgrade, does not create it.
 const EXPIRING_TOKENS: &str = "programs.expiring-tokens";
 
 fn saved_port(data_dir: &DataDir) -> Option<u16> {
     fs::read_to_string(data_dir.path().join(PORT_FILE)).ok()?.trim().parse().ok()
 }
 
-/// What a command is told that asks as programs of an app do. The token expires when this process exits.
+/// Returns the environment variables with which a command calls the app API as `app`. The token
+/// expires when this process exits.
 pub fn app_environment(data_dir: &DataDir, app: &str) -> Result<BTreeMap<String, String>> {
-    let port = saved_port(data_dir).context("no daemon listens for programs")?;
+    let port = saved_port(data_dir).context("no daemon is serving the app API")?;
     let url = format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
     let tokens =
-        TokenRegistry::new(data_dir.path(), url).context("the key of tokens is not usable")?;
+        TokenRegistry::new(data_dir.path(), url).context("failed to load the token signing key")?;
     let is_current = data_dir.path().join(EXPIRING_TOKENS).exists();
     Ok(if is_current { tokens.app_variables(app) } else { tokens.legacy_app_variables(app) })
 }
 
-/// Listens where the last daemon did, which the instances that run were told. Its data plane has kept the socket;
-/// without one the port is bound anew.
+/// Binds the previous daemon's port, which running instances still use, unless the data plane has
+/// kept the socket.
 pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
     if view.daemon_listener()?.is_some() {
         return Ok(());
@@ -54,7 +56,8 @@ pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
         bind(port)
             .inspect_err(|error| {
                 tracing::error!(
-                    %error, "instances that run can't reach $SYNOD_URL; restart them, and they get another one"
+                    %error, "running instances cannot reach $SYNOD_URL; restart them to give them \
+                         the new address"
                 );
             })
             .ok()
@@ -62,7 +65,8 @@ pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
     let bind_new = || {
         data_dir.candidate_ports(PORTS).map(bind).find_map(Result::ok).map_or_else(|| bind(0), Ok)
     };
-    let socket = rebound.map_or_else(bind_new, Ok).context("there is no port for programs")?;
+    let socket =
+        rebound.map_or_else(bind_new, Ok).context("failed to bind a port for the app API")?;
     let port = socket.local_addr()?.port();
     if previous != Some(port) {
         fs::write(&path, port.to_string())
@@ -72,10 +76,10 @@ pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
     Ok(())
 }
 
-/// The listener and the thread for those who have a token.
+/// The app API's listener and thread.
 ///
-/// However much they ask, it delays nothing of what Synod does for itself; and what they ask for at a time goes to the
-/// store as one.
+/// The dedicated thread keeps app traffic from delaying Synod's own work, and batches concurrent
+/// requests to the store.
 pub(crate) struct AppServer {
     listener: FrontListener,
     tokens: TokenRegistry,
@@ -85,30 +89,30 @@ pub(crate) struct AppServer {
 impl AppServer {
     pub(crate) fn listen(data_dir: &DataDir, view: &DataPlaneView) -> Result<Self> {
         let thread = AppRuntime::start()?;
-        let socket = view.daemon_listener()?.context("it was bound before")?;
+        let socket = view.daemon_listener()?.context("the app API's socket is not bound")?;
         let listener = {
             let _runtime_guard = thread.enter();
             FrontListener::inherited(socket.into())?
         };
         let address = listener.address().context("a TCP listener has an address")?;
         let tokens = TokenRegistry::new(data_dir.path(), format!("http://{address}"))
-            .context("the key of instances' tokens is not usable")?;
+            .context("failed to load the token signing key")?;
         let marker = data_dir.path().join(EXPIRING_TOKENS);
         fs::write(&marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
         Ok(Self { listener, tokens, thread })
     }
 
-    /// The tokens of those who ask.
+    /// Returns the issuer of the app API's tokens.
     pub(crate) fn tokens(&self) -> &TokenRegistry {
         &self.tokens
     }
 
-    /// Has what is begun meanwhile run on the thread.
+    /// Enters the runtime, so that spawned tasks run on the app API's thread.
     pub(crate) fn enter(&self) -> EnterGuard<'_> {
         self.thread.enter()
     }
 
-    /// Serves them by `front` for as long as the thread is kept, or until `tasks` are cancelled.
+    /// Serves `front` until the returned runtime is dropped or `tasks` is cancelled.
     pub(crate) fn serve(
         self,
         front: AppFront,
@@ -125,7 +129,7 @@ impl AppServer {
     }
 }
 
-/// A thread and its runtime. What runs there ends when this is dropped.
+/// A runtime with one worker thread. Dropping it cancels its tasks.
 pub(crate) struct AppRuntime(Option<Runtime>);
 
 impl AppRuntime {
@@ -137,17 +141,17 @@ impl AppRuntime {
             .on_thread_park(synod_store::flush_batch)
             .enable_all()
             .build();
-        Ok(Self(Some(runtime.context("the thread for programs could not start")?)))
+        Ok(Self(Some(runtime.context("failed to start the app API's thread")?)))
     }
 
     fn enter(&self) -> EnterGuard<'_> {
-        self.0.as_ref().expect("it is there until it is dropped").enter()
+        self.0.as_ref().expect("runtime is taken only on drop").enter()
     }
 }
 
 impl Drop for AppRuntime {
     fn drop(&mut self) {
-        // Another runtime's task may be what drops it, and must not wait.
+        // The drop may happen in another runtime's task, which must not block.
         self.0.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }

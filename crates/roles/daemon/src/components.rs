@@ -1,4 +1,4 @@
-//! The parts of the daemon, in the order in which they start.
+//! Starts and stops the daemon's components.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::options::DaemonOptions;
 use crate::store_handle::StoreHandle;
 use crate::{console, events, measurements, otlp_backend, slow_writes, timeline, trusted_proxies};
 
-/// How long each part gets to finish what it holds.
+/// The shutdown timeout for each group of tasks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct DaemonComponents {
@@ -43,12 +43,12 @@ pub(crate) struct DaemonComponents {
     fronts: Tasks,
     info: DaemonInfo,
     telemetry: Telemetry,
-    /// Where programs are served.
+    /// Keeps the app API's thread alive.
     _app_runtime: AppRuntime,
 }
 
 impl DaemonComponents {
-    /// Starts everything that works with the store, as `tasks`.
+    /// Starts all components in `tasks`.
     pub(crate) async fn start(
         data_dir: &DataDir,
         args: &DaemonOptions,
@@ -56,7 +56,8 @@ impl DaemonComponents {
         tasks: Tasks,
     ) -> Result<Self> {
         let StoreHandle { store, node, .. } = store_handle;
-        // Before anything listens: a store that can't be read is the reason for all that would follow.
+        // Check the store first, so that its failure is reported instead of the errors that it
+        // would cause.
         let probe = RangeRequest::new(SYNOD, KeyRange::key("\0"));
         store.range(probe, Consistency::Linearizable).await?;
         let edge = tasks.child();
@@ -64,10 +65,10 @@ impl DaemonComponents {
         let probed = roster.clone();
         let on_failure = move |failed: FailedConnection<'_>| probed.request_probe(failed.instance);
         let trusted = trusted_proxies::choose(data_dir, args.trusted_proxies.as_deref())?;
-        // The data plane has something for it as soon as it is there.
+        // Open telemetry first, because the data plane sends spans as soon as it connects.
         let telemetry =
             Telemetry::open(&data_dir.telemetry(), synod_telemetry::TelemetryOptions::default());
-        let telemetry = telemetry.context("what happens cannot be kept")?;
+        let telemetry = telemetry.context("failed to open the telemetry store")?;
         let view = DataPlaneView::new(OnFailedConnection::new(on_failure));
         let forwarder = otlp_backend::start(data_dir, args, &tasks)?;
         let view = view.with_spans({
@@ -87,10 +88,10 @@ impl DaemonComponents {
 
         pending_down::apply(data_dir, &Jobs::new(Arc::clone(store))).await?;
         if let Err(error) = report_lost_instances(Arc::clone(store), node, data_dir.path()).await {
-            tracing::warn!(%error, "instances that are gone may still be called ready");
+            tracing::warn!(%error, "failed to mark lost instances; they may still appear ready");
         }
-        // The directory's lock lets one process at a time be this holder, so that a daemon which
-        // comes back after a crash need not wait for the epoch of the one before.
+        // The directory lock guarantees that only one process uses this holder name, so a daemon
+        // that restarts after a crash need not wait for the previous epoch to expire.
         let control =
             ControlLoop::new(Arc::clone(store), ControlLoopOptions::new(node.as_str(), now_ms));
         let cancelled = tasks.child();
@@ -148,14 +149,14 @@ impl DaemonComponents {
             diagnose: console::diagnosis_callback(data_dir, fronts.clone()),
         };
         let mut extra_routes = synod_jaeger::router(telemetry.clone());
-        // Apps run without it.
+        // Apps do not need the console, so its failure is not fatal.
         let opened = Console::open(console_deps, fronts.clone()).map_err(anyhow::Error::from);
         match opened.and_then(|opened| Ok((console::listen(&opened, data_dir)?, opened))) {
             Ok(((entry, port), opened)) => {
                 entry.start(&metrics, &fronts);
                 extra_routes = extra_routes.merge(opened.api(port));
             }
-            Err(error) => tracing::error!("there is no console: {error:#}"),
+            Err(error) => tracing::error!("failed to start the console: {error:#}"),
         }
         let version = env!("CARGO_PKG_VERSION");
         let api_deps = synod_http::AdminDependencies {
@@ -191,12 +192,12 @@ impl DaemonComponents {
         self.info.gateway_port
     }
 
-    /// What a daemon in the foreground says of itself.
+    /// Returns the line that a foreground daemon prints at startup.
     pub(crate) fn banner(&self) -> String {
-        format!("synod {} runs; gateway on port {}", self.info.version, self.gateway_port())
+        format!("synod {} is running; gateway on port {}", self.info.version, self.gateway_port())
     }
 
-    /// Waits for a reason to end; an error is one that should be told.
+    /// Waits for a signal or a shutdown request. Fails if the store or a task fails first.
     pub(crate) async fn wait_for_shutdown(
         &self,
         interrupts: &mut Interrupts,
@@ -216,7 +217,7 @@ impl DaemonComponents {
         }
     }
 
-    /// Stops what takes work before what does it.
+    /// Stops the fronts first, then the components that process their requests.
     pub(crate) async fn stop(self) {
         self.data_plane.wait_until_serving().await;
         for (group, tasks) in
@@ -224,17 +225,17 @@ impl DaemonComponents {
         {
             let overdue = tasks.shutdown(STOP_TIMEOUT).await;
             if !overdue.0.is_empty() {
-                tracing::warn!(part = group, tasks = ?overdue.0, "did not end in time");
+                tracing::warn!(part = group, tasks = ?overdue.0, "timed out waiting for tasks to stop");
             }
         }
         if let Err(error) = self.data_plane.detach().await {
-            tracing::warn!("the data plane does not end: {error:#}");
+            tracing::warn!("failed to stop the data plane: {error:#}");
         }
         self.telemetry.flush();
     }
 }
 
-/// What the gateway does not apply, whenever it is asked.
+/// Returns a callback that lists the objects that the gateway rejects.
 fn rejected_callback(
     view: Arc<DataPlaneView>,
 ) -> Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync> {
@@ -246,14 +247,13 @@ fn rejected_callback(
     })
 }
 
-/// What services were asked, whenever it is wanted.
 fn request_stats_callback(
     view: Arc<DataPlaneView>,
 ) -> Arc<dyn Fn() -> TrafficTotals + Send + Sync> {
     Arc::new(move || view.traffic())
 }
 
-/// The fronts of a daemon, as a list.
+/// Returns the daemon's fronts with their listeners.
 fn list_fronts(
     api: &AdminApi,
     data_dir: &DataDir,
@@ -275,7 +275,7 @@ fn list_fronts(
     Ok(list)
 }
 
-/// The TCP listener's token, made on first use and readable by this user alone.
+/// Loads the TCP listener's token, creating it in an owner-only file on first use.
 fn token(data_dir: &DataDir) -> Result<AdminToken> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
@@ -284,7 +284,7 @@ fn token(data_dir: &DataDir) -> Result<AdminToken> {
     let secret = match fs::read_to_string(&path) {
         Ok(text) => text.trim().to_owned(),
         Err(_) => {
-            let secret = synod_sys::random::hex(BYTES).context("no randomness for a token")?;
+            let secret = synod_sys::random::hex(BYTES).context("failed to generate a token")?;
             let mut file = fs::File::options()
                 .write(true)
                 .create(true)

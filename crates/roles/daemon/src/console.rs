@@ -1,4 +1,4 @@
-//! The console in the daemon: its port, and what only the whole program can tell it.
+//! The console's listeners, and its callbacks into crates that it cannot depend on.
 
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::ops::Range;
@@ -25,18 +25,18 @@ use tokio::time::timeout;
 
 use crate::store_handle::StoreHandle;
 
-/// Below the ports of services and programs, and those that the system gives to outgoing connections.
+/// Below the ports of services and the app API, and below the ephemeral range.
 const PORTS: Range<u16> = 18_000..20_000;
 
-/// A browser has six, and few people look at one daemon.
+/// A browser opens six connections, and a daemon has few users.
 const CONNECTIONS_MAX: usize = 128;
 
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A member that takes longer is away.
+/// A member that takes longer counts as unreachable.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Listens where the last daemon did, if that port is free. Answers the port, too.
+/// Binds the previous daemon's port if it is free, or else another. Returns the port too.
 pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(FrontServer, u16)> {
     let path = data_dir.path().join("console.port");
     let previous = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
@@ -50,7 +50,7 @@ pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(FrontServ
     Ok((entry(listeners, console.front()), port))
 }
 
-/// Listens for a console without a daemon.
+/// Binds a free port for a console that runs without a daemon.
 pub fn listen_anywhere(front: ConsoleFront) -> Result<(FrontServer, u16)> {
     let bound = PORTS.into_iter().find_map(|port| Some((port, bind(port).ok()?)));
     let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
@@ -61,7 +61,8 @@ fn entry(listeners: Vec<FrontListener>, front: ConsoleFront) -> FrontServer {
     FrontServer::new("console", listeners, &ConnectionLimit::new(CONNECTIONS_MAX), front)
 }
 
-/// Browsers try `::1` first for a name below `localhost`. Another program there would get their cookies.
+/// Binds both loopback addresses. Browsers try `::1` first for `*.localhost`, so another program
+/// listening there would receive their cookies.
 fn bind(port: u16) -> io::Result<Vec<FrontListener>> {
     let mut sockets = vec![TcpListener::bind((Ipv4Addr::LOCALHOST, port))?];
     match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
@@ -73,7 +74,7 @@ fn bind(port: u16) -> io::Result<Vec<FrontListener>> {
     sockets.into_iter().map(|socket| FrontListener::inherited(socket.into())).collect()
 }
 
-/// Answers as `synod why` does, by the same code, which asks this daemon.
+/// Returns a callback that runs `synod why` against this daemon.
 pub(crate) fn diagnosis_callback(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
     let (client, reader) = (AdminClient::new(&data_dir.socket()), LogReader::new(data_dir.path()));
     let data_dir = data_dir.clone();
@@ -91,11 +92,11 @@ pub(crate) fn diagnosis_callback(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn
         };
         let find = async move {
             tokio::select! {
-                found = timeout(DIAGNOSIS_TIMEOUT, find) => found.context("the search takes too long")?,
-                () = tasks.cancelled() => Err(anyhow!("the daemon ends")),
+                found = timeout(DIAGNOSIS_TIMEOUT, find) => found.context("the diagnosis timed out")?,
+                () = tasks.cancelled() => Err(anyhow!("the daemon is shutting down")),
             }
         };
-        // It reads files, and so has a thread that may wait.
+        // The diagnosis reads files, so it runs on a blocking thread.
         let runtime = tokio::runtime::Handle::current();
         let found = tokio::task::spawn_blocking(move || runtime.block_on(find));
         Box::pin(async {
@@ -104,7 +105,8 @@ pub(crate) fn diagnosis_callback(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn
     })
 }
 
-/// Asks each member that is a process on this machine, or else the one that the daemon speaks to.
+/// Returns a callback that queries each local member process or, if there are none, the member that
+/// the daemon uses.
 pub(crate) fn members_callback(store_handle: &StoreHandle) -> MemberReportsFn {
     let (cluster, sockets) = (Arc::clone(&store_handle.cluster), store_handle.sockets());
     Arc::new(move || {

@@ -1,9 +1,9 @@
-//! The daemon's data plane: a process that holds the listeners and moves requests.
+//! Supervises the data plane, the process that owns the listeners and proxies requests.
 //!
-//! It runs on when the daemon dies or ends while instances run, and the next daemon takes it up. One that was
-//! begun otherwise than this daemon wants, as after an upgrade, is replaced: the new one takes the
-//! listeners, and the old one ends with its last connection. So each has a directory of its own, whose
-//! name is a number.
+//! The data plane outlives the daemon while instances run, and the next daemon adopts it. If its
+//! setup differs from the desired one, as after an upgrade, a new *generation* takes over the
+//! listeners and the old one exits after its last connection. Each generation has its own numbered
+//! directory.
 
 use std::future::pending;
 use std::net::{SocketAddr, TcpListener};
@@ -35,29 +35,29 @@ const SUPERVISOR_TASK: TaskKind = TaskKind::transient("data-plane-keeper");
 const CONTROL_TASK: TaskKind = TaskKind::long_running("data-plane").graceful();
 const RETIRE_TASK: TaskKind = TaskKind::transient("data-plane-retired");
 
-/// Those that retire have a connection each.
+/// The store socket's connection limit. Each retiring generation keeps one connection.
 const CLIENTS_MAX: usize = 64;
-/// How long one that runs may take to say what it has. Without it the gateway would lose its port.
+/// The timeout for adopting a running data plane. It is long, because the gateway loses its port if
+/// adoption fails.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often one that starts is looked for: first often, since everybody waits for it.
+/// Polling for a starting data plane is fast at first, because startup waits for it.
 const POLL_BACKOFF: Backoff = Backoff::from_millis(1, 50);
-/// How long connections wait for one that starts, and for one that comes again after a failure, before they
-/// are told.
+/// Clients wait this long for a data plane to start before they get an error.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
-/// One that served for so long did not fail at its start. After a few that did, callers do not wait.
+/// A data plane that exits sooner counts as a failed start. After `FAILURES_MAX` in a row, clients
+/// get errors immediately.
 const HEALTHY_UPTIME: Duration = Duration::from_secs(10);
 const FAILURES_MAX: u32 = 3;
-/// How long those who were accepted in its place may take to ask, once it has come.
+/// The time that the fallback server's connections get to finish once the data plane is up.
 const FALLBACK_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long one that begins may keep a daemon that ends.
+/// The longest that a starting data plane may delay the daemon's shutdown.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the port that the gateway has left may be in use afterwards.
+/// The longest wait for the gateway's old port to become free.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long those who look after it may take to let go of it.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the daemon has of its data plane.
+/// The daemon's handle to its data plane.
 pub struct DataPlaneHandle {
     view: Arc<DataPlaneView>,
     port: u16,
@@ -65,7 +65,7 @@ pub struct DataPlaneHandle {
     tasks: Tasks,
 }
 
-/// Where data planes have their directories.
+/// The directories of all generations.
 #[derive(Clone, Debug)]
 struct GenerationDirs {
     data_dir: PathBuf,
@@ -73,7 +73,7 @@ struct GenerationDirs {
 }
 
 impl DataPlaneHandle {
-    /// Takes up the data plane that runs, or starts one. Connections wait until it serves.
+    /// Adopts the running data plane or starts a new one. Connections queue until it serves.
     pub async fn start(
         data_dir: &DataDir,
         args: &DaemonOptions,
@@ -100,7 +100,8 @@ impl DataPlaneHandle {
             cluster: adopted.cluster.status().await?.cluster.to_string(),
             trusted_proxies: trusted_proxies.to_string(),
         };
-        // One that has seen more than there is would wait for that: somebody has put back an older copy of the store.
+        // After a restore from an older backup, the data plane would wait for a revision that the
+        // store does not have, so replace it.
         let revision = revision(&*adopted.store).await?;
         let is_ahead = *view.routed().borrow() > revision;
         let is_reusable = |running: &(u32, ControlConnection)| {
@@ -111,7 +112,8 @@ impl DataPlaneHandle {
         let generation = adopted.as_ref().map_or(next, |(generation, _)| *generation);
         tasks.spawn(SUPERVISOR_TASK, dirs.system_process(generation)?.supervise());
         for previous in dirs.generations()?.into_iter().filter(|previous| *previous != generation) {
-            // A daemon that died may have left others. The one that was found serves until the next one does.
+            // Retire generations left by a crashed daemon. The running one serves until its
+            // replacement is ready.
             if running.as_ref().is_none_or(|(running, _)| *running != previous) {
                 tasks.spawn(RETIRE_TASK, view.retire(dirs.socket(previous), previous));
             }
@@ -130,13 +132,13 @@ impl DataPlaneHandle {
             controller.run(adopted.map(into_connection), running.map(into_connection)),
         );
         if let Some(old_address) = previous.filter(|old_address| old_address.port() != port) {
-            // Who moves the gateway may move it back at once.
+            // Wait for the old port, since the user may move the gateway back immediately.
             let _ = timeout(PORT_RELEASE_TIMEOUT, wait_for_free_port(old_address)).await;
         }
         Ok(Self { view, port, dirs, tasks })
     }
 
-    /// The gateway's port.
+    /// Returns the gateway's port.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -145,17 +147,16 @@ impl DataPlaneHandle {
         &self.view
     }
 
-    /// Waits for one that begins while instances run, since it needs our store for that. Without it nobody could
-    /// reach them once we have ended.
+    /// Waits for the data plane to serve if instances are running. It needs this daemon's store to
+    /// start, and without it the instances would be unreachable after the daemon exits.
     pub async fn wait_until_serving(&self) {
-        // What can't be known is left as it is.
+        // On error, assume that instances are running.
         if offline::is_any_running(&self.dirs.data_dir).unwrap_or(true) {
             let _ = timeout(SERVING_TIMEOUT, self.view.wait_until_serving()).await;
         }
     }
 
-    /// Lets go of the data plane. It goes on as long as instances run, which nobody could reach
-    /// otherwise.
+    /// Stops supervising the data plane, and stops the process unless running instances need it.
     pub async fn detach(self) -> Result<()> {
         let _ = self.tasks.shutdown(TASK_SHUTDOWN_TIMEOUT).await;
         if offline::is_any_running(&self.dirs.data_dir)? {
@@ -174,7 +175,7 @@ impl GenerationDirs {
         Ok(Self { data_dir: data_dir.path().to_owned(), directory })
     }
 
-    /// Those that there are, oldest first.
+    /// Returns the existing generations, oldest first.
     fn generations(&self) -> io::Result<Vec<u32>> {
         let mut generations = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
@@ -191,7 +192,7 @@ impl GenerationDirs {
 
     fn system_process(&self, generation: u32) -> Result<SystemProcess> {
         let text = |path: &Path| {
-            path.to_str().map(str::to_owned).context("the data directory's name is no text")
+            path.to_str().map(str::to_owned).context("the data directory's path is not valid UTF-8")
         };
         let mut args = vec!["--data-dir".into(), text(&self.data_dir)?];
         args.extend(["proxy".into(), "--control".into(), text(&self.socket(generation))?]);
@@ -199,7 +200,8 @@ impl GenerationDirs {
         Ok(SystemProcess::new("proxy", directory, args).main_process_only())
     }
 
-    /// The newest data plane that serves, and its number. One that was never begun ends as soon as it is left.
+    /// Adopts the newest generation that is serving. One that was never set up exits when its
+    /// control connection closes.
     async fn adopt_newest(&self, view: &DataPlaneView) -> Result<Option<(u32, ControlConnection)>> {
         for generation in self.generations()?.into_iter().rev() {
             let adopted = timeout(ADOPT_TIMEOUT, async {
@@ -218,7 +220,7 @@ impl GenerationDirs {
         Ok(None)
     }
 
-    /// Waits for the end of one that has nothing more to accept, and removes its directory.
+    /// Waits for a retired generation to exit, then removes its directory.
     async fn remove_after_exit(self, number: u32) {
         let cleared = async {
             let process = self.system_process(number)?;
@@ -227,7 +229,7 @@ impl GenerationDirs {
             fs::remove_dir_all(self.directory.join(number.to_string())).map_err(anyhow::Error::from)
         };
         if let Err(error) = cleared.await {
-            tracing::warn!(number, "a data plane of before can't be removed: {error:#}");
+            tracing::warn!(number, "failed to remove an old data plane: {error:#}");
         }
     }
 
@@ -240,20 +242,20 @@ impl GenerationDirs {
     }
 }
 
-/// The store's newest revision of what Synod keeps for itself.
+/// Returns the current revision of Synod's internal keyspace.
 async fn revision(store: &dyn Store) -> Result<Revision> {
     let mut request = RangeRequest::new(SYNOD, KeyRange::key("apps/"));
     request.keys_only = true;
     Ok(store.range(request, Consistency::Linearizable).await?.revision)
 }
 
-/// Ends the data plane that a daemon has left, unless instances run that it serves.
+/// Stops the data plane that a previous daemon left, unless instances are running.
 pub async fn stop_orphaned(data_dir: &DataDir) -> Result<()> {
     let dirs = GenerationDirs::new(data_dir)?;
     if offline::is_any_running(&dirs.data_dir)? { Ok(()) } else { dirs.stop_all().await }
 }
 
-/// The processes of the data planes that there are, oldest first.
+/// Returns the processes of all generations, oldest first.
 pub fn processes(data_dir: &DataDir) -> Result<Vec<Process>> {
     let dirs = GenerationDirs::new(data_dir)?;
     let mut processes = Vec::new();
@@ -263,7 +265,7 @@ pub fn processes(data_dir: &DataDir) -> Result<Vec<Process>> {
     Ok(processes)
 }
 
-/// Steers whichever process the data plane is.
+/// Keeps a control connection to the data plane across restarts of its process.
 struct DataPlaneController {
     view: Arc<DataPlaneView>,
     setup: DataPlaneSetup,
@@ -273,7 +275,8 @@ struct DataPlaneController {
 }
 
 impl DataPlaneController {
-    /// Steers `current`, or the next one as soon as it serves. Until then `before` has the connections.
+    /// Controls `current`, or the next process once it serves. Until then, `previous` handles the
+    /// traffic.
     async fn run(
         self,
         mut current: Option<ControlConnection>,
@@ -287,7 +290,7 @@ impl DataPlaneController {
                 biased;
                 () = self.tasks.cancelled() => return,
                 () = wait_for_exit(&mut previous, &self.view) => {
-                    // It may have been told a part of something.
+                    // The cancelled future may have sent a partial message, so reconnect.
                     current = None;
                     continue;
                 }
@@ -317,7 +320,7 @@ impl DataPlaneController {
         }
     }
 
-    /// Completes when `current` serves; without one it is the next that comes.
+    /// Connects if `current` is `None`, and waits until the data plane serves.
     async fn ensure_serving(
         &self,
         current: &mut Option<ControlConnection>,
@@ -333,15 +336,15 @@ impl DataPlaneController {
         connection.send_daemon_listener(&self.view).await
     }
 
-    /// Waits for it. From `give_up` on callers are told that it is not there.
+    /// Retries until the data plane accepts a connection. After `deadline`, a fallback server
+    /// returns errors to clients.
     async fn connect(&self, deadline: Option<Instant>) -> ControlConnection {
         let mut delay = POLL_BACKOFF.min;
         let mut fallback = None;
         loop {
             if fallback.is_none() && deadline.is_some_and(|at| Instant::now() >= at) {
                 let reason = format!(
-                    "the process that moves requests does not run, and is started again and again; {} has its \
-                     messages",
+                    "the gateway process is not running and keeps restarting; see its logs in {}",
                     self.dirs.directory.join(self.generation.to_string()).join("logs").display()
                 );
                 fallback = self.view.start_fallback(&reason, &self.tasks).ok();
@@ -362,7 +365,7 @@ impl DataPlaneController {
     }
 }
 
-/// Completes when the one before has ended, which nobody has told it to; for ever when there is none.
+/// Waits for the previous generation to exit unexpectedly. Never completes if there is none.
 async fn wait_for_exit(previous: &mut Option<ControlConnection>, view: &DataPlaneView) {
     match previous {
         Some(connection) => connection.wait_for_exit(view).await,
@@ -371,7 +374,8 @@ async fn wait_for_exit(previous: &mut Option<ControlConnection>, view: &DataPlan
     *previous = None;
 }
 
-/// The gateway's port, and whether it is another one than that of the data plane which runs.
+/// Binds the gateway's port if needed. Returns the port, and whether it differs from the running
+/// data plane's.
 fn listen(data_dir: &DataDir, args: &DaemonOptions, view: &DataPlaneView) -> Result<(u16, bool)> {
     let current_port = view.gateway_address().map(|address| address.port());
     let choice = PortChoice::new(data_dir, args.gateway_port, current_port)?;
@@ -379,12 +383,11 @@ fn listen(data_dir: &DataDir, args: &DaemonOptions, view: &DataPlaneView) -> Res
     if is_moved {
         view.set_gateway_listener(bind(&choice)?);
     }
-    let port = view.gateway_address().context("the gateway does not listen")?.port();
+    let port = view.gateway_address().context("the gateway is not listening")?.port();
     choice.save(data_dir, port);
     Ok((port, is_moved))
 }
 
-/// Completes when nobody listens there.
 async fn wait_for_free_port(address: SocketAddr) {
     while TcpListener::bind(address).is_err() {
         sleep(POLL_BACKOFF.max).await;
@@ -399,7 +402,7 @@ fn bind(choice: &PortChoice) -> Result<TcpListener> {
         .context("the gateway could not start")
 }
 
-/// The store for the data plane, which is its client like any other.
+/// Serves the store to the data plane, which is an ordinary client.
 async fn store_listener(
     path: &Path,
     store_handle: &StoreHandle,
@@ -419,7 +422,7 @@ async fn store_listener(
     ))
 }
 
-/// Which build of the program this is.
+/// Returns an id that changes when the executable is replaced.
 fn executable_id() -> Result<String> {
     // The link still works after an upgrade has replaced the file.
     let file = fs::metadata("/proc/self/exe")?;

@@ -1,4 +1,4 @@
-//! Tells services of events, and drives sagas.
+//! Starts event delivery and saga orchestration.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use crate::app_server::AppServer;
 use crate::store_handle::StoreHandle;
 
-/// Starts what delivers events to the apps of this node and drives their sagas, as tasks of `tasks` on the thread of
-/// `programs`: for those it works, and what it writes at a time goes to the store as one, too.
+/// Spawns delivery and orchestration for this node's apps in `tasks`. They run on the app API's
+/// thread, which also lets the store batch their writes.
 pub(crate) async fn start(
     store_handle: &StoreHandle,
     now_ms: fn() -> u64,

@@ -1,4 +1,4 @@
-//! Which port the gateway takes: the one asked for, the one it had, the usual one, or a free one.
+//! Chooses the gateway's port: the requested one, the previous one, the default, or any free one.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -10,10 +10,10 @@ use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind};
 
 const DEFAULT_PORT: u16 = 8080;
-/// Stands behind a port that was only taken because the usual one was not free.
+/// Follows the number in the port file if the port was chosen because the default was in use.
 const FALLBACK_MARKER: &str = "stand-in";
 
-/// The port to take, and whether only because the usual one was taken.
+/// The port to bind, and whether it is a fallback for the default port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PortChoice {
     port: u16,
@@ -21,9 +21,8 @@ pub(crate) struct PortChoice {
 }
 
 impl PortChoice {
-    /// A port that was asked for is taken or refused; otherwise links should stay what they were while
-    /// an app runs, and `up` needs no port to be free.
-    /// What is `ours` counts as free.
+    /// Chooses a port. A requested port must be free. Otherwise, links stay stable while an app
+    /// runs, and a busy port is never an error. The gateway's `current` port counts as free.
     pub(crate) fn new(
         data_dir: &DataDir,
         requested: Option<u16>,
@@ -35,15 +34,16 @@ impl PortChoice {
         let previous = Self::load(data_dir);
         let any = Self::fixed(0);
         match requested {
-            // Any port will do, so the one before does best.
+            // Any port is acceptable, so prefer the previous one.
             Some(0) => {
                 Ok(previous.filter(is_free).map_or(any, |previous| Self::fixed(previous.port)))
             }
             Some(port) if is_free(&Self::fixed(port)) => Ok(Self::fixed(port)),
             Some(port) => {
                 let message = format!(
-                    "port {port} for the gateway is taken, and nothing was started; free it, or choose \
-                     another in SYNOD_GATEWAY_PORT, where 0 takes a free one [SYN-0007]"
+                    "port {port} for the gateway is already in use, and nothing was started; \
+                     free it, or choose another in SYNOD_GATEWAY_PORT, where 0 takes a free one \
+                     [SYN-0007]"
                 );
                 Err(Failure::new(FailureKind::Conflict, message).into())
             }
@@ -54,7 +54,7 @@ impl PortChoice {
         }
     }
 
-    /// The choice where nobody asks for a port.
+    /// Chooses a port when none was requested.
     fn automatic(previous: Option<Self>, apps_run: bool, is_free: impl Fn(&Self) -> bool) -> Self {
         let default = Self::fixed(DEFAULT_PORT);
         let prefer_default = previous.is_some_and(|previous| previous.is_fallback && !apps_run);
@@ -67,7 +67,7 @@ impl PortChoice {
         Self { port, is_fallback: false }
     }
 
-    /// The port to take; 0 for any that is free.
+    /// Returns the port to bind, or 0 for any free port.
     pub(crate) fn port(&self) -> u16 {
         self.port
     }
@@ -76,7 +76,7 @@ impl PortChoice {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
     }
 
-    /// What the last daemon remembered.
+    /// Reads the previous daemon's choice.
     fn load(data_dir: &DataDir) -> Option<Self> {
         let text = fs::read_to_string(path(data_dir)).ok()?;
         let mut words = text.split_whitespace();
@@ -84,13 +84,13 @@ impl PortChoice {
         Some(Self { port, is_fallback: words.next() == Some(FALLBACK_MARKER) })
     }
 
-    /// Remembers for the next daemon that this became `port`.
+    /// Saves the bound `port` for the next daemon.
     pub(crate) fn save(self, data_dir: &DataDir, port: u16) {
         let text =
             if self.is_fallback { format!("{port} {FALLBACK_MARKER}") } else { port.to_string() };
-        // Only a wish: without it the next daemon's links differ.
+        // Best effort: on failure, the next daemon may use another port.
         if let Err(error) = fs::write(path(data_dir), text) {
-            tracing::warn!(%error, "the gateway's port could not be remembered");
+            tracing::warn!(%error, "failed to save the gateway's port");
         }
     }
 }
@@ -106,14 +106,15 @@ mod tests {
     #[test]
     fn requested_port_must_be_free() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
+        let data_dir =
+            DataDir::resolve(Some(dir.path().to_owned())).expect("resolve data directory");
         let choose = |requested| PortChoice::new(&data_dir, requested, None);
         let taken = TcpListener::bind(synod_testkit::reserved_address()).expect("a free port");
         let port = taken.local_addr().expect("an address").port();
         let error = choose(Some(port)).expect_err("it is taken");
         assert!(error.to_string().contains(&port.to_string()), "{error}");
         PortChoice::fixed(port).save(&data_dir, port);
-        assert_eq!(choose(Some(0)).expect("any").port, 0, "the one before is taken");
+        assert_eq!(choose(Some(0)).expect("any").port, 0, "the previous port is in use");
         assert_eq!(
             PortChoice::new(&data_dir, Some(port), Some(port)).expect("it is ours").port,
             port
@@ -126,7 +127,8 @@ mod tests {
     #[test]
     fn drops_fallback_port_after_last_app() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
+        let data_dir =
+            DataDir::resolve(Some(dir.path().to_owned())).expect("resolve data directory");
         let choose = |apps_run, taken: &[u16]| {
             let is_free = |choice: &PortChoice| !taken.contains(&choice.port);
             PortChoice::automatic(PortChoice::load(&data_dir), apps_run, is_free)
@@ -135,13 +137,13 @@ mod tests {
         assert_eq!(choose(false, &[]), default);
         let fallback = choose(false, &[DEFAULT_PORT]);
         assert_eq!(fallback, PortChoice { port: 0, is_fallback: true });
-        // The system gave it this one.
+        // Simulate a port that the kernel assigned.
         fallback.save(&data_dir, 4321);
         let again = PortChoice { port: 4321, is_fallback: true };
         assert_eq!(choose(false, &[DEFAULT_PORT]), again);
         assert_eq!(choose(true, &[]), again, "links stay while an app runs");
         assert_eq!(choose(false, &[]), default);
-        // One that was asked for stays.
+        // A requested port is kept.
         PortChoice::fixed(4321).save(&data_dir, 4321);
         assert_eq!(choose(false, &[]), PortChoice::fixed(4321));
     }

@@ -13,10 +13,10 @@ use synod_task::Tasks;
 
 use crate::launch::restart_file;
 
-/// More threads only pay where there are many cores.
+/// Caps the worker threads on machines with many cores.
 const THREADS_MAX: usize = 4;
 
-/// How long requests get to be answered. Whoever asks it to end waits a little longer.
+/// The time for in-flight requests to finish. The process's supervisor waits slightly longer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// Runs the gateway until a signal or the daemon stops it. The daemon connects to the socket `control`.
@@ -24,7 +24,7 @@ pub fn run(data_dir: &DataDir, control: &Path) -> Result<()> {
     log_to_stderr(None);
     synod_sys::signal::ignore_write_signals();
     if let Err(error) = synod_sys::limit::raise_open_files() {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = runtime(cores.min(THREADS_MAX), "synod-data")?;
@@ -53,14 +53,14 @@ impl DaemonRestarter for ProcessRestarter {
     }
 
     fn restart(&self) {
-        tracing::warn!("the daemon is gone; it is started again");
+        tracing::warn!("the daemon is gone; restarting it");
         if let Err(error) = restart_file::spawn_successor(&self.0) {
-            tracing::warn!("the daemon could not be started: {error:#}");
+            tracing::warn!("failed to start the daemon: {error:#}");
         }
     }
 
     fn is_needed(&self) -> bool {
-        // What can't be known is left as it is.
+        // On error, assume that instances are running.
         offline::is_any_running(self.0.path()).unwrap_or(true)
     }
 }

@@ -1,4 +1,4 @@
-//! Starting a daemon that outlives the command, and finding one that runs.
+//! Finds the running daemon, or starts one in the background.
 
 pub mod restart_file;
 mod unresponsive;
@@ -24,38 +24,40 @@ use tokio::process::Command;
 use crate::settings;
 use unresponsive::DaemonWait;
 
-/// How long a daemon that does not answer is waited for by who needs one.
+/// The wait for an unresponsive daemon, for commands that need it.
 pub const DAEMON_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for who can do without.
+/// The wait for commands that also work without a daemon.
 pub const SHORT_DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a daemon that was asked to end may take: each of its parts has its own deadline.
+/// The wait for a daemon to exit. Its components have separate timeouts, which add up.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(45);
-/// How many daemons a command may see end before it gives up.
+/// A request fails after this many daemons have exited during it.
 const ATTEMPTS_MAX: usize = 5;
-/// How often to look whether a daemon that ends is gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The line that a starting daemon prints on its stdout, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum StartupReport {
-    /// It could not start.
-    Failed { kind: FailureKind, message: String },
-    /// Another process holds the data directory.
-    Held {
-        /// Which, and what to do.
+    Failed {
+        kind: FailureKind,
         message: String,
     },
-    /// It answers on its socket.
+    /// Another process holds the data directory.
+    Held {
+        /// Names the process and suggests a fix.
+        message: String,
+    },
+    /// The daemon accepts requests on its socket.
     Ready,
 }
 
-/// A client of the running daemon, which is started when there is none.
+/// Returns a client for the daemon, starting one if needed.
 ///
 /// # Errors
-/// [`DaemonUnresponsive`] when there is one that does not answer.
+/// Fails with [`DaemonUnresponsiveError`] if a daemon exists but does not respond.
 pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
-    // `synod daemon restart` chooses the next daemon's program and settings.
+    // Wait for a running `synod daemon restart`, which chooses the next daemon's executable and
+    // settings.
     let deadline = Instant::now() + EXIT_TIMEOUT;
     while LockFile::holder(&data_dir.restart_lock()).is_ok_and(|holder| holder.is_some())
         && Instant::now() < deadline
@@ -65,7 +67,7 @@ pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Admin
     ensure_now(data_dir, reporter).await
 }
 
-/// The same for the command that restarts the daemon.
+/// Like [`ensure`], but ignores the restart lock. For the command that restarts the daemon.
 pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
     let client = AdminClient::new(&data_dir.socket());
     let mut wait = DaemonWait::new(DAEMON_TIMEOUT);
@@ -77,8 +79,7 @@ pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<A
         }
         match start(data_dir).await {
             Ok(()) => return Ok(client),
-            // Another command starts a daemon at this moment, or one that was killed or is about
-            // to end still holds the directory.
+            // Another command is starting a daemon, or an exiting daemon still holds the directory.
             Err(error)
                 if error.is::<DirectoryHeldError>() && response == ProbeReply::NoResponse =>
             {
@@ -91,8 +92,8 @@ pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<A
     }
 }
 
-/// What the daemon answers, or else the next one. At any moment a daemon may crash, be restarted, or end with its
-/// last app. `ask` must do no harm when it is repeated.
+/// Runs `request`, and retries it on the next daemon if the current one crashes, restarts or exits
+/// with its last app. `request` must be idempotent.
 pub async fn retry_across_restarts<T>(
     data_dir: &DataDir,
     reporter: &dyn Reporter,
@@ -103,7 +104,8 @@ pub async fn retry_across_restarts<T>(
             Err(error) if is_gone(&error) => {}
             response => return response,
         }
-        // Where instances run, the gateway or systemd starts the next daemon, with the settings of the last.
+        // If instances are running, let the gateway or systemd restart the daemon with its previous
+        // settings.
         let (client, deadline) =
             (AdminClient::new(&data_dir.socket()), Instant::now() + SHORT_DAEMON_TIMEOUT);
         while offline::is_any_running(data_dir.path())?
@@ -117,8 +119,8 @@ pub async fn retry_across_restarts<T>(
     request().await
 }
 
-/// A client of the daemon that has apps, running or not. The one that has ended is started again: what it had
-/// started runs on, and cannot be changed without it.
+/// Returns a client for a daemon that has apps. Restarts a stopped daemon, because its instances
+/// keep running and only a daemon can manage them.
 pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
     let client = AdminClient::new(&data_dir.socket());
     if client.is_up().await {
@@ -133,13 +135,13 @@ pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminCl
         }
         shutdown_if_idle(&client, data_dir).await?;
     }
-    Err(Failure::new(FailureKind::NotFound, "no app runs; `synod up` starts one").into())
+    Err(Failure::new(FailureKind::NotFound, "no app is running; `synod up` starts one").into())
 }
 
-/// Whether there is a daemon. One that begins or ends is waited for, for as long as `patience` lasts.
+/// Returns whether a daemon is running. Waits up to `timeout` for one that is starting or stopping.
 ///
 /// # Errors
-/// [`DaemonUnresponsive`] when there is one that does not answer.
+/// Fails with [`DaemonUnresponsiveError`] if a daemon exists but does not respond.
 pub async fn is_running(
     client: &AdminClient,
     data_dir: &DataDir,
@@ -166,14 +168,15 @@ fn warn_on_version_mismatch(version: &str, reporter: &dyn Reporter) {
     }
 }
 
-/// Starts a daemon and waits until it answers.
+/// Starts a daemon and waits until it is ready.
 pub async fn start(data_dir: &DataDir) -> Result<()> {
-    // What a daemon can't read it could only tell its log.
+    // Validate the settings here, since the daemon could report errors only in its log.
     settings::check(data_dir, None)?;
     spawn_daemon(data_dir, &[], &[]).await
 }
 
-/// The same for a daemon beside that of this shell, whose ports and other settings are not for it.
+/// Like [`start`], but ignores the shell's `SYNOD_*` settings, which are meant for the user's main
+/// daemon.
 pub async fn start_isolated(data_dir: &DataDir) -> Result<()> {
     let is_setting = |name: &OsString| name.to_string_lossy().starts_with("SYNOD_");
     let settings: Vec<OsString> = env::vars_os().map(|(name, _)| name).filter(is_setting).collect();
@@ -181,7 +184,7 @@ pub async fn start_isolated(data_dir: &DataDir) -> Result<()> {
     spawn_daemon(data_dir, &settings, &[("SYNOD_GATEWAY_PORT", "0")]).await
 }
 
-/// Starts a daemon `without` some variables and `with` others, and waits until it answers.
+/// Spawns a daemon with a modified environment, and waits until it is ready.
 async fn spawn_daemon(
     data_dir: &DataDir,
     unset: &[OsString],
@@ -194,23 +197,26 @@ async fn spawn_daemon(
         .create(true)
         .open(&log_path)
         .with_context(|| format!("cannot open {}", log_path.display()))?;
-    let program = env::current_exe().context("the path of this program is not known")?;
+    let program = env::current_exe().context("failed to locate the synod executable")?;
     let mut command = command(data_dir, &program, log);
     for name in unset {
         command.env_remove(name);
     }
     command.envs(overrides.iter().copied());
-    let mut child = command.spawn().context("the daemon could not be started")?;
+    let mut child = command.spawn().context("failed to start the daemon")?;
     let stdout = child.stdout.take().expect("stdout is piped");
     let mut line = String::new();
-    BufReader::new(stdout).read_line(&mut line).await.context("the daemon's report was lost")?;
+    BufReader::new(stdout)
+        .read_line(&mut line)
+        .await
+        .context("failed to read the daemon's startup report")?;
     match serde_json::from_str(&line) {
         Ok(StartupReport::Ready) => Ok(()),
         Ok(StartupReport::Held { message }) => Err(DirectoryHeldError(message).into()),
         Ok(StartupReport::Failed { kind, message }) => Err(Failure::new(kind, message).into()),
         Err(_) => {
             let message = format!(
-                "the daemon ended before it was ready; its messages are in {} [SYN-0005]",
+                "the daemon exited before it was ready; see its log in {} [SYN-0005]",
                 log_path.display()
             );
             Err(Failure::new(FailureKind::Unreachable, message).into())
@@ -218,7 +224,7 @@ async fn spawn_daemon(
     }
 }
 
-/// A daemon that outlives this directory and this terminal.
+/// Builds the command for a daemon that is detached from the working directory and terminal.
 fn command(data_dir: &DataDir, program: &Path, log: File) -> Command {
     let mut command = Command::new(program);
     command
@@ -232,33 +238,32 @@ fn command(data_dir: &DataDir, program: &Path, log: File) -> Command {
     command
 }
 
-/// Ends a daemon that has no app left, and waits until it is gone. One that was started in the
-/// foreground stays.
+/// Stops the daemon if it has no apps, and waits for it to exit. A foreground daemon keeps running.
 pub async fn shutdown_if_idle(client: &AdminClient, data_dir: &DataDir) -> Result<()> {
     let daemon = LockFile::holder(&data_dir.lock())?;
     let result = client.shutdown_if_idle().await;
     match result {
         Ok(ShutdownResponse { stopping: true }) => wait_until_gone(data_dir, daemon).await,
         Ok(ShutdownResponse { stopping: false }) => Ok(()),
-        // Someone else has ended it already.
+        // Another command has already stopped the daemon.
         Err(error) if kind_of(&error) == FailureKind::Unreachable => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// Waits until this daemon, which was asked to end, no longer holds the data directory. Another command may
-/// have started the next one already.
+/// Waits until `daemon` releases the data directory. Another command may already have started the
+/// next daemon.
 pub async fn wait_until_gone(data_dir: &DataDir, daemon: Option<LockHolder>) -> Result<()> {
-    // The kernel lets go of the lock once the daemon is gone, and not a moment before. It is asked
-    // now and then: a thread that waits for it could not be given up.
+    // The kernel releases the lock exactly when the daemon exits. Poll it, because a blocking wait
+    // could not be cancelled.
     let deadline = Instant::now() + EXIT_TIMEOUT;
     while let Some(holder) = LockFile::holder(&data_dir.lock())? {
-        // One that begins or ends has no name for a moment.
+        // The holder is briefly unknown while a daemon starts or exits.
         if holder != LockHolder::Unknown && Some(holder) != daemon {
             break;
         }
         if Instant::now() > deadline {
-            let message = format!("the daemon, {holder}, does not end [SYN-0005]");
+            let message = format!("timed out waiting for the daemon, {holder}, to exit [SYN-0005]");
             return Err(Failure::new(FailureKind::Unreachable, message).into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -273,10 +278,11 @@ mod tests {
     #[tokio::test]
     async fn does_not_wait_for_next_daemon() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
+        let data_dir =
+            DataDir::resolve(Some(dir.path().to_owned())).expect("resolve data directory");
         let _next = LockFile::acquire(&data_dir.lock()).expect("it is free");
         let gone = wait_until_gone(&data_dir, Some(LockHolder::Process(1)));
         let gone = tokio::time::timeout(Duration::from_secs(10), gone).await;
-        gone.expect("the one that was asked to end has gone").expect("it can be told");
+        gone.expect("the old daemon has exited").expect("read lock holder");
     }
 }

@@ -1,8 +1,9 @@
-//! The daemon: every part of one machine's Synod in one process, started in order and stopped in
-//! the reverse one.
+//! The daemon, which runs one machine's components, starting them in order and stopping them in
+//! reverse.
 //!
-//! It decides nothing. It opens the store, hands its port to the loop, the gateway, the agent and
-//! the admin API, and waits for a reason to end: a signal, a request, or a part that cannot go on.
+//! This crate only wires them together. It opens the store and passes it to the control loop, the
+//! gateway, the agent and the admin API. It then waits for a signal, a shutdown request or a
+//! component's failure.
 
 pub mod app_server;
 mod components;
@@ -37,7 +38,7 @@ use crate::launch::{StartupReport, restart_file};
 use crate::store_handle::StoreHandle;
 pub use options::DaemonOptions;
 
-/// Runs the daemon until it is asked to end.
+/// Runs the daemon until shutdown.
 pub fn run(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
     log_to_stderr(None);
     let outcome = serve(data_dir, args);
@@ -55,9 +56,9 @@ pub fn run(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
 
 fn serve(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
     synod_sys::signal::ignore_write_signals();
-    // Fewer open files than wished for is no reason not to start.
+    // A low open file limit is not fatal.
     if let Err(error) = synod_sys::limit::raise_open_files() {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
     data_dir.reject_other_consensus(false)?;
     data_dir.create()?;
@@ -75,20 +76,20 @@ fn serve(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
                 DaemonComponents::start(data_dir, args, &store_handle, tasks.clone()).await;
             let components =
                 components.map_err(|error| store_handle::explain_store_error(data_dir, error))?;
-            // One that could not start leaves this as it was.
+            // A daemon that failed to start leaves the restart file unchanged.
             restart_file::on_start(data_dir, args.detached);
             announce_ready(args, &components);
             let result = components.wait_for_shutdown(&mut interrupts, &store_handle).await;
             if !args.detached {
                 systemd::stopping();
             }
-            // Before anybody can miss us.
+            // Remove the restart file before the data plane can notice that the daemon is gone.
             restart_file::on_shutdown(data_dir);
             components.stop().await;
             result
         };
         let result = result.await;
-        // Also what has started beside a part that could not.
+        // After a failed start, this also stops the components that did start.
         tasks.cancel();
         store_handle.close().await;
         tracing::info!("stopped");
@@ -106,9 +107,9 @@ fn announce_ready(args: &DaemonOptions, components: &DaemonComponents) {
     tracing::info!(pid = process::id(), gateway_port = components.gateway_port(), "started");
 }
 
-/// Tells the command that started this daemon how it went.
+/// Reports the startup result to the command that spawned this daemon.
 fn print_report(report: &StartupReport) {
-    let line = serde_json::to_string(report).expect("a report is plain text");
-    // Whoever asked may be gone already.
+    let line = serde_json::to_string(report).expect("serialize startup report");
+    // The command may have exited already.
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -1,5 +1,4 @@
-//! Keeps what the platform measures by itself, as metrics of OTLP: what services were asked, and what their instances
-//! take.
+//! Records request counts and instances' resource usage as OTLP metrics.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,10 +10,10 @@ use synod_task::Tasks;
 use synod_telemetry::Telemetry;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// A week of it has room beside what services measure.
+/// Long enough that a week of samples fits beside the services' own metrics.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Measures until `tasks` are cancelled, and then keeps the last counts.
+/// Samples until `tasks` is cancelled, then records the final counts.
 pub(crate) async fn run(
     view: Arc<DataPlaneView>,
     usages: UsageReader,
@@ -31,7 +30,7 @@ pub(crate) async fn run(
          () = tasks.cancelled() => true,
         };
         let traffic = view.traffic();
-        // While nobody asks for anything, the last counts hold.
+        // Without new requests, the last sample is still valid.
         if traffic.updated_at != recorded_until {
             recorded_until = traffic.updated_at;
             record_traffic(&telemetry, &traffic.services, start);

@@ -1,4 +1,4 @@
-//! The daemon follows the members of a store elsewhere, and takes a new list of them from `synod up --store`.
+//! Tracks the members of an external store, and picks up a new member list from `synod up --store`.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +11,9 @@ use synod_store::SYNOD;
 use synod_task::{TaskKind, Tasks};
 use tokio::time::{sleep, timeout};
 
-/// How often the daemon asks for the members, and looks for a new list.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the first list may delay the daemon's start.
+/// The longest that the first refresh may delay the daemon's start.
 const FIRST_REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
 const TRACKER_TASK: TaskKind = TaskKind::long_running("store-members");
@@ -28,29 +27,29 @@ struct MemberTracker {
 
 struct MemberCache {
     known: StoreMembers,
-    /// What the file says.
+    /// The content of the members file.
     written: Option<StoreMembers>,
-    /// Whether the last write failed, which the log has said.
+    /// Whether the last write failed. Suppresses repeated warnings.
     is_failing: bool,
 }
 
-/// Learns the members now, and from then on as one of `tasks`.
+/// Refreshes the members once, then keeps refreshing them in `tasks`.
 pub(crate) async fn start(data_dir: &DataDir, url: StoreUrl, store: ExternalStore, tasks: &Tasks) {
     let written = StoreMembers::load(data_dir, &url);
     let known = StoreMembers { store: url.to_string(), ..written.clone().unwrap_or_default() };
     let cache = Mutex::new(MemberCache { known, written, is_failing: false });
     let tracker = MemberTracker { data_dir: data_dir.clone(), store, cache, tasks: tasks.clone() };
-    // The task asks again.
+    // After a timeout, the background task retries.
     let _ = timeout(FIRST_REFRESH_TIMEOUT, tracker.refresh()).await;
     tasks.spawn(TRACKER_TASK, async move {
-        // Side by side: a new list is needed most while the old members keep the question waiting.
+        // Run concurrently: a new list matters most while requests to the old members hang.
         tokio::join!(tracker.watch_members(), tracker.watch_store_url(url));
     });
 }
 
 impl MemberTracker {
     async fn watch_members(&self) {
-        // Synod's members have records, whose changes tell at once. Etcd can only be asked.
+        // Synod's member records can be watched for changes. etcd has to be polled.
         let mut records = match &self.store.client {
             StoreClient::Etcd(_) => None,
             StoreClient::Synod(store) => Some(RangeWatcher::new(
@@ -76,9 +75,9 @@ impl MemberTracker {
         let before = endpoints.last_connection();
         let listing = match self.store.list_members().await {
             Ok(listing) => listing,
-            Err(error) => return tracing::debug!(%error, "the store's members are not listed"),
+            Err(error) => return tracing::debug!(%error, "failed to list the store's members"),
         };
-        // After a new connection it is not known which member has answered.
+        // After a reconnect, it is unknown which member sent the response.
         let Some(reached) = endpoints.last_connection().filter(|now| Some(now) == before.as_ref())
         else {
             return;
@@ -98,7 +97,7 @@ impl MemberTracker {
         });
     }
 
-    /// Takes each new list that needs nothing else of this daemon.
+    /// Applies changes of the configured store URL that need no daemon restart.
     async fn watch_store_url(&self, mut current: StoreUrl) {
         loop {
             sleep(POLL_INTERVAL).await;
@@ -120,7 +119,8 @@ impl MemberTracker {
         }
     }
 
-    /// A restored cluster is for the next daemon, which must not inherit the members of this one.
+    /// Returns whether `url` leads to the current cluster. A restored cluster is left to the next
+    /// daemon, which must not inherit this cluster's members.
     async fn is_same_cluster(&self, url: &StoreUrl) -> bool {
         let tasks = self.tasks.child();
         let found = match ExternalStore::connect(url, None, &tasks).await {
@@ -132,7 +132,7 @@ impl MemberTracker {
         found.is_some() && found == cache.known.cluster()
     }
 
-    /// Changes what is known, and writes it down. After a failure the next call tries again.
+    /// Updates the known members and saves them. The next call retries a failed write.
     fn update_and_save(&self, change: impl FnOnce(&mut StoreMembers)) {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut cache.known);

@@ -1,5 +1,5 @@
-//! Where telemetry is passed on to: the backend that is named, else that of the daemon before, so that a restart from
-//! another terminal changes nothing.
+//! Chooses the OTLP backend to forward telemetry to. Without a setting, the previous daemon's
+//! backend is reused, so that a restart from another terminal changes nothing.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,18 +15,17 @@ use synod_task::Tasks;
 
 use crate::options::DaemonOptions;
 
-/// Where systems keep the authorities that they trust, as one file.
+/// Common locations of the system's CA bundle.
 const CA_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// A backend as it was named.
 #[derive(Default, Serialize, Deserialize)]
 struct BackendSettings {
     endpoint: String,
     headers: String,
 }
 
-/// Begins to pass on, if there is a backend.
+/// Starts forwarding if a backend is configured.
 pub(crate) fn start(
     data_dir: &DataDir,
     args: &DaemonOptions,
@@ -37,7 +36,7 @@ pub(crate) fn start(
     Ok(Some(Forwarder::start(&OtlpBackend::new(endpoint, tls, tasks), tasks)))
 }
 
-/// Reads what is named, and remembers it for the next daemon.
+/// Returns the configured endpoint and saves it, or else loads the saved one.
 fn choose(data_dir: &DataDir, args: &DaemonOptions) -> Result<Option<OtlpEndpoint>> {
     let path = data_dir.path().join("otlp.backend");
     let Some(configured) = backend_settings(args) else {
@@ -46,13 +45,13 @@ fn choose(data_dir: &DataDir, args: &DaemonOptions) -> Result<Option<OtlpEndpoin
         return Ok(parse(&saved.unwrap_or_default())?);
     };
     let endpoint = parse(&configured)?;
-    // Its headers hold secrets: nobody else can read the file.
+    // The headers hold secrets. `replace` makes the file readable only by its owner.
     replace(&path, &serde_json::to_vec(&configured)?, Durability::Volatile)
         .with_context(|| format!("cannot write {}", path.display()))?;
     Ok(endpoint)
 }
 
-/// Fails where [`start`] would for what is named.
+/// Validates the settings as [`start`] would, without saving them.
 pub(crate) fn check(args: &DaemonOptions) -> Result<()> {
     let Some(configured) = backend_settings(args) else { return Ok(()) };
     match parse(&configured)? {
@@ -78,11 +77,11 @@ fn tls() -> Result<Arc<tokio_rustls::rustls::ClientConfig>> {
     let configured = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let system = || CA_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
     let path = configured.or_else(system).context(
-        "there are no authorities to check the OTLP backend's certificate with; name a file of them in SSL_CERT_FILE",
+        "found no CA certificates to verify the OTLP backend; set SSL_CERT_FILE to a CA bundle",
     )?;
     let ca_bundle = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     synod_crypto::client_config(&ca_bundle, None, &["http/1.1"])
-        .with_context(|| format!("{} is of no use", path.display()))
+        .with_context(|| format!("{} is not a valid CA bundle", path.display()))
 }
 
 #[cfg(test)]
@@ -94,7 +93,8 @@ mod tests {
     #[test]
     fn reuses_saved_backend_until_changed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
+        let data_dir =
+            DataDir::resolve(Some(dir.path().to_owned())).expect("resolve data directory");
         let choose = |endpoint: Option<&str>, headers: Option<&str>| {
             let (otlp_endpoint, otlp_headers) = (endpoint.map(Into::into), headers.map(Into::into));
             choose(

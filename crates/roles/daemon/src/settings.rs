@@ -1,4 +1,4 @@
-//! What the environment says to a daemon, looked at before the one that works ends for it.
+//! Validates the next daemon's settings before the running daemon is stopped.
 
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -11,8 +11,9 @@ use crate::gateway_port::PortChoice;
 use crate::options::DaemonOptions;
 use crate::{flight_recorder, otlp_backend, trusted_proxies};
 
-/// Fails where the next daemon would. `health` is what the one says that runs: its ports are free once it has
-/// ended. Without one only the next can tell which are its own.
+/// Fails if a new daemon would reject the environment's settings. `health` comes from the running
+/// daemon, whose ports count as free. Without it, ports are not probed, since only the new daemon
+/// can identify its own.
 pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
     let args = DaemonOptions::from_env()?;
     args.flight_recorder.as_deref().map(flight_recorder::parse).transpose()?;
@@ -28,7 +29,7 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
     let Some(health) = health else { return Ok(()) };
     let port = |port: &Value| port.as_u64().and_then(|port| u16::try_from(port).ok());
     PortChoice::new(data_dir, args.gateway_port, port(&health["gateway_port"]))?;
-    // A daemon of the first release does not tell this one.
+    // The first release does not report `api_port`.
     if let Some(current) = health.get("api_port").map(port)
         && let Some(requested) = args.api_port.filter(|requested| current != Some(*requested))
         && let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, requested))

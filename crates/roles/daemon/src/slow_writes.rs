@@ -1,4 +1,5 @@
-//! Keeps a trace of each slow write to the store: how long it waited for its turn, for the disk and for other members.
+//! Records a trace for each slow store write, with the time spent in the queue, on disk and waiting
+//! for other members.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,12 +12,12 @@ use synod_otlp::platform::{WriteTimings, record_slow_writes};
 use synod_store::Cluster;
 use synod_telemetry::Telemetry;
 
-/// Members remember more than come in that time.
+/// Members buffer more slow writes than occur in one interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Asks for ever, in the place of a store that can't tell itself the members at these sockets.
+/// Polls the embedded member forever, or the members at `sockets` if there is none.
 pub(crate) async fn run(cluster: Arc<dyn Cluster>, sockets: Vec<PathBuf>, telemetry: Telemetry) {
-    // Until when each member has told, by its id.
+    // The end time of the newest recorded write, by member id.
     let mut recorded_until: BTreeMap<String, u64> = BTreeMap::new();
     loop {
         for (member, writes) in fetch_slow_writes(&*cluster, &sockets).await {
@@ -30,7 +31,7 @@ pub(crate) async fn run(cluster: Arc<dyn Cluster>, sockets: Vec<PathBuf>, teleme
     }
 }
 
-/// The slow writes that each member knows of. One that does not answer is asked again later.
+/// Returns each member's recent slow writes, skipping unreachable members.
 async fn fetch_slow_writes(
     cluster: &dyn Cluster,
     sockets: &[PathBuf],

@@ -1,4 +1,4 @@
-//! Where a daemon keeps what it knows: in a member of its own, or elsewhere.
+//! Opens the daemon's store: an embedded member, a local cluster or an external store.
 
 use std::fs;
 use std::future::pending;
@@ -19,24 +19,23 @@ use synod_task::Tasks;
 use crate::options::DaemonOptions;
 use crate::{flight_recorder, member_tracker};
 
-/// The one node of a laptop.
+/// The node's name on a single machine.
 const NODE: &str = "local";
 
-/// How long those who keep members running may take to let go of them.
 const SUPERVISOR_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The store, and what of it is the daemon's to look after.
+/// The daemon's store, with any members that the daemon runs for it.
 pub struct StoreHandle {
     pub store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
-    /// What this machine is called there.
+    /// This node's name in the store.
     pub node: String,
     members: OwnedMembers,
 }
 
-/// What runs for the store on this machine.
+/// The store members that this daemon runs.
 enum OwnedMembers {
-    /// Several members, each a process, and the tasks that keep them.
+    /// Member processes, and the tasks that supervise them.
     Cluster(LocalCluster, Tasks),
     /// One member, in this process.
     Embedded(Box<Member>),
@@ -66,7 +65,7 @@ impl StoreHandle {
                 let known = StoreMembers::load(data_dir, &url);
                 let external = ExternalStore::connect(&url, known.as_ref(), tasks).await?;
                 let (store, cluster) = external.handles();
-                tracing::info!(store = %url, "apps are kept elsewhere");
+                tracing::info!(store = %url, "using an external store");
                 member_tracker::start(data_dir, url, external, tasks).await;
                 Ok(Self { store, cluster, node: node_name(data_dir)?, members: OwnedMembers::None })
             }
@@ -92,8 +91,8 @@ impl StoreHandle {
         })
     }
 
-    /// Completes when the store has stopped by itself, with the reason. One in other processes comes
-    /// back, or is waited for.
+    /// Waits for the embedded member to stop, and returns the reason. Never completes for a store
+    /// in other processes, whose outages are temporary.
     pub(crate) async fn stopped(&self) -> String {
         match &self.members {
             OwnedMembers::Embedded(member) => member.stopped().await,
@@ -101,7 +100,7 @@ impl StoreHandle {
         }
     }
 
-    /// Where members that are processes of their own on this machine can be asked how they stand.
+    /// Returns the admin sockets of the local member processes.
     pub(crate) fn sockets(&self) -> Vec<PathBuf> {
         match &self.members {
             OwnedMembers::Cluster(local, _) => local.sockets(),
@@ -109,7 +108,7 @@ impl StoreHandle {
         }
     }
 
-    /// Ends what runs here for the store, once nobody uses it any more.
+    /// Stops the daemon's own members. Call it after all users of the store have stopped.
     pub async fn close(self) {
         self.members.stop().await;
     }
@@ -119,7 +118,7 @@ impl OwnedMembers {
     async fn stop(self) {
         match self {
             Self::Cluster(local, supervisors) => {
-                // What is overdue is logged.
+                // `shutdown` logs overdue tasks.
                 let _ = supervisors.shutdown(SUPERVISOR_SHUTDOWN_TIMEOUT).await;
                 if let Err(error) = local.stop().await {
                     tracing::error!("{error:#}");
@@ -131,25 +130,26 @@ impl OwnedMembers {
     }
 }
 
-/// A name that no other daemon of the same store has: each runs what is placed on its node.
+/// Loads or generates a node name. It must be unique in the store, because each daemon runs the
+/// instances placed on its node.
 fn node_name(data_dir: &DataDir) -> Result<String> {
     const BYTES: usize = 4;
     let path = data_dir.node();
     if let Ok(name) = fs::read_to_string(&path) {
         return Ok(name.trim().to_owned());
     }
-    let number = synod_sys::random::hex(BYTES).context("no randomness for the node's name")?;
+    let number = synod_sys::random::hex(BYTES).context("failed to generate the node's name")?;
     let name = format!("{NODE}-{number}");
     replace(&path, format!("{name}\n").as_bytes(), Durability::Durable)
         .with_context(|| format!("cannot write {}", path.display()))?;
     Ok(name)
 }
 
-/// What else a daemon writes when it starts, at most.
+/// An upper bound on startup writes besides the log segment.
 const EXTRA_STARTUP_BYTES: u64 = 1 << 20;
 
-/// Says why the directory's own store does not work, if it has stopped or has no room for what it goes on with: on a
-/// full disk it waits for some.
+/// Clarifies a startup error if the store has stopped, or if the embedded store is busy because it
+/// waits for disk space.
 pub(crate) fn explain_store_error(data_dir: &DataDir, error: anyhow::Error) -> anyhow::Error {
     let is_busy = match error.chain().find_map(|cause| cause.downcast_ref()) {
         Some(synod_store::Error::Stopped { .. }) => {

@@ -1,7 +1,8 @@
-//! Puts on the timeline what happens to apps: what was deployed, which instances became ready, how others ended.
+//! Records deployments and instance readiness and exits on the timeline.
 //!
-//! What the store says of an app is compared with what it said before. An instance may be gone before anybody looked;
-//! the one after it says how it ended. The store's members and alarms have files of their own.
+//! Events come from comparing an app's status with the previous one. If an instance disappears
+//! between two reads, its successor reports how it exited. Submodules cover store members and
+//! alarms.
 
 mod alarms;
 mod cluster;
@@ -21,10 +22,10 @@ use synod_store::{Cluster, KeyRange, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::{Telemetry, TimelineEvent};
 
-/// What changes within that time is seen as one change.
+/// Changes within this interval are coalesced.
 const COALESCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a store that does not answer may keep the daemon from ending.
+/// The longest that an unresponsive store may delay the daemon's shutdown.
 const FINAL_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct TimelineSources {
@@ -37,7 +38,7 @@ pub(crate) struct TimelineSources {
     pub(crate) gateway_port: u16,
 }
 
-/// Tells that the daemon has started, and from then on what happens, as tasks of `tasks`.
+/// Records the daemon's start, and spawns the tasks that record later events.
 pub(crate) fn start(
     sources: TimelineSources,
     telemetry: &Telemetry,
@@ -60,7 +61,8 @@ pub(crate) fn start(
     tasks.spawn(TaskKind::long_running("alarms"), alarms);
 }
 
-/// Follows the apps until `tasks` are cancelled. What has happened before is not told again.
+/// Watches the apps until `tasks` is cancelled. Events from before the start are not recorded
+/// again.
 async fn run(store: Arc<dyn Store>, telemetry: Telemetry, now_ms: fn() -> u64, tasks: Tasks) {
     let jobs = Jobs::new(Arc::clone(&store));
     let mut apps = AppTracker { jobs, telemetry, now_ms, known: BTreeMap::new(), is_first: true };
@@ -69,11 +71,11 @@ async fn run(store: Arc<dyn Store>, telemetry: Telemetry, now_ms: fn() -> u64, t
         () = tasks.cancelled() => {}
         () = apps.follow(store) => {}
     }
-    // A daemon ends with its last app, which is sooner than the next look.
+    // The daemon may exit with its last app before the next refresh.
     let _ = tokio::time::timeout(FINAL_REFRESH_TIMEOUT, apps.refresh_all()).await;
 }
 
-/// The apps as they were seen last.
+/// Holds the last seen status of each app.
 struct AppTracker {
     jobs: Jobs,
     telemetry: Telemetry,
@@ -83,7 +85,8 @@ struct AppTracker {
 }
 
 impl AppTracker {
-    /// Cancel safety: an app is known as it was when its events were told.
+    /// Cancel safety: an app's events are recorded and `known` is updated without an await in
+    /// between.
     async fn follow(&mut self, store: Arc<dyn Store>) {
         let ranges = ["apps/", "instances/", "status/"].map(KeyRange::prefix);
         let mut follow = RangeWatcher::new(store, SYNOD, ranges);
@@ -111,7 +114,7 @@ impl AppTracker {
             let after = match self.jobs.status(&app).await {
                 Ok(status) => Some(status),
                 Err(AppReadError::NotFound(_)) => None,
-                // The next change tells the rest.
+                // The next refresh catches up.
                 Err(_) => continue,
             };
             if !self.is_first {
@@ -127,7 +130,7 @@ impl AppTracker {
     }
 }
 
-/// What has happened between two looks at an app.
+/// Returns the events between two statuses of an app.
 fn changes(
     app: &str,
     before: Option<&AppStatus>,
@@ -150,7 +153,8 @@ fn changes(
     };
     let (old, new) = (before.map(instance_events).unwrap_or_default(), instance_events(after));
     let updates: Vec<_> = new.iter().filter(|(key, _)| !old.contains_key(*key)).collect();
-    // What came of it is known to the millisecond, and stands behind it.
+    // Instance events have exact timestamps. Date the request that caused them no later than the
+    // first one.
     let first_us = updates.iter().map(|((.., at_ms, _), _)| at_ms * 1000).min();
     let requested_us = first_us.map_or(now_us, |first_us| first_us.min(now_us));
     let mut events = Vec::new();
@@ -163,7 +167,7 @@ fn changes(
                 .collect()
         };
         let (old, new) = (before.map(versions).unwrap_or_default(), versions(after));
-        // Edited files and other values of variables replace instances, and leave the version.
+        // Changed files or variables replace instances without changing the version.
         let is_replaced = |name: &str| {
             let nonce = |status: &AppStatus| {
                 status
@@ -209,7 +213,7 @@ fn changes(
     events
 }
 
-/// The routes that are new, changed or gone in an app that was there.
+/// Lists the added, changed and removed routes of an existing app.
 fn changed_routes(before: Option<&AppStatus>, after: &AppStatus) -> Vec<String> {
     let Some(before) = before else { return Vec::new() };
     let (old, new) = (&before.routes, &after.routes);
@@ -219,7 +223,7 @@ fn changed_routes(before: Option<&AppStatus>, after: &AppStatus) -> Vec<String> 
     changed.chain(removed.map(|name| format!("route {name} (removed)"))).collect()
 }
 
-/// What somebody asked for that is no new version.
+/// Returns the event kind if the service was stopped or restarted.
 fn requested_action(before: &ServiceStatus, after: &ServiceStatus) -> Option<&'static str> {
     let restarts = |service: &ServiceStatus| {
         service.instances.iter().map(|report| report.instance.restart_nonce).max()
@@ -231,7 +235,7 @@ fn requested_action(before: &ServiceStatus, after: &ServiceStatus) -> Option<&'s
     is_restarted.then_some("restarted")
 }
 
-/// When instances became ready or ended, by service, slot and time, and how.
+/// Returns the texts of ready and exit events, keyed by service, slot, time and kind.
 fn instance_events(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static str), String> {
     let mut events = BTreeMap::new();
     for service in &status.services {
@@ -348,7 +352,11 @@ mod tests {
         };
         let (first, second) = (status(1, "a", exit(1)), status(2, "b", exit(2)));
         let late = changes("shop", Some(&first), Some(&second), 9_000_000).remove(0);
-        assert_eq!((late.kind.as_str(), late.at_us), ("deployed", 2000), "what failed came after");
+        assert_eq!(
+            (late.kind.as_str(), late.at_us),
+            ("deployed", 2000),
+            "a deployment must not follow the exit it caused"
+        );
         assert_eq!(recorded(Some(&first), Some(&first)), []);
         let texts = [
             (9, "deployed".to_owned(), "shop was applied; changed: web".to_owned()),

@@ -1,5 +1,5 @@
-//! Whom the gateway believes on whose behalf a request is: the proxies that are named, else those of the
-//! daemon before, so that a restart from another terminal changes nothing.
+//! Chooses the proxies whose forwarding headers the gateway trusts. Without a setting, the previous
+//! daemon's list is reused, so that a restart from another terminal changes nothing.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind};
 use synod_proxy::TrustedProxies;
 
-/// Reads the list, and remembers it for the next daemon.
+/// Returns the configured list and saves it, or else loads the saved one.
 pub(crate) fn choose(data_dir: &DataDir, configured: Option<&str>) -> Result<TrustedProxies> {
     let path = data_dir.path().join("gateway.trusted");
     let Some(configured) = configured else {
@@ -34,7 +34,8 @@ mod tests {
     #[test]
     fn reuses_saved_list_until_changed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
+        let data_dir =
+            DataDir::resolve(Some(dir.path().to_owned())).expect("resolve data directory");
         let trusts = |configured| {
             let trusted = choose(&data_dir, configured).expect("a list");
             trusted.contains([127, 0, 0, 1].into())

@@ -1,8 +1,8 @@
-//! Who follows a daemon that dies.
+//! Restarts the daemon after a crash.
 //!
-//! A daemon in the background leaves a note that says how it was started. Where the note is and no daemon, the data
-//! plane starts the next one. A daemon that ends as it should takes the note away before it lets go of anything, and
-//! one in the foreground has none: somebody else starts it again.
+//! A background daemon records its executable and environment in a restart file. If the file exists
+//! and no daemon runs, the data plane starts one. A clean shutdown removes the file first. A
+//! foreground daemon writes none, because its user or service manager restarts it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,22 +18,21 @@ use synod_proxy::DaemonLiveness;
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
 
-/// What the next daemon is started with, as this one was.
 #[derive(Serialize, Deserialize)]
 struct RestartFile {
     program: PathBuf,
     environment: BTreeMap<String, String>,
 }
 
-/// Has a daemon follow this one, should it die and be `detached`.
+/// Writes the restart file for a `detached` daemon, and removes it otherwise.
 pub(crate) fn on_start(data_dir: &DataDir, detached: bool) {
     let result = if detached { write(data_dir) } else { remove(data_dir) };
     if let Err(error) = result {
-        tracing::warn!("who follows this daemon can't be settled: {error:#}");
+        tracing::warn!("failed to update the daemon's restart file: {error:#}");
     }
 }
 
-/// Has no daemon follow this one, which is about to end.
+/// Removes the restart file before a clean shutdown.
 pub(crate) fn on_shutdown(data_dir: &DataDir) {
     if let Err(error) = remove(data_dir) {
         tracing::warn!("another daemon will be started: {error:#}");
@@ -51,7 +50,7 @@ fn write(data_dir: &DataDir) -> Result<()> {
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Has no daemon follow the one that died.
+/// Removes the restart file, which prevents an automatic restart.
 pub fn remove(data_dir: &DataDir) -> Result<()> {
     let path = data_dir.restart_file();
     match fs::remove_file(&path) {
@@ -62,12 +61,11 @@ pub fn remove(data_dir: &DataDir) -> Result<()> {
     }
 }
 
-/// Whether a daemon is to follow.
 pub(crate) fn exists(data_dir: &DataDir) -> bool {
     data_dir.restart_file().exists()
 }
 
-/// Why no daemon is heard.
+/// Returns the reason that no daemon is connected.
 pub(crate) fn absence(data_dir: &DataDir) -> DaemonLiveness {
     match LockFile::holder(&data_dir.lock()) {
         Ok(Some(_)) => DaemonLiveness::Running,
@@ -76,20 +74,20 @@ pub(crate) fn absence(data_dir: &DataDir) -> DaemonLiveness {
     }
 }
 
-/// Starts the daemon that is to follow, and does not wait for it.
+/// Spawns a daemon from the restart file, without waiting for it.
 pub(crate) fn spawn_successor(data_dir: &DataDir) -> Result<()> {
-    // It was called off just now.
+    // The file may have just been removed.
     let Some(content) = DataDir::read_trusted(&data_dir.restart_file())? else { return Ok(()) };
     let RestartFile { mut program, environment } = serde_json::from_str(&content)?;
     if !program.exists() {
-        // It was moved. This process is the same program, wherever that is now.
+        // The executable was moved. This process runs the same one.
         program = "/proc/self/exe".into();
     }
     let log = File::options().append(true).create(true).open(data_dir.daemon_log())?;
     let mut command = crate::launch::command(data_dir, &program, log);
-    // What marks the process that starts it must not mark the daemon.
+    // The daemon must not inherit the variables that identify the data plane's process.
     command.arg("--successor").stdout(Stdio::null()).env_clear().envs(environment);
-    // The runtime reaps it, should it end.
+    // Tokio reaps the child when it exits.
     drop(command.spawn()?);
     Ok(())
 }

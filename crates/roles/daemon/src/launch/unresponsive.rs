@@ -1,7 +1,7 @@
-//! A daemon that is there and does not answer: it is stopped, or has more to do than it can.
+//! Detects a daemon that exists but does not respond, because it is suspended or overloaded.
 //!
-//! The lock of the data directory tells it from one that is gone. Nothing may be done in its place, since it would
-//! undo that once it goes on.
+//! The data directory's lock distinguishes it from one that has exited. Commands must not act in
+//! its place, since it would revert their changes when it resumes.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -11,12 +11,11 @@ use synod_datadir::DataDir;
 use synod_operation::{DaemonUnresponsiveError, Reporter};
 use synod_sys::lock::LockFile;
 
-/// How often to ask again: nothing tells when a daemon begins to answer.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// After so long the user is told what is waited for.
+/// The delay before the user is notified of the wait.
 const NOTIFY_AFTER: Duration = Duration::from_secs(1);
 
-/// The wait for a daemon that does not answer: most likely it is about to begin or to end.
+/// A bounded wait for an unresponsive daemon, which is most likely starting or stopping.
 #[derive(Debug)]
 pub(super) struct DaemonWait {
     started: Instant,
@@ -29,7 +28,7 @@ impl DaemonWait {
         Self { started: Instant::now(), timeout, has_notified: false }
     }
 
-    /// Waits a little longer, unless it was long enough.
+    /// Sleeps for one poll interval, or returns `error` if the timeout has elapsed.
     pub(super) async fn sleep_or_fail(
         &mut self,
         error: DaemonUnresponsiveError,

@@ -1,4 +1,4 @@
-//! Alarms: what needs somebody. One is told when it begins, and when it is over.
+//! Alarms: conditions that need an operator. One event marks an alarm's start, and one its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,16 +14,15 @@ use synod_proxy::DataPlaneView;
 use synod_sagas::{SagaFilter, Sagas};
 use synod_telemetry::{Telemetry, TimelineEvent};
 
-/// Disks, and how full apps are, tell nobody when they change.
+/// Disk space and quotas have no change notifications.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A disk with less free is nearly full: telemetry begins to go then.
+/// Below this, a disk is nearly full and telemetry starts to be deleted.
 const FREE_BYTES_MIN: u64 = 512 << 20;
 
-/// An app with so many stuck sagas has an alarm for each of these alone.
+/// The maximum number of stuck-saga alarms per app.
 const SAGAS_MAX: usize = 100;
 
-/// What may need somebody.
 pub(super) struct AlarmMonitor {
     pub(super) data_dir: PathBuf,
     pub(super) jobs: Jobs,
@@ -32,14 +31,14 @@ pub(super) struct AlarmMonitor {
     pub(super) view: Arc<DataPlaneView>,
 }
 
-/// What is wrong, by the app and the thing.
+/// Alarm texts, keyed by app and subject.
 type Alarms = BTreeMap<(Option<String>, String), String>;
 
-/// Looks for ever. An alarm that goes on when the daemon starts is told again.
+/// Polls forever. Active alarms are recorded again after a daemon restart.
 pub(super) async fn run(monitor: AlarmMonitor, telemetry: Telemetry, now_ms: fn() -> u64) {
     let mut known = Alarms::new();
     loop {
-        // A store that does not answer says nothing about what it holds.
+        // If the store is unavailable, keep the known alarms.
         if let Ok(active) = monitor.poll().await {
             for event in changes(&known, &active, now_ms() * 1000) {
                 telemetry.record_event(event);
@@ -62,7 +61,7 @@ impl AlarmMonitor {
         let keyspaces = self.keyspaces.opened().into_iter();
         for (app, keyspace) in keyspaces.filter(|(app, _)| apps.contains(app)) {
             if self.keyspaces.is_nearly_full(keyspace).await? {
-                let text = "are nearly as many as fit; new ones will be refused".to_owned();
+                let text = "nearly fill the quota; new ones will be rejected".to_owned();
                 alarms.insert((Some(app.clone()), format!("the keys of {app}")), text);
             }
             let filter = SagaFilter { state: Some("stuck".into()), saga: None, limit: SAGAS_MAX };
@@ -80,11 +79,11 @@ impl AlarmMonitor {
     async fn full_disks(&self, apps: &BTreeSet<String>) -> Result<Alarms> {
         let mut writes = vec![(self.data_dir.clone(), "the daemon".to_owned())];
         for name in apps {
-            // One that was just taken down, or can't be read, writes nothing that is known.
+            // Skip an app that was just removed or cannot be read.
             let Ok(app) = self.jobs.app(name).await else { continue };
             writes.extend(app.services.values().map(|service| disks::write_dir(name, service)));
         }
-        // A disk that is reached by the network may take its time.
+        // A network file system may block.
         let disks = tokio::task::spawn_blocking(|| disks::group_by_disk(writes)).await?;
         let alarm = |disk: DiskFacts| {
             let [free, size] = [disk.free, disk.size].map(|bytes| bytes >> 20);
@@ -110,7 +109,7 @@ fn changes(before: &Alarms, after: &Alarms, at_us: u64) -> Vec<TimelineEvent> {
         raised.map(|((app, subject), text)| event(app, "alarm", format!("{subject} {text}")));
     let resolved = before.iter().filter(|(key, _)| !after.contains_key(*key));
     let resolved = resolved.map(|((app, subject), text)| {
-        event(app, "alarm-over", format!("it is over that {subject} {text}"))
+        event(app, "alarm-over", format!("resolved: {subject} {text}"))
     });
     raised.chain(resolved).collect()
 }
@@ -132,7 +131,7 @@ mod tests {
         let text = "the disk with /srv has 20 MiB free of 9000";
         assert_eq!(recorded(&none, &alarms(20)), [("alarm".to_owned(), text.to_owned())]);
         assert_eq!(recorded(&alarms(20), &alarms(19)), []);
-        let resolved = format!("it is over that {text}");
+        let resolved = format!("resolved: {text}");
         assert_eq!(recorded(&alarms(20), &none), [("alarm-over".to_owned(), resolved)]);
     }
 

@@ -1,4 +1,4 @@
-//! Who leads the members of the store, and who belongs to them.
+//! Records the store's leader and membership changes on the timeline.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,24 +8,23 @@ use synod_api::ClusterMember;
 use synod_store::{Cluster, Consistency, Error, MemberId};
 use synod_telemetry::{Telemetry, TimelineEvent};
 
-/// Elections are rare, and a change of leaders is told apart by its term whenever somebody looks.
+/// Elections are rare, and the term reveals one that happened between polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The members at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ClusterSample {
     leader: Option<MemberId>,
     term: u64,
-    /// What each is called, and whether it has no vote.
+    /// Each member's name, and whether it is a learner.
     members: BTreeMap<MemberId, (String, bool)>,
 }
 
-/// Looks for ever. What has happened before is not told again.
+/// Polls forever. Changes from before the start are not recorded again.
 pub(super) async fn run(cluster: Arc<dyn Cluster>, telemetry: Telemetry, now_ms: fn() -> u64) {
     let mut known: Option<ClusterSample> = None;
     loop {
         if let Ok(current) = poll(&*cluster).await {
-            // Another member may have been asked that has not heard the newest.
+            // The response may come from a lagging member.
             let is_stale = known.as_ref().is_some_and(|known| current.term < known.term);
             if !is_stale {
                 let before = known.as_ref().unwrap_or(&current);
@@ -54,22 +53,22 @@ async fn poll(cluster: &dyn Cluster) -> Result<ClusterSample, Error> {
     Ok(ClusterSample { leader: status.leader, term: status.term.get(), members: members.collect() })
 }
 
-/// What has changed, as kinds and texts.
+/// Returns the kind and text of each change.
 fn changes(before: &ClusterSample, after: &ClusterSample) -> Vec<(&'static str, String)> {
     let mut changes = Vec::new();
-    let role = |is_learner: bool| if is_learner { "without a vote" } else { "with a vote" };
+    let role = |is_learner: bool| if is_learner { "a learner" } else { "a voter" };
     for (id, (name, is_learner)) in &after.members {
         match before.members.get(id) {
-            None => changes.push(("members", format!("{name} was added {}", role(*is_learner)))),
+            None => changes.push(("members", format!("{name} was added as {}", role(*is_learner)))),
             Some((_, was_learner)) if was_learner != is_learner => {
-                changes.push(("members", format!("{name} goes on {}", role(*is_learner))));
+                changes.push(("members", format!("{name} is now {}", role(*is_learner))));
             }
             Some(_) => {}
         }
     }
     let gone = before.members.iter().filter(|(id, _)| !after.members.contains_key(id));
     changes.extend(gone.map(|(_, (name, _))| ("members", format!("{name} was removed"))));
-    // A sole member leads itself anew at each start.
+    // A single member re-elects itself at each start, which is not worth an event.
     if after.members.len() > 1 && (before.leader, before.term) != (after.leader, after.term) {
         let name = |id: &MemberId| match after.members.get(id) {
             Some((name, _)) => name.clone(),
@@ -77,8 +76,8 @@ fn changes(before: &ClusterSample, after: &ClusterSample) -> Vec<(&'static str, 
         };
         let term = after.term;
         let text = match &after.leader {
-            Some(leader) => format!("{} leads the store since term {term}", name(leader)),
-            None => format!("the store has no leader in term {term}, and takes no writes"),
+            Some(leader) => format!("{} became the store's leader in term {term}", name(leader)),
+            None => format!("the store has no leader in term {term}, and accepts no writes"),
         };
         changes.push(("leader", text));
     }
@@ -106,16 +105,16 @@ mod tests {
         assert_eq!(recorded(&before, &before), [""; 0]);
         assert_eq!(
             recorded(&before, &sample(Some(2), 5, &three)),
-            ["n2 leads the store since term 5"]
+            ["n2 became the store's leader in term 5"]
         );
         assert_eq!(
             recorded(&before, &sample(None, 5, &three)),
-            ["the store has no leader in term 5, and takes no writes"]
+            ["the store has no leader in term 5, and accepts no writes"]
         );
         let other = [(2, false), (3, false), (4, true)];
         assert_eq!(
             recorded(&before, &sample(Some(1), 4, &other)),
-            ["n3 goes on with a vote", "n4 was added without a vote", "n1 was removed"]
+            ["n3 is now a voter", "n4 was added as a learner", "n1 was removed"]
         );
         let alone = [(1, false)];
         assert_eq!(recorded(&sample(None, 1, &alone), &sample(Some(1), 2, &alone)), [""; 0]);
