@@ -9,5 +9,5 @@ pub fn runtime(threads: usize, name: &str) -> Result<Runtime> {
         .thread_name(name)
         .enable_all()
         .build()
-        .context("the runtime could not start")
+        .context("failed to start the async runtime")
 }

@@ -9,7 +9,7 @@ use synod_sys::process;
 
 const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// Says that the start is complete.
+/// Notifies systemd that startup is complete.
 pub fn ready(status: &str) {
     notify(&format!("READY=1\nSTATUS={status}"));
 }
@@ -23,7 +23,8 @@ pub fn stopping() {
     notify("STOPPING=1");
 }
 
-/// The command that restarts the unit whose main process this is, if it is one of `Type=notify`.
+/// Returns the command that restarts the `Type=notify` unit whose main process is `pid`, if there
+/// is one.
 pub fn restart_command(pid: u32) -> Option<String> {
     process::env_var(pid, SOCKET)?;
     process::env_var(pid, "SYSTEMD_EXEC_PID").filter(|main| *main == pid.to_string())?;
@@ -41,7 +42,7 @@ fn notify(state: &str) {
     let Some(socket) = env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else { return };
     let send = || UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address(&socket)?);
     if let Err(error) = send() {
-        tracing::warn!(%error, "systemd could not be notified");
+        tracing::warn!(%error, "failed to notify systemd");
     }
 }
 
