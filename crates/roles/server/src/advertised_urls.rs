@@ -1,11 +1,11 @@
-//! Whether others find this member where it says it is.
+//! Checks whether peers and clients can reach this member at its advertised URLs.
 
 use synod_datadir::access::is_loopback_url;
 use synod_member::{Member, is_same_address};
 
 use crate::config::MemberConfig;
 
-/// Warns if the member is a part of a network, and tells clients of its loopback address alone.
+/// Warns if the member advertises a non-loopback peer URL, but only loopback client URLs.
 pub(crate) fn warn_if_clients_loopback_only(config: &MemberConfig) {
     let clients = &config.advertise_client;
     let is_loopback_only = !clients.is_empty() && clients.iter().all(|url| is_loopback_url(url));
@@ -19,7 +19,7 @@ pub(crate) fn warn_if_clients_loopback_only(config: &MemberConfig) {
     }
 }
 
-/// What to tell the operator of a member without a quorum, if it was last known at other URLs than it has now.
+/// Returns a hint for the operator if the member's peer URLs differ from its last known ones.
 pub(crate) fn address_change_hint(config: &MemberConfig, member: &Member) -> Option<String> {
     let (name, urls, known_urls) = (&config.name, &config.advertise_peer, member.last_known_urls());
     let is_advertised = |known: &String| urls.iter().any(|url| is_same_address(url, known));
@@ -33,14 +33,14 @@ pub(crate) fn address_change_hint(config: &MemberConfig, member: &Member) -> Opt
             );
         }
         format!(
-            "the other members look for this one at {old}, but it is at {new}. Tell them with `synod \
-             member update {name} {new}` on one of them. If they have moved too, stop all members and \
+            "the other members look for this one at {old}, but it is at {new}. Run `synod member \
+             update {name} {new}` on one of them. If they have moved too, stop all members and \
              run `synod member readdress NAME=URL...` on each"
         )
     })
 }
 
-/// The peer URLs of a member that speaks TLS with its peers.
+/// Returns the URLs with the `https` scheme.
 pub(crate) fn with_tls(urls: &[String]) -> Vec<String> {
     urls.iter().map(|url| url.replacen("http://", "https://", 1)).collect()
 }

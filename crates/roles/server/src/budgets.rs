@@ -1,7 +1,7 @@
-//! What the etcd keyspace may hold, as the flags say, told to the cluster.
+//! Parses the quota and retention flags, and applies them to the etcd keyspace.
 //!
-//! Members that are started with different flags each say theirs; the last word counts. A member without
-//! such flags says nothing.
+//! If members have different flags, the last write wins. A member without these flags writes
+//! nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use synod_keyspace::{Command, HistoryBudget, RequestOrigin};
 use synod_store::{Error, KeyspaceId, Store};
 use tokio::time::sleep;
 
-/// The pause before the cluster is told again. It may have no quorum, or members of an earlier release
-/// that do not understand it yet.
+/// Retries are needed while the cluster has no quorum, or has older members that do not support the
+/// command.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Reads the value of `--quota`. The store takes zero for no limit.
+/// Parses the value of `--quota`. Zero means no limit.
 pub fn quota(text: &str) -> Result<u64, &'static str> {
     if text == "none" {
         return Ok(0);
@@ -23,7 +23,7 @@ pub fn quota(text: &str) -> Result<u64, &'static str> {
     bytes.filter(|bytes| *bytes > 0).ok_or("write a size such as 512MiB or 8GiB, or `none`")
 }
 
-/// Reads the value of `--retention`.
+/// Parses the value of `--retention`.
 pub fn retention(text: &str) -> Result<HistoryBudget, &'static str> {
     if text == "default" {
         return Ok(HistoryBudget::default());
@@ -45,7 +45,7 @@ pub fn by_revisions(revisions_min: u64) -> HistoryBudget {
     HistoryBudget { bytes: 0, age: Duration::MAX, revisions_min }
 }
 
-/// Tells the cluster until it has heard.
+/// Sets the keyspace's quota and retention, retrying until it succeeds or the store stops.
 pub(crate) async fn set(
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
@@ -59,7 +59,7 @@ pub(crate) async fn set(
             Ok(_) => return tracing::info!(?quota_bytes, ?history, "quota and history are set"),
             Err(Error::Stopped { .. }) => return,
             Err(error) if !has_warned => {
-                tracing::warn!(%error, "quota and history are not set yet; this goes on");
+                tracing::warn!(%error, "quota and history are not set yet; retrying");
                 has_warned = true;
             }
             Err(_) => {}

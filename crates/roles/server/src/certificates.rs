@@ -1,4 +1,4 @@
-//! The certificates that a running member uses: reading them again, and when they end.
+//! Reloads a running member's certificates, and tracks their expiry.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ enum CertificateFiles {
         key: PathBuf,
         ca: Option<PathBuf>,
     },
-    /// What the cluster's own authority has issued.
+    /// Issued by the cluster's own authority.
     Member(PathBuf),
     Peer {
         certificate: PathBuf,
@@ -35,17 +35,17 @@ enum CertificateFiles {
     },
 }
 
-/// The certificates in force. Clones are the same.
+/// The certificates in use. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct ServerCertificates {
     sets: Arc<[CertificateFiles]>,
     data_dir: DataDir,
-    /// By purpose, when the one that was last read whole ends.
+    /// The expiry time of the last successfully loaded certificate, by purpose.
     expiries: Arc<Mutex<BTreeMap<&'static str, u64>>>,
 }
 
 impl ServerCertificates {
-    /// Those that the member has just started with.
+    /// Tracks the certificates that the member has just started with.
     pub(crate) fn new(config: &MemberConfig, data_dir: &DataDir) -> Self {
         let client = config.client_tls.clone().map(|tls| CertificateFiles::Client {
             certificate: tls.certificate,
@@ -67,7 +67,7 @@ impl ServerCertificates {
     }
 
     pub(crate) fn expiries(&self) -> Vec<CertificateExpiry> {
-        // A new certificate and key of the operator's are taken up without a reload.
+        // The operator's certificate and key files take effect without a reload.
         let auto_reloaded =
             self.sets.iter().filter(|set| !matches!(set, CertificateFiles::Member(_)));
         auto_reloaded.for_each(|set| self.record_chain_expiry(set));
@@ -78,7 +78,7 @@ impl ServerCertificates {
         self.lock_expiries().iter().map(to_expiry).collect()
     }
 
-    /// Reads all files again, and logs what came of each. Open connections go on as they are.
+    /// Reloads all files and logs each result. Open connections are unaffected.
     pub(crate) fn reload(&self, fronts: &ServerFronts, member: Option<&Member>) {
         let mut outcomes = Vec::new();
         for set in self.sets.iter() {
@@ -121,7 +121,7 @@ impl ServerCertificates {
         }
     }
 
-    /// Files that can't be used are not in force, so they change nothing.
+    /// Records the expiry of the certificate chain. Invalid files are not in use, and are ignored.
     fn record_chain_expiry(&self, set: &CertificateFiles) {
         let (purpose, expires_at) = match set {
             CertificateFiles::Client { certificate, key, .. } => {
@@ -168,7 +168,8 @@ impl CertificateFiles {
     }
 }
 
-/// Members would trust nobody whose certificate another authority has signed.
+/// Reloads the authority, which must be the issuer of this member's certificate. Peers would reject
+/// certificates from any other.
 fn reload_authority(member: &Member, data_dir: &DataDir) -> Result<()> {
     let authority = ClusterCa::load(&authority_file(data_dir))?;
     let own = MemberCredentials::load(&credentials_file(data_dir))?;

@@ -1,4 +1,4 @@
-//! What a member is started with, whichever command line it came from.
+//! The server's configuration, from either the `synod` or the `etcd` command line.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -9,56 +9,54 @@ use synod_keyspace::HistoryBudget;
 use synod_member::{InitialCluster, split_url};
 use synod_operation::{Failure, FailureKind};
 
-/// A member's configuration, checked.
+/// A member's validated configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberConfig {
     pub name: String,
     pub data_dir: PathBuf,
     pub listen_client: Vec<ListenAddress>,
     pub listen_peer: Vec<ListenAddress>,
-    /// Where only probes and metrics are served.
+    /// Listeners that serve only probes and metrics.
     pub listen_metrics: Vec<ListenAddress>,
-    /// Where Synod's own clients connect.
+    /// Listeners for the native protocol.
     pub listen_native: Vec<ListenAddress>,
     pub advertise_client: Vec<String>,
     pub advertise_peer: Vec<String>,
     pub start: BootstrapMode,
     pub client_tls: Option<ClientTlsFiles>,
-    /// Where the operator makes the members' certificates.
+    /// Set if the operator provides the peer certificates.
     pub peer_tls: Option<PeerTlsFiles>,
-    /// Whether to make an authority for the members' certificates.
+    /// Whether to create an authority for the members' certificates.
     pub creates_authority: bool,
-    /// The operator vouches that the data directory, if it is a copy, is the newest.
+    /// The operator confirms that the data directory, if it is a copy, is the newest.
     pub is_moved: bool,
-    /// Whether to begin a new cluster with what the data directory holds.
+    /// Whether to start a new cluster from the data directory's contents.
     pub forces_new_cluster: bool,
-    /// Whether listeners beyond loopback may do without TLS.
     pub insecure_listen: InsecureListenPolicy,
     pub timing: RaftTiming,
     pub limits: EtcdLimits,
-    /// The newest feature level that the member lets on to understand.
+    /// The highest feature level that the member advertises.
     pub feature_level: u32,
     /// The key with which a Raft member signs receipts.
     pub signing_key: Option<PathBuf>,
 }
 
-/// How a member begins whose data directory is empty.
+/// The way a member with an empty data directory gets its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapMode {
-    /// As a member of a new cluster.
+    /// Create a new cluster.
     New(InitialCluster),
-    /// As one of a running cluster.
+    /// Join a running cluster.
     Join(JoinConfig),
 }
 
-/// How to become a member of a running cluster.
+/// The settings for joining a running cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinConfig {
-    /// Where its members are reached by others, to be tried in turn.
+    /// The peer URLs of existing members, tried in order.
     pub peers: Vec<String>,
-    /// What lets the member in.
     pub token: Option<JoinToken>,
-    /// Whether it may be added now, and not only take a place that was made for it.
+    /// Whether to add the member if it was not added beforehand.
     pub may_add: bool,
 }
 
@@ -68,35 +66,35 @@ pub struct ListenAddress {
     pub is_tls: bool,
 }
 
-/// Files with certificates in PEM.
+/// The PEM files for the client listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientTlsFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// Whoever connects needs a certificate of this CA.
+    /// If set, clients must present a certificate from this CA.
     pub client_ca: Option<PathBuf>,
 }
 
-/// Files with what members show each other, in PEM.
+/// The PEM files for mutual TLS between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerTlsFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// Whoever has a certificate of this CA is taken for a member.
+    /// Any holder of a certificate from this CA is trusted as a member.
     pub ca: PathBuf,
 }
 
-/// What becomes of a listener beyond loopback that has no TLS.
+/// The policy for a non-loopback listener that does not authenticate its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InsecureListenPolicy {
     #[default]
     Deny,
     Allow,
-    /// It is usual for the program whose place this one takes, so there is a warning only.
+    /// Allow it with a warning, for compatibility with etcd.
     Warn,
 }
 
-/// Times of the protocol.
+/// Raft's heartbeat interval and election timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTiming {
     pub heartbeat: Duration,
@@ -109,22 +107,22 @@ impl Default for RaftTiming {
     }
 }
 
-/// Bounds of the etcd front; its own where nothing is said.
+/// The limits of the etcd front. `None` keeps the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EtcdLimits {
     pub quota_bytes: Option<u64>,
-    /// Which history is kept.
+    /// The retention of the history.
     pub history: Option<HistoryBudget>,
     pub request_bytes_max: Option<usize>,
     pub txn_ops_max: Option<usize>,
     pub progress_interval: Option<Duration>,
     pub token_ttl: Option<Duration>,
-    /// How long a client may be silent and may take to answer a ping; zero in either for no pings.
+    /// The keepalive interval and timeout. Zero in either disables pings.
     pub ping: (Option<Duration>, Option<Duration>),
 }
 
 impl RaftTiming {
-    /// An election must not begin because a heartbeat or two are late.
+    /// Checks that one or two late heartbeats cannot trigger an election.
     pub fn check(self) -> Result<Self, Failure> {
         let (heartbeat, election) = (self.heartbeat.as_millis(), self.election.as_millis());
         if heartbeat == 0 || election < heartbeat * 5 || election > 50_000 {
@@ -138,14 +136,14 @@ impl RaftTiming {
 }
 
 impl ListenAddress {
-    /// Reads `127.0.0.1:2379`, or the same as a URL.
+    /// Parses `127.0.0.1:2379`, or the same as a URL.
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let (host, port, is_tls) = match text.contains("://") {
             true => split_url(text).map_err(|error| usage_error(error.to_string()))?,
             false => {
                 let address = text.parse::<SocketAddr>().map_err(|_| {
                     usage_error(format!(
-                        "{text:?} is no address to listen on; write 127.0.0.1:2379"
+                        "{text:?} is not a valid listen address; use the form 127.0.0.1:2379"
                     ))
                 })?;
                 return Ok(Self { address, is_tls: false });
@@ -176,7 +174,7 @@ impl ListenAddress {
         Ok(())
     }
 
-    /// The URL that others use, if nothing else is said.
+    /// Returns the default URL to advertise.
     pub fn url(&self) -> String {
         let scheme = if self.is_tls { "https" } else { "http" };
         format!("{scheme}://{}", self.address)
@@ -184,7 +182,7 @@ impl ListenAddress {
 }
 
 impl MemberConfig {
-    /// What must hold whatever the command line was.
+    /// Checks the rules that apply to both command lines.
     pub fn check(self) -> Result<Self, Failure> {
         self.timing.check()?;
         for (purpose, listeners, tls) in [
@@ -195,7 +193,7 @@ impl MemberConfig {
                 self.check_listener(purpose, listen, tls.as_ref())?;
             }
         }
-        // A port for metrics serves no keys, so it need not ask who connects.
+        // A metrics port serves no keys, so it needs no client authentication.
         for listen in &self.listen_metrics {
             listen.check_tls("metrics", self.client_tls.as_ref())?;
         }
@@ -204,7 +202,7 @@ impl MemberConfig {
             let is_unspecified = host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
             if is_unspecified || port == 0 {
                 return Err(usage_error(format!(
-                    "nobody can reach this member at {url}; advertise an address of this machine"
+                    "this member cannot be reached at {url}; advertise an address of this machine"
                 )));
             }
         }
@@ -223,20 +221,19 @@ impl MemberConfig {
         if address.ip().is_loopback() || authenticates {
             return Ok(());
         }
-        let risk = format!("whoever reaches {address} can read and change everything");
+        let risk = format!("anyone who reaches {address} can read and change everything");
         match self.insecure_listen {
             InsecureListenPolicy::Allow => Ok(()),
             InsecureListenPolicy::Warn => {
-                tracing::warn!("{risk}: the listener for {purpose} does not ask who connects");
+                tracing::warn!("{risk}: the listener for {purpose} does not authenticate them");
                 Ok(())
             }
             InsecureListenPolicy::Deny => Err(Failure::new(
                 FailureKind::Denied,
                 format!(
-                    "the listener for {purpose} would not ask who connects, and {risk}; give \
+                    "the listener for {purpose} would not authenticate them, and {risk}; give \
                      certificates with --client-cert, --client-key and --client-ca, listen on \
-                     127.0.0.1, or say --insecure-listen if the network keeps strangers out \
-                     [SYN-0014]"
+                     127.0.0.1, or pass --insecure-listen if the network is trusted [SYN-0014]"
                 ),
             )),
         }

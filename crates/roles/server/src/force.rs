@@ -24,8 +24,8 @@ use crate::identity::{self, authority_file, non_member_security};
 use crate::restored::{mark_sagas, revisions_to_skip};
 use report::{CertificateIssuer, ForceReport};
 
-/// Begins the new cluster if that is asked for and was not done before. Every start comes here, since it may have to
-/// complete what a crash has interrupted.
+/// Forces a new cluster if the flag is set and has not been applied before. Runs at every start, to
+/// complete an attempt that a crash interrupted.
 pub async fn run(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
     if stage::install(data_dir)? {
         tracing::warn!("an interrupted --force-new-cluster was completed");
@@ -38,8 +38,8 @@ pub async fn run(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
     if report.exists() {
         tracing::warn!(
             report = %report.display(),
-            "--force-new-cluster has acted here before and does nothing now; start without it, or \
-             remove the report to force another cluster"
+            "--force-new-cluster was already applied to this directory and does nothing now; \
+             start without it, or remove the report to force another cluster"
         );
         return Ok(());
     }
@@ -49,26 +49,26 @@ pub async fn run(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
 }
 
 pub fn pbft_unsupported() -> Failure {
-    let message = "--force-new-cluster is for Raft stores: under PBFT nobody believes one member's \
-                   directory; nothing was changed";
+    let message = "--force-new-cluster is for Raft stores: under PBFT a single member's directory is not \
+         trusted; nothing was changed";
     Failure::new(FailureKind::Usage, message)
 }
 
-/// It is no log line, so that no log level hides it.
+/// Prints the report directly to stderr, so that no log level hides it.
 fn print_report(data_dir: &DataDir) -> Result<()> {
     let report = DataDir::read_trusted(&data_dir.force_report())?.unwrap_or_default();
-    // A closed stderr is nobody to tell, and the file stays.
+    // If stderr is closed, the report is still in its file.
     let _ = std::io::stderr().write_all(report.as_bytes());
     Ok(())
 }
 
-/// Writes the new cluster's files beside the old ones, which it leaves as they are.
+/// Stages the new cluster's files, without changing the old ones.
 async fn prepare(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
     let store = data_dir.store();
     if synod_member::identity(&store).map_err(start_failure::from_open_error)?.is_none() {
         let message = format!(
-            "{} holds no member's data, so --force-new-cluster has nothing to begin with; name the \
-             survivor's directory with --data-dir",
+            "{} holds no member's data, so --force-new-cluster has nothing to start from; name \
+             the survivor's directory with --data-dir",
             data_dir.path().display()
         );
         return Err(Failure::new(FailureKind::NotFound, message).into());
@@ -76,19 +76,21 @@ async fn prepare(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
     let _lock = LockFile::acquire(&store.join("lock"))?;
     let security =
         non_member_security(identity::network(config, data_dir)?.map(|network| network.security));
-    let SalvagedBackup { backup, report: salvage } = synod_member::salvage(&store).with_context(|| {
-        let store = store.display();
-        format!(
-            "nothing was changed; take another survivor or a backup, since {store} can't be used"
-        )
-    })?;
+    let SalvagedBackup { backup, report: salvage } =
+        synod_member::salvage(&store).with_context(|| {
+            let store = store.display();
+            format!(
+                "nothing was changed; use another survivor or a backup, since {store} can't be used"
+            )
+        })?;
     let up = synod_member::reachable_voters(&store, backup.membership(), &security).await;
     let up = up.with_context(|| format!("cannot read the addresses in {}", store.display()))?;
     ensure_no_quorum(backup.membership(), salvage.identity.member, &up)?;
 
     let revisions = backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision));
     let revisions = revisions.collect();
-    let bootstrap = ClusterBootstrap::single_member().context("the system has no randomness")?;
+    let bootstrap =
+        ClusterBootstrap::single_member().context("failed to generate the new cluster's ids")?;
     let new = bootstrap.identity();
     stage::write(data_dir, |staged| {
         restore(staged, backup, bootstrap)?;
@@ -113,7 +115,8 @@ fn restore(staged: &DataDir, mut backup: Backup, bootstrap: ClusterBootstrap) ->
     Ok(synod_member::restore(&staged.store(), backup, bootstrap)?)
 }
 
-/// This member counts, since an ordinary start would bring it back. Alone it is never in its own way.
+/// Fails if the old cluster still has a quorum. This member counts, because a normal start would
+/// bring it back, but at least one voter must have responded.
 fn ensure_no_quorum(
     membership: &Membership,
     own: MemberId,
@@ -127,15 +130,16 @@ fn ensure_no_quorum(
         return Ok(());
     }
     let message = format!(
-        "the old cluster still has a quorum: {} answers, and a forced cluster would run beside it; \
-         nothing was changed. Start this member without --force-new-cluster, and remove lost members \
-         with `synod member remove`. To give the old cluster up, stop its members first [SYN-0016]",
+        "the old cluster still has a quorum: {} responded, and a forced cluster would run beside \
+         it; nothing was changed. Start this member without --force-new-cluster, and remove lost \
+         members with `synod member remove`. To abandon the old cluster, stop its members first \
+         [SYN-0016]",
         report::format_members(up)
     );
     Err(Failure::new(FailureKind::Conflict, message))
 }
 
-/// A certificate names cluster and member, so the old one is of no use.
+/// Issues a new member certificate, because the old one contains the old cluster and member ids.
 fn reissue_certificate(
     config: &MemberConfig,
     data_dir: &DataDir,
@@ -160,7 +164,7 @@ mod tests {
 
     #[test]
     fn quorum_counts_self_and_needs_a_running_voter() {
-        // Voters, who answers, and whether member 1 is refused.
+        // The local member is 1.
         for (voters, up, is_rejected) in [
             (&[1][..], &[][..], false),
             (&[1], &[1], true),

@@ -1,5 +1,5 @@
-//! The fronts of a member, as a list: one port serves the etcd API and the admin API of the cluster,
-//! another one the native protocol.
+//! A member's listeners. One port serves the etcd API and the cluster's admin API, and another the
+//! native protocol.
 
 use std::fs;
 use std::path::Path;
@@ -19,37 +19,38 @@ use tokio_rustls::rustls::ServerConfig;
 use crate::config::{self, ListenAddress, MemberConfig};
 use crate::startup_gate::{EtcdPort, NativePort, StartupStage, StoreFronts};
 
-/// Files and connections of other kinds: the store's own, those of its peers, of probes and of operators.
-/// Where there are few, half are for clients.
+/// File descriptors reserved for the store, peers, probes and operators. Under a low limit, clients
+/// still get half.
 const RESERVED_FILES: usize = 512;
 
-/// Connections at ports for probes and metrics alone. They have their own places, so that a member full of
-/// clients does not look dead.
+/// The connection limit of the probe and metrics ports. It is separate, so that a member at its
+/// client limit does not look dead.
 const PROBES_MAX: usize = 256;
 
-/// What is served. Ports are taken and probes answered from the start, clients as soon as the store works.
+/// All listeners of a server. They are bound and serve probes from the start, and serve clients
+/// once the store is ready.
 pub(crate) struct ServerFronts {
     tasks: Tasks,
-    /// Says who answers.
+    /// Selects the handler for new connections.
     stage: watch::Sender<StartupStage>,
-    /// By what names clients reach this machine.
+    /// The host names advertised to clients.
     names: Arc<[String]>,
     metrics: ConnectionMetrics,
     clients: ConnectionLimit,
     tls: Option<ClientPortTls>,
 }
 
-/// How clients are shown in.
+/// The TLS state of the client listeners.
 struct ClientPortTls {
     files: config::ClientTlsFiles,
     listeners: ListenerTls,
-    /// What the files held when they were last read whole.
+    /// The last successfully loaded configuration.
     loaded: watch::Sender<Arc<ServerConfig>>,
 }
 
 impl ServerFronts {
-    /// Binds every address, reads the certificates, and answers probes below `tasks`. Clients may have as
-    /// many connections as this process may open files, less those that it needs itself.
+    /// Binds every address, loads the certificates, and starts serving probes under `tasks`. The
+    /// client connection limit is `files_max` minus a reserve.
     pub(crate) async fn open(config: &MemberConfig, files_max: u64, tasks: &Tasks) -> Result<Self> {
         let tls = config.client_tls.clone().map(ClientPortTls::open).transpose()?;
         let listener_tls = tls.as_ref().map(|tls| &tls.listeners);
@@ -87,7 +88,8 @@ impl ServerFronts {
         Ok(Self { tasks: tasks.clone(), stage, names, metrics, clients, tls })
     }
 
-    /// Lets operators ask how the member stands, which has no quorum yet: at its ports, and at `socket`.
+    /// Serves the admin API on `socket`, and its diagnostics on the client ports, while the member
+    /// waits for a quorum.
     pub(crate) fn serve_diagnostics(&self, api: &ClusterApi, socket: &Path) -> Result<()> {
         let (listener, limit) =
             (FrontListener::unix(socket)?, ConnectionLimit::new(synod_http::CONNECTIONS_MAX));
@@ -97,7 +99,7 @@ impl ServerFronts {
         Ok(())
     }
 
-    /// Serves the native protocol from now on, whatever becomes of the other fronts.
+    /// Serves the native protocol on `listeners` at once, regardless of the startup stage.
     pub(crate) fn serve_native(
         &self,
         listeners: Vec<FrontListener>,
@@ -107,7 +109,7 @@ impl ServerFronts {
             .start(&self.metrics, &self.tasks);
     }
 
-    /// Serves clients.
+    /// Starts serving clients.
     pub(crate) fn serve(
         &self,
         etcd: EtcdFront,
@@ -121,7 +123,7 @@ impl ServerFronts {
         self.stage.send_replace(StartupStage::Serving(Arc::new(StoreFronts { etcd, native })));
     }
 
-    /// Reads the certificates for clients again. They count from the next handshake on.
+    /// Reloads the client listeners' certificates for new handshakes.
     pub(crate) fn reload(&self) -> Result<()> {
         let Some(tls) = &self.tls else { return Ok(()) };
         let config = read_tls(&tls.files)?;
@@ -131,7 +133,7 @@ impl ServerFronts {
         Ok(())
     }
 
-    /// What the etcd front has to know of the others.
+    /// Adds the host names and connection metrics to the etcd front's options.
     pub(crate) fn etcd_options(
         &self,
         options: synod_etcd::EtcdFrontOptions,
@@ -189,8 +191,8 @@ fn read_tls(files: &config::ClientTlsFiles) -> Result<Arc<ServerConfig>> {
     Ok(synod_crypto::server_config(&files.certificate, &files.key, clients, &protocols)?)
 }
 
-/// As long as only probes are answered, HTTP/1.1 is preferred: then clients of gRPC, which have no choice,
-/// are told apart.
+/// Returns `config` with HTTP/1.1 preferred, for use during startup. Only gRPC clients then
+/// negotiate HTTP/2, which distinguishes them from probes.
 fn prefer_http1(config: &ServerConfig) -> Arc<ServerConfig> {
     let mut startup = config.clone();
     startup.alpn_protocols.reverse();

@@ -1,9 +1,9 @@
-//! Who the member is, and how others make sure of it.
+//! Determines the member's identity and its peer credentials.
 //!
-//! A data directory that holds data says so, whatever the arguments are. An empty one becomes a
-//! member of a new cluster, or asks to be let into a running one. Certificates lie beside the data:
-//! the member's own, and on the member that was started with `--init` the authority's. In the place of
-//! etcd the operator's are used instead.
+//! A non-empty data directory defines the identity, regardless of the flags. With an empty one, the
+//! member creates or joins a cluster. The directory also holds the member's certificate and, on the
+//! member started with `--init`, the authority. When run as etcd, the member uses the operator's
+//! certificates instead.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -28,17 +28,17 @@ use crate::config::{
 };
 use crate::pending_join;
 
-/// The pause before a cluster that does not answer is asked again.
 const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long the restart of a member waits for the cluster that its --join names.
+/// The longest that a restart waits for the id of the cluster that `--join` names.
 const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often it is asked: members that are started together may come up in any order.
+/// Members that are started together may come up in any order.
 const JOIN_ATTEMPTS: u32 = 30;
-/// How long a cluster is asked that answers that it can't let anybody in now. One that joins before this one
-/// may have much to read before it makes room.
+/// The longest that a busy cluster is retried. An earlier learner may need a long time to catch up
+/// and free its slot.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What the member begins with if its directory is empty, and how it is reached.
+/// Returns the bootstrap configuration, if the directory is empty, and the peer network options.
+/// Joins the cluster if needed.
 pub(crate) async fn resolve(
     config: &MemberConfig,
     data_dir: &DataDir,
@@ -48,7 +48,8 @@ pub(crate) async fn resolve(
     if let Some(known) = known {
         check_join_target(config, data_dir, known).await?;
         tracing::info!(
-            "the data directory says which member this is; --initial-cluster and --join change nothing"
+            "using the identity in the data directory; --initial-cluster and --join have no \
+             effect"
         );
         if config.creates_authority && !credentials_file(data_dir).exists() {
             tracing::warn!(
@@ -84,8 +85,8 @@ pub(crate) async fn resolve(
     Ok((Some(bootstrap), network(config, data_dir)?))
 }
 
-/// A directory with data never joins. Were it started all the same, the operator who means to add its machine to a new
-/// cluster would bring the old one back.
+/// Fails if `--join` points to another cluster than the directory's. A non-empty directory never
+/// joins, so starting it would revive the old cluster against the operator's intent.
 async fn check_join_target(
     config: &MemberConfig,
     data_dir: &DataDir,
@@ -118,7 +119,7 @@ async fn check_join_target(
     Ok(())
 }
 
-/// How to make sure of members without speaking as one of them.
+/// Returns the security for authenticating members without identifying as one.
 pub(crate) fn non_member_security(security: Option<PeerSecurity>) -> JoinSecurity {
     match security {
         Some(PeerSecurity::MemberCertificates(own)) => {
@@ -131,13 +132,13 @@ pub(crate) fn non_member_security(security: Option<PeerSecurity>) -> JoinSecurit
     }
 }
 
-/// What the member of this directory was called when it last started.
+/// Returns the name that the member last started with.
 pub fn saved_name(data_dir: &DataDir) -> Result<Option<String>> {
     let name = DataDir::read_trusted(&data_dir.member_name())?;
     Ok(name.map(|name| name.trim().to_owned()))
 }
 
-/// Notes what the member is called, for starts that do not say so.
+/// Saves the member's name, for later starts that give none.
 pub fn save_name(data_dir: &DataDir, name: &str) -> Result<()> {
     if saved_name(data_dir)?.as_deref() == Some(name) {
         return Ok(());
@@ -147,12 +148,13 @@ pub fn save_name(data_dir: &DataDir, name: &str) -> Result<()> {
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Where a member keeps the authority, if it has it.
+/// Returns the path of the authority, which only some members have.
 pub fn authority_file(data_dir: &DataDir) -> PathBuf {
     data_dir.path().join("authority.pem")
 }
 
-/// Gives the data directory `authority`, and a certificate of it for the member that is reached at `urls`.
+/// Saves `authority` in the data directory, and issues the member a certificate for the hosts of
+/// `urls`.
 pub fn issue_certificate(
     data_dir: &DataDir,
     authority: &ClusterCa,
@@ -172,8 +174,8 @@ async fn join_any(
     cluster: &JoinConfig,
 ) -> Result<ClusterBootstrap> {
     if cluster.peers.is_empty() {
-        let message = "there is nobody to join: --initial-cluster names this member only, and with \
-                       --initial-cluster-state existing it names those that run, too";
+        let message = "there is no member to join: --initial-cluster names only this member, but with \
+             --initial-cluster-state existing it must also name the running members";
         return Err(usage_error(message.to_owned()).into());
     }
     check_peer_port(config)?;
@@ -208,7 +210,7 @@ async fn join_any(
                     )
                     .into());
                 }
-                // Others may be named rightly.
+                // Another URL may still be correct.
                 Err(JoinClusterError::Request(error @ JoinRequestError::WrongProtocol(_))) => {
                     protocol_error = Some(error)
                 }
@@ -237,7 +239,8 @@ async fn join_any(
     .into())
 }
 
-/// A port that is taken should cost no token, and leave no learner at an address that is somebody else's.
+/// Checks that the peer port is free. Otherwise joining would spend the token, and leave a learner
+/// at another process's address.
 fn check_peer_port(config: &MemberConfig) -> Result<(), Failure> {
     config.listen_peer.iter().try_for_each(|ListenAddress { address, .. }| {
         TcpListener::bind(address).map(drop).map_err(|error| {
@@ -260,7 +263,11 @@ pub(crate) fn network(
     let listen = match config.listen_peer[..] {
         [] => return Ok(None),
         [ref listen] => listen.address,
-        _ => return Err(usage_error("other members reach this one at one address".into()).into()),
+        _ => {
+            return Err(
+                usage_error("a member can listen for peers on only one address".into()).into()
+            );
+        }
     };
     let security = security(config, data_dir, listen)?;
     let authority = authority_file(data_dir);
@@ -268,12 +275,15 @@ pub(crate) fn network(
     Ok(Some(PeerNetworkOptions { listen, security, authority: authority.map(Arc::new) }))
 }
 
-/// How members make sure of each other.
+/// Selects the authentication between members.
 fn security(config: &MemberConfig, data_dir: &DataDir, listen: SocketAddr) -> Result<PeerSecurity> {
     let own = credentials_file(data_dir);
     if own.exists() {
         if config.peer_tls.is_some() {
-            tracing::warn!("this cluster makes its members' certificates; others are not shown");
+            tracing::warn!(
+                "this cluster issues its own member certificates; the given peer certificate is \
+                 ignored"
+            );
         }
         return Ok(PeerSecurity::MemberCertificates(Arc::new(MemberCredentials::load(&own)?)));
     }
@@ -285,12 +295,12 @@ fn security(config: &MemberConfig, data_dir: &DataDir, listen: SocketAddr) -> Re
     }
     if config.insecure_listen == InsecureListenPolicy::Deny {
         let message = format!(
-            "whoever reaches {listen} could speak for a member of the cluster; start the first member \
-             with --init and the others with --join and a token, listen on 127.0.0.1, or say \
-             --insecure-listen if the network keeps strangers out [SYN-0014]"
+            "anyone who reaches {listen} could impersonate a member of the cluster; start the \
+             first member with --init and the others with --join and a token, listen on \
+             127.0.0.1, or pass --insecure-listen if the network is trusted [SYN-0014]"
         );
         return Err(Failure::new(FailureKind::Denied, message).into());
     }
-    tracing::warn!(%listen, "whoever reaches this address can speak for a member");
+    tracing::warn!(%listen, "anyone who reaches this address can impersonate a member");
     Ok(PeerSecurity::None)
 }

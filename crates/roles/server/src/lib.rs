@@ -1,7 +1,7 @@
-//! A member of a cluster as a process: the store with its fronts, without apps, agent or gateway.
+//! The `synod server` process: one store member and its fronts, without apps, agent or gateway.
 //!
-//! It decides nothing: it reads its configuration, opens the member, joins it to the others, serves
-//! clients, and waits for a reason to end.
+//! This crate only assembles the parts. It reads the configuration, opens the member, joins the
+//! cluster, and serves clients until a signal or a failure stops it.
 
 mod advertised_urls;
 pub mod budgets;

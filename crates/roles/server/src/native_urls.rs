@@ -1,4 +1,4 @@
-//! Where a member tells Synod's own clients to reach it.
+//! Derives the native protocol URLs that a member advertises.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,8 +6,8 @@ use synod_member::host_and_port;
 
 use crate::config::{ListenAddress, MemberConfig};
 
-/// The URLs of the native listeners. Clients know a machine by the hosts that it advertises to them, and its
-/// certificate names these. So a native listener has those hosts wherever it shares the client listener's address.
+/// Returns the URLs of the native listeners. A listener that shares an IP address with a client
+/// listener also gets the advertised client hosts, which clients know and the certificate names.
 pub(crate) fn from_config(config: &MemberConfig) -> Vec<String> {
     urls(
         &config.listen_native,

@@ -1,7 +1,7 @@
-//! `synod server --consensus pbft`: one party's member of a store whose members may lie.
+//! `synod server --consensus pbft`: one member of a Byzantine fault-tolerant store.
 //!
-//! The roster says who the member is and where it listens. Its native port takes only signed requests, so
-//! it needs no certificates, and is open before there is a quorum.
+//! The roster defines the member's identity and addresses. Its native port accepts only signed
+//! requests, so it needs no certificates, and opens before there is a quorum.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -19,7 +19,7 @@ use synod_task::Tasks;
 use crate::config::{ListenAddress, MemberConfig, usage_error};
 use crate::fronts::{ServerFronts, bind};
 
-/// Who the member is, and where it listens for members and for clients with keys.
+/// A PBFT member's identity, roster and listen addresses.
 #[derive(Debug)]
 pub struct PbftServerConfig {
     pub name: String,
@@ -29,7 +29,7 @@ pub struct PbftServerConfig {
     listen_native: Vec<ListenAddress>,
 }
 
-/// Addresses from the command line, which go before the roster's.
+/// Listen addresses from the command line, which override the roster's.
 #[derive(Clone, Copy, Debug)]
 pub struct ListenOverrides<'a> {
     pub peer: Option<&'a str>,
@@ -63,7 +63,7 @@ impl PbftServerConfig {
         Ok(Self { name: name.clone(), epochs, key, listen_peer, listen_native })
     }
 
-    /// Opens the member, and serves its native port below `clients`.
+    /// Opens the member, and serves its native port under the `clients` tasks.
     pub(crate) async fn open(
         self,
         config: &MemberConfig,
@@ -85,7 +85,7 @@ impl PbftServerConfig {
             listeners,
             synod_native::NativeFront::for_pbft(store, cluster, clients).await?,
         );
-        // A member that cannot answer has stopped, which the caller reports.
+        // An error means that the member has stopped, which the caller reports.
         let overview = member.cluster().overview().await;
         if let Ok((_, epochs)) = overview {
             log_roster(&self.name, &file_roster, &epochs.current().roster);
@@ -94,7 +94,8 @@ impl PbftServerConfig {
     }
 }
 
-/// Other lines of the log name peers by their ids alone.
+/// Logs the members' names and ids, since other log lines show only ids. Warns if this member's
+/// addresses in the file are outdated.
 fn log_roster(name: &str, file_roster: &Roster, newest: &Roster) {
     let ids: Vec<String> =
         newest.members().iter().map(|member| format!("{}={}", member.name, member.id)).collect();
@@ -108,8 +109,8 @@ fn log_roster(name: &str, file_roster: &Roster, newest: &Roster) {
         && old != new
     {
         tracing::warn!(
-            "the roster file lists this member at {old}, but others now look for it at {new}; write \
-             the file anew with `synod roster export FILE`, and restart the member"
+            "the roster file lists this member at {old}, but others now look for it at {new}; \
+             rewrite the file with `synod roster export FILE`, and restart the member"
         );
     }
 }
@@ -122,12 +123,12 @@ fn to_usage_error(error: impl std::error::Error + Send + Sync + 'static) -> Fail
     usage_error(format!("{:#}", anyhow::Error::new(error)))
 }
 
-/// Where to listen so as to be reached at `host:port`. A name or a public address need not be one of this
-/// machine's own, so only a loopback address is taken as it is.
+/// Returns the listen address for a roster's `host:port`. A name or public address may not be
+/// local, so any non-loopback host becomes the wildcard address.
 fn listen_address(listed: &str) -> Result<ListenAddress, Failure> {
     let split = listed.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) =
-        split.ok_or_else(|| usage_error(format!("{listed:?} in the roster is no host:port")))?;
+    let (host, port) = split
+        .ok_or_else(|| usage_error(format!("{listed:?} in the roster is not a valid host:port")))?;
     let ip = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => ip,
         Ok(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
@@ -151,7 +152,10 @@ mod tests {
             ("store.example.org:7001", "0.0.0.0:7001"),
             ("[2001:db8::1]:7001", "[::]:7001"),
         ] {
-            assert_eq!(listen_address(listed).expect("it is one").address.to_string(), expected);
+            assert_eq!(
+                listen_address(listed).expect("valid address").address.to_string(),
+                expected
+            );
         }
         assert!(listen_address("store.example.org").is_err());
     }

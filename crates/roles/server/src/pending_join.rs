@@ -1,7 +1,7 @@
-//! What a member was told when its token let it in, kept until its store has that too.
+//! Saves the result of a join until the member's store holds it.
 //!
-//! A token is good once. A first start that ends after spending it leaves a learner in the cluster and a certificate in
-//! the directory, and the next start goes on with both.
+//! A join token is valid only once. If the first start exits after spending it, the cluster has a
+//! learner and the directory has a certificate. The next start resumes with both.
 
 use std::path::PathBuf;
 
@@ -21,9 +21,9 @@ struct PendingJoin {
     member: u64,
     /// The hash of the token that was spent.
     token: Option<Vec<u8>>,
-    /// Where the cluster looks for the member.
+    /// The URLs under which the member was added.
     peer_urls: Vec<String>,
-    /// The other members, and where each is reached.
+    /// The id and peer URLs of each other member.
     others: Vec<(u64, Vec<String>)>,
 }
 
@@ -35,7 +35,7 @@ fn hash(token: &JoinToken) -> Vec<u8> {
     sha256(token.to_string().as_bytes()).to_vec()
 }
 
-/// Writes down what `token` has brought.
+/// Saves the result of joining with `token`.
 pub(crate) fn save(
     config: &MemberConfig,
     data_dir: &DataDir,
@@ -53,7 +53,8 @@ pub(crate) fn save(
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// What an earlier start was let in as. Another token than the one that was spent asks to join anew.
+/// Returns the result of an earlier start's join. Returns `None` for a different token, which
+/// requests a new join.
 pub(crate) fn resume(
     config: &MemberConfig,
     data_dir: &DataDir,
@@ -72,11 +73,11 @@ pub(crate) fn resume(
     {
         return Ok(None);
     }
-    tracing::info!(%member, "an earlier start has joined; going on with its certificate");
+    tracing::info!(%member, "an earlier start has joined; continuing with its certificate");
     if pending.peer_urls != config.advertise_peer {
         tracing::warn!(
-            "the cluster looks for this member at {}; tell it the new address with \
-             `synod member update {member} {}`",
+            "the cluster looks for this member at {}; set the new address with `synod member \
+             update {member} {}`",
             pending.peer_urls.join(" "),
             config.advertise_peer.join(" ")
         );
@@ -85,8 +86,10 @@ pub(crate) fn resume(
     Ok(Some(ClusterBootstrap::joining(StoreIdentity { cluster, member }, others.collect())))
 }
 
-/// The store says who the member is. Should the store be lost, the member must not come back as the same one.
+/// Deletes the file once the store holds the identity. A member that later loses its store must not
+/// reuse that identity.
 pub(crate) fn remove(data_dir: &DataDir) {
-    // Most starts find none. If it stays, the others still refuse a member that has lost its data.
+    // The file is usually absent. If deleting it fails, the peers still reject a member that has
+    // lost its data.
     let _ = std::fs::remove_file(file(data_dir));
 }

@@ -1,4 +1,4 @@
-//! A running member: its parts in the order in which they start.
+//! Starts, runs and shuts down the server's components in order.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -26,20 +26,19 @@ use crate::fronts::ServerFronts;
 use crate::party::{PbftServerConfig, read_key};
 use crate::{advertised_urls, budgets, force, identity, pending_join};
 
-/// How long connections get to finish what they are at.
+/// The grace period for in-flight requests.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause before the store is asked again for what the front needs. Most often too few members
-/// are up for anything yet.
+/// The delay between attempts to create the etcd front, which usually fail for lack of a quorum.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// How often a member logs that it still waits for its first comparison of checksums.
+/// The interval at which a member logs that it still waits for its first comparison of checksums.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(7);
 
-/// Files that a process may open where nobody has said anything else.
+/// The usual default limit on open files.
 const DEFAULT_OPEN_FILES: u64 = 1024;
 
-/// When a member stopped without an error.
+/// The phase in which a member stopped without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerShutdown {
     AfterStart,
@@ -47,14 +46,14 @@ pub enum ServerShutdown {
     DuringStart,
 }
 
-/// Runs the member until it is asked to end.
+/// Runs the member until a signal or a failure stops it.
 pub fn run(config: &MemberConfig, pbft: Option<PbftServerConfig>) -> Result<ServerShutdown> {
     log_to_stderr(None);
     synod_sys::signal::ignore_write_signals();
     synod_sys::memory::use_single_arena();
-    // Fewer open files than wished for is no reason not to start.
+    // A low file limit is not fatal.
     let files_max = synod_sys::limit::raise_open_files().unwrap_or_else(|error| {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "failed to raise the open file limit");
         DEFAULT_OPEN_FILES
     });
     let data_dir = DataDir::resolve(Some(config.data_dir.clone()))?;
@@ -65,7 +64,7 @@ pub fn run(config: &MemberConfig, pbft: Option<PbftServerConfig>) -> Result<Serv
     data_dir.reject_other_consensus(pbft.is_some())?;
     data_dir.create()?;
     let _lock = start_failure::lock_for_member(&data_dir)?;
-    // The member's log and its peers have threads of their own, which need one processor together.
+    // Leave one processor for the log and transport threads.
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("synod-server")
@@ -130,11 +129,11 @@ async fn serve(
 ) -> Result<ServerShutdown> {
     let signing_key = config.signing_key.as_deref().map(read_key).transpose()?;
     let mut interrupts = Interrupts::new()?;
-    // A hangup that comes during the start is acted on after it.
-    let hangups = signal(SignalKind::hangup()).context("signals cannot be listened for")?;
+    // A SIGHUP during startup is handled afterwards.
+    let hangups = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
     let tasks = Tasks::new();
     let clients = tasks.child();
-    // Before anything is written: a port that is taken should cost nothing.
+    // Bind before anything is written, so that a port conflict has no side effects.
     let fronts = ServerFronts::open(config, files_max, &clients).await?;
     let opened = async {
         match pbft {
@@ -170,13 +169,13 @@ async fn serve(
         }
     };
     systemd::stopping();
-    // Clients that still wait for the store are hung up on.
+    // Disconnect the clients that still wait for the store.
     drop(fronts);
-    // Leadership goes first, so that clients who are turned away find another member that works.
+    // Transfer leadership first, so that disconnected clients find a working member.
     if let RunningMember::Raft(member) = &member {
         member.step_down().await;
     }
-    // What is overdue is logged.
+    // Tasks that miss the timeout are logged.
     let _ = clients.shutdown(SHUTDOWN_TIMEOUT).await;
     member.shutdown().await;
     let _ = tasks.shutdown(SHUTDOWN_TIMEOUT).await;
@@ -184,7 +183,7 @@ async fn serve(
     result.map(|()| ServerShutdown::AfterStart)
 }
 
-/// Reads the certificates again at each SIGHUP.
+/// Reloads the certificates at each SIGHUP.
 async fn reload(
     mut hangups: Signal,
     certificates: &ServerCertificates,
@@ -219,7 +218,7 @@ async fn open(config: &MemberConfig, data_dir: &DataDir, tasks: &Tasks) -> Resul
     let identity = member.identity();
     tracing::info!(name = config.name, member = %identity.member, cluster = %identity.cluster, "up");
     if let Err(error) = identity::save_name(data_dir, &config.name) {
-        // A full disk ends no member that could work.
+        // A full disk must not stop a member that could otherwise run.
         tracing::warn!("{error:#}");
     }
     advertised_urls::warn_if_clients_loopback_only(config);
@@ -232,7 +231,7 @@ async fn open(config: &MemberConfig, data_dir: &DataDir, tasks: &Tasks) -> Resul
     Ok(member)
 }
 
-/// Serves clients as soon as the store works, and for ever.
+/// Starts serving clients once the store is ready. Returns only on error.
 async fn serve_clients(
     config: &MemberConfig,
     data_dir: &DataDir,
@@ -243,7 +242,7 @@ async fn serve_clients(
 ) -> Result<Infallible> {
     let (store, cluster) = member.handles();
     let api = ClusterApi::new(Arc::clone(&cluster), env!("CARGO_PKG_VERSION"));
-    // Operators can ask the member how it stands before it is of any use to others.
+    // Operators can query the member's status before it has a quorum.
     fronts.serve_diagnostics(&api, &data_dir.socket())?;
     while let Some(raft) = member.raft()
         && tokio::time::timeout(WAIT_LOG_INTERVAL, raft.verified()).await.is_err()
@@ -258,7 +257,8 @@ async fn serve_clients(
                 log_waiting_for_quorum(config, member, &*cluster).await;
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            // A PBFT member whose key the roster does not list, or not yet. It has said so.
+            // The PBFT roster does not list this member's key, or not yet. The member has logged
+            // that.
             Err(Error::Denied { .. }) => tokio::time::sleep(RETRY_DELAY).await,
             Err(error) => return Err(error.into()),
         }
@@ -273,13 +273,14 @@ async fn serve_clients(
     }
     fronts.serve(front, &api, native);
     pending_join::remove(data_dir);
-    // Tools wait for these words.
+    // External tools wait for this exact text.
     tracing::info!(name = config.name, "ready to serve client requests");
     systemd::ready("serving clients");
     pending().await
 }
 
-/// A member that has moved reaches all others and misses nobody, but their answers do not reach it.
+/// Logs why there is no quorum. A member whose address changed may list no missing peer: it reaches
+/// them all, but they cannot reach it.
 async fn log_waiting_for_quorum(
     config: &MemberConfig,
     member: &RunningMember,
@@ -299,7 +300,7 @@ async fn log_waiting_for_quorum(
     }
 }
 
-/// The members that there is no connection to, as people know them.
+/// Returns the display names of the disconnected peers.
 async fn disconnected_peers(cluster: &dyn Cluster) -> Vec<String> {
     let peers = cluster.metrics().map(|measured| measured.peers).unwrap_or_default();
     let members = cluster.members(Consistency::Serializable).await.unwrap_or_default();

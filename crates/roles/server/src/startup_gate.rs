@@ -1,8 +1,8 @@
-//! Who answers on a port of the etcd API, from the first moment on.
+//! Serves the client and probe ports while the member is starting.
 //!
-//! Members that wait for each other live, and whoever restarts them for their silence has them wait for
-//! ever. So probes are answered before the store works, and operators can ask who is missing. Everybody else
-//! is kept waiting until then: many would take an error for the last word.
+//! Members that wait for a quorum are alive, and restarting them for failed probes could keep the
+//! quorum from ever forming. Probes and diagnostics are therefore served before the store is ready.
+//! Other clients are held until then, because many would treat an error as final.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,32 +21,33 @@ use synod_task::{BoxFuture, TaskKind, Tasks};
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
 
-/// How long a client is kept waiting for the store. Whether it is still there can't be seen before it is served.
+/// The longest that a connection is held. A client's disconnect cannot be detected before it is
+/// served.
 const CONNECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a single request waits: the front would look for a leader as long.
+/// The longest that a request is held. It matches the front's wait for a leader.
 const REQUEST_WAIT_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Both ends of a request that is passed on.
+/// The two ends of the pipe that forwards a held request.
 const FORWARD_TASK: TaskKind = TaskKind::transient("early-request").graceful();
 
-/// An HTTP/2 request that arrives before the store works.
+/// An HTTP/2 request that arrives before the store is ready.
 const EARLY_STREAM: TaskKind = TaskKind::transient("early-stream").graceful();
 
-/// What it may be ahead of its reader.
+/// The buffer size of the forwarding pipe.
 const PIPE_BYTES: usize = 64 << 10;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// How far the member has come, which decides who answers.
+/// The member's startup progress, which selects the handler for a connection.
 #[derive(Clone, Default)]
 pub(crate) enum StartupStage {
-    /// It lives, and nothing else is known.
+    /// Only probes are served.
     #[default]
     Opening,
-    /// It has no quorum, and can say how it stands. Clients know its machine by these names.
+    /// There is no quorum yet, but diagnostics are served under these host names.
     Waiting(ClusterApi, Arc<[String]>),
-    /// It serves clients.
+    /// Clients are served.
     Serving(Arc<StoreFronts>),
 }
 
@@ -65,7 +66,7 @@ impl StartupStage {
 /// A port of the etcd API.
 #[derive(Clone)]
 pub(crate) struct EtcdPort {
-    /// Whether clients come here, and not probes alone.
+    /// `false` for a port that serves only probes and metrics.
     pub(crate) is_for_clients: bool,
     pub(crate) stage: watch::Receiver<StartupStage>,
     pub(crate) tasks: Tasks,
@@ -89,7 +90,7 @@ impl synod_serve::Front for NativePort {
     }
 }
 
-/// The fronts, if they are there in time.
+/// Waits for the fronts. Returns `None` on timeout or shutdown.
 async fn wait_for_fronts(stage: &mut watch::Receiver<StartupStage>) -> Option<Arc<StoreFronts>> {
     let stage =
         tokio::time::timeout(CONNECTION_WAIT_TIMEOUT, stage.wait_for(StartupStage::is_serving))
@@ -112,7 +113,7 @@ impl synod_serve::Front for EtcdPort {
 
 impl EtcdPort {
     async fn serve_during_start(mut self, connection: FrontConnection) {
-        // gRPC needs HTTP/2, and probes do without it where they can choose.
+        // Hold HTTP/2 connections: gRPC needs HTTP/2, while probes use HTTP/1.1 if they can.
         if !self.stage.borrow().is_serving()
             && self.is_for_clients
             && self.is_http2(&connection).await
@@ -137,12 +138,12 @@ impl EtcdPort {
         let mut preface = [0; 3];
         tokio::select! {
             _ = socket.peek(&mut preface) => preface == *b"PRI",
-            // Then it makes no difference.
+            // Once the store is ready, the protocol no longer matters.
             _ = self.stage.wait_for(StartupStage::is_serving) => false,
         }
     }
 
-    /// Serves a connection until the member has come further.
+    /// Serves a connection until the stage changes.
     fn serve_early(self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         let FrontConnection { io, common_name: certified, is_local, .. } = connection;
         let mut stage = self.stage.clone();
@@ -157,8 +158,8 @@ impl EtcdPort {
         serve_http(HttpStream::new(io), service, options, shutdown)
     }
 
-    /// Answers probes and how the member stands. Everything else waits for the front, which alone knows
-    /// who may do what.
+    /// Serves probes and diagnostics. Other requests wait for the front, which performs
+    /// authorization.
     async fn handle_early_request(
         mut self,
         request: Request<Incoming>,
@@ -203,8 +204,7 @@ impl EtcdPort {
         }
     }
 
-    /// Has the front behind `pipe` answer a request that came before it, as if its client had connected
-    /// only now.
+    /// Forwards a held request to the front behind `pipe`, as if its client had just connected.
     async fn forward(
         &self,
         pipe: DuplexStream,
@@ -216,7 +216,8 @@ impl EtcdPort {
     }
 }
 
-/// What the front says to a probe of a member without a leader.
+/// Returns the etcd front's response for a member without a leader, or `None` if `uri` is not a
+/// probe.
 fn probe(uri: &Uri) -> Option<Response<ResponseBody>> {
     const JSON: &str = "application/json";
     let is_liveness =

@@ -1,4 +1,4 @@
-//! What an operator has to know of a cluster that was forced to begin anew.
+//! The operator's report after `--force-new-cluster`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,21 +9,21 @@ use synod_member::{SalvageReport, StoreIdentity};
 
 pub(super) struct ForceReport {
     pub(super) salvage: SalvageReport,
-    /// Of each keyspace, at the last entry.
+    /// The revision of each keyspace at the last entry.
     pub(super) revisions: Vec<(String, Revision)>,
     pub(super) new: StoreIdentity,
     pub(super) certificates: CertificateIssuer,
-    /// Old voters that still answer, and where.
+    /// The old voters that still respond, with their URLs.
     pub(super) up: Vec<(MemberId, String)>,
-    /// Where the old store is.
+    /// The directory to which the old store is moved.
     pub(super) archive_dir: PathBuf,
 }
 
-/// Who has signed the member's new certificate.
+/// The issuer of the member's new certificate.
 #[derive(Clone, Copy)]
 pub(super) enum CertificateIssuer {
     NewAuthority,
-    /// The cluster makes no certificates.
+    /// The cluster issues no certificates.
     None,
     SameAuthority,
 }
@@ -65,7 +65,7 @@ impl ForceReport {
         } = &self.salvage;
         let mut text = match log_damage {
             None => "not damaged".to_owned(),
-            // The rest of its text is advice for an ordinary start.
+            // The text after the semicolon is advice for a normal start.
             Some(damage) => {
                 format!("DAMAGED: {}", damage.to_string().split(';').next().unwrap_or_default())
             }
@@ -77,7 +77,7 @@ impl ForceReport {
             );
         }
         for file in damaged {
-            text += &format!("; {file} is DAMAGED, and was done without");
+            text += &format!("; {file} is DAMAGED, and was skipped");
         }
         text
     }
@@ -85,8 +85,8 @@ impl ForceReport {
     fn certificates(&self) -> Option<&'static str> {
         match self.certificates {
             CertificateIssuer::NewAuthority => Some(
-                "the directory had no authority.pem, so a NEW AUTHORITY was made; back it up, and \
-                 give its certificate to whoever trusted the old one",
+                "the directory had no authority.pem, so a NEW AUTHORITY was made; back it up, \
+                 and give its certificate to all clients that trusted the old one",
             ),
             CertificateIssuer::None => None,
             CertificateIssuer::SameAuthority => {

@@ -1,8 +1,9 @@
-//! Putting a new store and its certificates in the place of the old ones, whenever the power fails.
+//! Replaces the store and its certificates atomically, even across a power cut.
 //!
-//! The new files are written into a draft directory, and one rename makes the draft the stage. Before that rename the
-//! old files count, and the draft is thrown away. After it the new ones count, and any start moves what is still on
-//! the stage into place. The old files go to a directory that is a data directory itself.
+//! The new files are written to a draft directory, and one rename turns it into the staging
+//! directory. That rename is the commit point. Before it, the next start discards the draft. After
+//! it, the next start moves any remaining staged files into place. The old files go to an archive,
+//! which is itself a valid data directory.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -18,27 +19,27 @@ use crate::identity::authority_file;
 const DRAFT: &str = "forcing.draft";
 const STAGE: &str = "forcing";
 
-/// The store comes last: while it is on the stage, it says where the old files go.
+/// The store moves last, because the staged store's cluster id determines the archive's name.
 const PARTS: [fn(&DataDir) -> PathBuf; 3] = [authority_file, credentials_file, DataDir::store];
 
-/// Where the files are kept that the cluster of `new` has replaced.
+/// Returns the directory for the files that the cluster `new` replaces.
 pub(super) fn archive_dir(data_dir: &DataDir, new: StoreIdentity) -> PathBuf {
     data_dir.path().join(format!("before-{}", new.cluster))
 }
 
-/// Has `fill` write the new files durably, and makes them count.
+/// Calls `fill`, which must write the new files durably, and then commits them.
 pub(super) fn write(data_dir: &DataDir, fill: impl FnOnce(&DataDir) -> Result<()>) -> Result<()> {
     let draft = subdirectory(data_dir, DRAFT)?;
     draft.create()?;
     if let Err(error) = fill(&draft) {
-        // It takes room, and the next start tries to remove it again.
+        // Free the disk space. If that fails, the next start retries.
         let _ = fs::remove_dir_all(draft.path());
-        return Err(error.context("the new store can't be written; the old one is as it was"));
+        return Err(error.context("failed to write the new store; the old one is unchanged"));
     }
     rename(draft.path(), &data_dir.path().join(STAGE))
 }
 
-/// Moves what is on the stage into place, and answers whether there was a stage.
+/// Moves the staged files into place. Returns whether there was a staging directory.
 pub(super) fn install(data_dir: &DataDir) -> Result<bool> {
     remove(&data_dir.path().join(DRAFT))?;
     let stage = subdirectory(data_dir, STAGE)?;
