@@ -1,13 +1,13 @@
-//! What led to an event.
+//! Selects the events that led to a given event.
 //!
-//! Lamport's happened-before, as a whole, reaches back to the beginning of nearly any run: too much
-//! to read. So links are given a price and the cheapest events are taken until there are enough. A
-//! direct cause is cheap; the state that a node was in when it acted costs more; a long chain of
-//! either costs its sum. Sending and arrival of a message are taken together.
+//! Lamport's happened-before relation reaches back to the start of nearly every run, which is too
+//! much to read. So each link has a cost, and the cheapest events are selected up to a limit. A
+//! direct cause is cheap, a node's prior state costs more, and costs add up along a chain. A
+//! message's send and delivery are selected together.
 //!
-//! Two kinds of event are no ancestors and yet explain a lot. A quorum is told by several, of which
-//! only the last is the direct cause: the others are taken with it. And a message that was lost has
-//! no consequences, which is just the point: it is taken if a step that is shown sent it.
+//! Two kinds of event are not ancestors but are selected too. Of a quorum's messages only the last
+//! is the direct cause, so the others are added with it. A lost message has no effects, but its
+//! loss may be the explanation, so it is added if a selected step sent it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,19 +17,18 @@ use synod_record::{EventId, NodeId, Trace, TraceEvent, TraceEventKind};
 use crate::fault::{FaultEnd, fault_ends};
 use crate::label::{first_word, label, state_kind};
 
-/// Lost messages shown at most; the latest ones.
+/// Maximum number of lost messages shown. The latest are kept.
 const LOST_MAX: usize = 10;
 
-/// Faults shown at most, the latest ones.
+/// Maximum number of faults shown. The latest are kept.
 const FAULTS_MAX: usize = 12;
 
-/// How far back a node's own events are looked through for what it acted on.
+/// Maximum number of a node's earlier events to search.
 const LOOK_BACK: usize = 2_000;
 
-/// Clients are numbered from here.
 const FIRST_CLIENT_ID: NodeId = 1_000;
 
-/// Earlier answers shown beside a wrong one at most.
+/// Maximum number of earlier responses shown beside an incorrect one.
 const RESPONSES_MAX: usize = 3;
 
 const COST_RESPONSE: u32 = 2;
@@ -39,15 +38,14 @@ const COST_SAME_STEP: u32 = 3;
 const COST_PRIOR_FAULT: u32 = 3;
 const COST_PRIOR_STATE: u32 = 4;
 
-/// Nothing is worth more.
+/// Events with a higher total cost are never selected.
 const COST_MAX: u32 = 24;
 
-/// The links of a trace, ready to be followed backward.
+/// An index for following a trace's causal links backward.
 pub(crate) struct Ancestry<'a> {
     trace: &'a Trace,
     /// Each node's events in order.
     by_node: BTreeMap<NodeId, Vec<usize>>,
-    /// State changes by what brought them about.
     states_by_cause: BTreeMap<usize, Vec<usize>>,
 }
 
@@ -65,7 +63,8 @@ impl<'a> Ancestry<'a> {
         Self { trace, by_node, states_by_cause }
     }
 
-    /// What led to the event at this place: up to `max` ancestors, then faults and losses.
+    /// Selects up to `max` ancestors of the event at index `end`, plus related faults and lost
+    /// messages.
     pub(crate) fn select(&self, end: usize, max: usize) -> BTreeSet<usize> {
         let mut selected = BTreeSet::new();
         // Cheapest first, then latest first.
@@ -99,7 +98,7 @@ impl<'a> Ancestry<'a> {
         self.event(index).cause.map(|cause| cause.0 as usize).filter(|cause| *cause < index)
     }
 
-    /// Nodes that a violation's text names, and the one it happened on.
+    /// Returns the nodes that a violation's text names, and the node where it occurred.
     fn mentioned(&self, index: usize) -> Vec<NodeId> {
         let event = self.event(index);
         let words = words(label(&event.kind));
@@ -111,8 +110,8 @@ impl<'a> Ancestry<'a> {
         named.map(|(id, _)| *id).collect()
     }
 
-    /// What clients were told before of what a violation's text speaks of. A wrong answer is wrong
-    /// only beside the right ones, and these are no ancestors of it.
+    /// Returns earlier client responses that share a key or number with a violation's text. They
+    /// show why a response is incorrect, but are not its ancestors.
     fn related_responses(&self, index: usize) -> Vec<usize> {
         let event = self.event(index);
         if event.node < FIRST_CLIENT_ID {
@@ -132,7 +131,7 @@ impl<'a> Ancestry<'a> {
         (0..index).rev().filter(is_related).take(RESPONSES_MAX).collect()
     }
 
-    /// Where to look next from an event, and at what price.
+    /// Returns the `(cost, index)` of each event to visit from this one.
     fn links(&self, index: usize) -> Vec<(u32, usize)> {
         let event = self.event(index);
         let mut links = Vec::new();
@@ -170,7 +169,8 @@ impl<'a> Ancestry<'a> {
                 links.extend(fault.map(|index| (COST_PRIOR_FAULT, index)));
             }
             TraceEventKind::Returned { .. } => {
-                // An answer that is not said to come from a message came from the one that came then.
+                // A response without a recorded cause came from the message delivered at the same
+                // instant.
                 let delivery = |index: &usize| {
                     matches!(self.event(*index).kind, TraceEventKind::Delivered { .. })
                 };
@@ -190,14 +190,14 @@ impl<'a> Ancestry<'a> {
         links
     }
 
-    /// A node's own events before a place, the nearest first.
+    /// Returns a node's events before `index`, latest first.
     fn before(&self, node: NodeId, index: usize) -> impl Iterator<Item = usize> {
         let events = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
         let end = events.partition_point(|other| *other < index);
         events[..end].iter().rev().take(LOOK_BACK).copied()
     }
 
-    /// The state that a node was in: its newest change of each kind.
+    /// Returns a node's latest state change of each kind before `index`.
     fn states_before(&self, node: NodeId, index: usize) -> impl Iterator<Item = usize> {
         let mut kinds = BTreeSet::new();
         self.before(node, index).filter(move |index| match &self.event(*index).kind {
@@ -206,8 +206,8 @@ impl<'a> Ancestry<'a> {
         })
     }
 
-    /// What other members told a node in the same words as `cause`, since the state last changed
-    /// in this way.
+    /// Returns deliveries from other senders with the same message type as `cause`, since the
+    /// node's last state change of this kind.
     fn quorum(&self, state: usize, cause: usize, kind: &str) -> Vec<usize> {
         let TraceEventKind::Delivered { label: cause_label, message } = &self.event(cause).kind
         else {
@@ -234,14 +234,14 @@ impl<'a> Ancestry<'a> {
         siblings
     }
 
-    /// Whether this is a change of role, term or vote.
+    /// Returns whether the event changes a role, term or vote.
     fn is_role(&self, index: usize) -> bool {
         let word = first_word(label(&self.event(index).kind));
         matches!(state_kind(word), "role" | "term")
     }
 
-    /// Whether this is about who leads: then how far a member has committed, which changes all the
-    /// time, explains nothing.
+    /// Returns whether the event may concern leadership. The constantly changing commit index does
+    /// not explain such events.
     fn concerns_leadership(&self, index: usize) -> bool {
         match &self.event(index).kind {
             TraceEventKind::Sent { to, .. } => *to < FIRST_CLIENT_ID,
@@ -254,7 +254,7 @@ impl<'a> Ancestry<'a> {
         matches!(self.event(index).kind, TraceEventKind::Fault { .. })
     }
 
-    /// No arrival without its sending.
+    /// Adds the send event of every selected delivery or drop.
     fn pair_messages(&self, selected: &mut BTreeSet<usize>) {
         let arrivals = selected.iter().filter(|index| {
             matches!(
@@ -264,7 +264,7 @@ impl<'a> Ancestry<'a> {
         });
         let sent: Vec<usize> = arrivals.filter_map(|index| self.cause(*index)).collect();
         selected.extend(sent);
-        // And no sending alone: it is there only for its arrival, which the budget cut off.
+        // Remove sends whose delivery was cut off by the limit.
         let arrived: BTreeSet<usize> = selected
             .iter()
             .filter(|index| !matches!(self.event(**index).kind, TraceEventKind::Sent { .. }))
@@ -276,7 +276,7 @@ impl<'a> Ancestry<'a> {
         });
     }
 
-    /// Messages that were lost, if they were sent in a step that is shown.
+    /// Adds lost messages that a selected step sent.
     fn add_losses(&self, selected: &mut BTreeSet<usize>) {
         let steps: BTreeSet<usize> = selected
             .iter()
@@ -294,8 +294,8 @@ impl<'a> Ancestry<'a> {
         selected.extend(lost);
     }
 
-    /// Faults of the time that is shown, on nodes that are shown or on the network, with the
-    /// beginnings of those that still last.
+    /// Adds the faults of the selected nodes and the network during the selected period, including
+    /// earlier faults that are still active.
     fn add_faults(&self, selected: &mut BTreeSet<usize>) {
         let (Some(first), Some(last)) = (selected.first().copied(), selected.last().copied())
         else {

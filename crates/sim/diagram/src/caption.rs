@@ -1,18 +1,18 @@
-//! What stands above and below a diagram.
+//! Diagram captions.
 
-/// What stands above and below a diagram.
+/// The text above and below a diagram.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caption {
-    /// One line above: what went wrong, or which run this is.
+    /// The line above the diagram, which names the violation or the run.
     pub title: String,
-    /// Lines below: seed, profile, faults used, the story in a sentence.
+    /// Lines below the diagram, such as the seed, profile, faults and a summary.
     pub notes: Vec<String>,
-    /// The command that does it again.
+    /// The command that replays the run.
     pub replay: Option<String>,
 }
 
 impl Caption {
-    /// A caption that is only a title.
+    /// Creates a caption with only a title.
     #[must_use]
     pub fn titled(title: impl Into<String>) -> Self {
         Self { title: title.into(), ..Self::default() }

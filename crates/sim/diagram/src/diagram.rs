@@ -1,11 +1,11 @@
-//! A diagram: a trace, and how much of it is drawn.
+//! The entry point for rendering diagrams.
 
 use synod_record::Trace;
 
 use crate::model::DiagramModel;
 use crate::{Caption, EventSelection, TextOptions, html, shiviz, svg, text};
 
-/// A trace, and how much of it is drawn.
+/// A trace with the events selected for drawing.
 #[derive(Debug)]
 pub struct Diagram<'a> {
     trace: &'a Trace,
@@ -13,44 +13,43 @@ pub struct Diagram<'a> {
 }
 
 impl<'a> Diagram<'a> {
-    /// Picks from the trace what will be drawn.
     #[must_use]
     pub fn new(trace: &'a Trace, selection: EventSelection) -> Self {
         Self { trace, model: DiagramModel::new(trace, &selection.select(trace)) }
     }
 
-    /// How many events are drawn.
+    /// Returns the number of events drawn.
     #[must_use]
     pub fn shown_count(&self) -> usize {
         self.model.shown_count
     }
 
-    /// How many events of the trace are left out.
+    /// Returns the number of events not drawn.
     #[must_use]
     pub fn omitted_count(&self) -> usize {
         self.model.omitted_count
     }
 
-    /// The diagram for a terminal.
+    /// Renders the diagram for a terminal.
     #[must_use]
     pub fn text(&self, caption: &Caption, options: TextOptions) -> String {
         text::draw(&self.model, caption, options)
     }
 
-    /// The diagram as a file of its own.
+    /// Renders the diagram as a standalone SVG file.
     #[must_use]
     pub fn svg(&self, caption: &Caption) -> String {
         svg::draw(&self.model, caption)
     }
 
-    /// The diagram with its list of events, as one page without outside parts.
+    /// Renders the diagram and its event list as a self-contained HTML page.
     #[must_use]
     pub fn html(&self, caption: &Caption) -> String {
         html::draw(&self.model, caption)
     }
 
-    /// The whole trace, whatever is selected, as a log with vector clocks, two lines per event. The
-    /// regular expression that reads it is ShiViz's own default for two-line logs:
+    /// Formats the whole trace, regardless of the selection, as a log with vector clocks, two lines
+    /// per event. The regular expression that reads it is ShiViz's own default for two-line logs:
     /// `(?<event>.*)\n(?<host>\S*) (?<clock>{.*})`.
     #[must_use]
     pub fn shiviz(&self) -> String {

@@ -1,25 +1,24 @@
-//! One thing that is drawn.
+//! The events of a diagram.
 
 use synod_base::Time;
 
 use crate::lane::Lane;
 use crate::timing::seconds;
 
-/// One thing that is drawn.
+/// An event to draw.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct DiagramEvent<'a> {
-    /// Its place in the trace.
+    /// Index in the trace.
     pub(crate) id: usize,
-    /// The place of what brought it about, if that is in the trace.
+    /// Trace index of the event's cause, if recorded.
     pub(crate) cause: Option<usize>,
     pub(crate) at: Time,
-    /// Its column; none for what concerns the whole network.
+    /// The event's column, or `None` for a network-wide event.
     pub(crate) lane: Option<usize>,
     pub(crate) label: &'a str,
     pub(crate) kind: DiagramEventKind,
 }
 
-/// What sort of thing it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiagramEventKind {
     Disk,
@@ -35,36 +34,36 @@ pub(crate) enum DiagramEventKind {
     Violation,
 }
 
-/// A message on its way.
+/// A message's path from sender to receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MessageArrow {
-    /// The place of its sending in the trace, if it is there.
+    /// Trace index of the send event, if recorded.
     pub(crate) sent: Option<usize>,
     pub(crate) sent_at: Time,
     pub(crate) from: usize,
     pub(crate) to: usize,
     pub(crate) outcome: MessageOutcome,
-    /// Whether it took much longer than the others, or its sender changed meanwhile.
+    /// Whether the message took unusually long, or its sender had a fault or changed role or term
+    /// meanwhile.
     pub(crate) is_late: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MessageOutcome {
     Delivered,
-    /// Another copy had arrived before.
+    /// Another copy was delivered earlier.
     Duplicate,
     Lost(&'static str),
-    /// The trace ends before it does.
+    /// The trace ends before the message arrives.
     InFlight,
 }
 
 impl MessageOutcome {
-    /// Whether it does not get to its aim.
     pub(crate) fn is_undelivered(self) -> bool {
         matches!(self, Self::Lost(_) | Self::InFlight)
     }
 
-    /// In words, if it is not the usual one.
+    /// Describes any outcome other than a normal delivery.
     pub(crate) fn remark(self) -> Option<&'static str> {
         match self {
             Self::Delivered => None,
@@ -76,7 +75,7 @@ impl MessageOutcome {
 }
 
 impl DiagramEvent<'_> {
-    /// What a message's label leaves out: that it was late, lost, or a copy.
+    /// Returns a note for a message that is late, undelivered or a duplicate.
     pub(crate) fn remark(&self) -> Option<String> {
         let DiagramEventKind::Message(arrow) = self.kind else { return None };
         let late = arrow.is_late.then(|| format!("sent {}", seconds(arrow.sent_at)));
@@ -85,7 +84,7 @@ impl DiagramEvent<'_> {
         (!parts.is_empty()).then(|| parts.join(", "))
     }
 
-    /// All of it in words, for whoever does not see the picture.
+    /// Describes the event in words, as a text alternative to the picture.
     pub(crate) fn describe(&self, lanes: &[Lane<'_>]) -> String {
         let name = |lane: usize| lanes[lane].name;
         let location = self.lane.map_or("network", name);
@@ -106,7 +105,6 @@ impl DiagramEvent<'_> {
         }
     }
 
-    /// The first word of its label.
     pub(crate) fn first_word(&self) -> &str {
         crate::label::first_word(self.label)
     }

@@ -1,7 +1,8 @@
-//! Faults that last: where they end.
+//! Finds the ends of lasting faults.
 //!
-//! A trace tells a fault's end by another fault event with the same first word and `ends`: `pause`,
-//! then `pause ends`. Where several last at once, as cut links may, the longer match decides.
+//! A trace records a fault's end as another fault event with the same first word and the suffix
+//! `ends`: `pause`, then `pause ends`. If several such faults are active, as with cut links, a
+//! match on the full label wins.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +12,18 @@ use crate::label::first_word;
 
 const END_SUFFIX: &str = " ends";
 
-/// How long a fault lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FaultEnd {
-    /// Until this event.
+    /// The fault ends at this trace index.
     At(usize),
-    /// It struck once.
+    /// The fault has no duration.
     Immediate,
-    /// To the end of the trace.
+    /// The fault lasts to the end of the trace.
     Never,
 }
 
 impl FaultEnd {
-    /// The event that tells of the end.
+    /// Returns the trace index of the end event, if any.
     pub(crate) fn event(self) -> Option<usize> {
         match self {
             Self::At(end) => Some(end),
@@ -32,17 +32,17 @@ impl FaultEnd {
     }
 }
 
-/// Whether a fault's label tells of an end.
+/// Returns whether `label` marks the end of a fault.
 pub(crate) fn is_end(label: &str) -> bool {
     label.ends_with(END_SUFFIX)
 }
 
-/// Whether a fault's label tells that a member is up again, or for the first time.
+/// Returns whether `label` marks a member's start or restart.
 pub(crate) fn is_start(label: &str) -> bool {
     label == "crash ends"
 }
 
-/// The faults of a trace that begin something, by their place, and where that ends.
+/// Maps the trace index of each fault's start to its end.
 pub(crate) fn fault_ends(trace: &Trace) -> BTreeMap<usize, FaultEnd> {
     let mut ends = BTreeMap::new();
     let mut active: Vec<(NodeId, &str, usize)> = Vec::new();
@@ -71,12 +71,12 @@ pub(crate) fn fault_ends(trace: &Trace) -> BTreeMap<usize, FaultEnd> {
     ends
 }
 
-/// Whether a fault of this name lasts even if nobody says that it ended.
+/// Returns whether this kind of fault persists if the trace has no end event for it.
 fn is_lasting(word: &str) -> bool {
     matches!(word, "clog" | "clogged" | "crash" | "cut" | "lost" | "partition" | "pause" | "wipe")
 }
 
-/// Whether a member does nothing while this fault lasts.
+/// Returns whether a member is down or paused during this kind of fault.
 pub(crate) fn halts_member(word: &str) -> bool {
     matches!(word, "crash" | "disk-sync-error" | "lost" | "pause" | "rot" | "sector-swap" | "wipe")
 }

@@ -1,8 +1,7 @@
-//! The diagram as a page: the picture, and beside it the list of what happened. Pointing at either
-//! shows, in both, what led to it.
+//! Renders the diagram as an HTML page, with the picture beside a list of events. Hovering over an
+//! event in either highlights its causes in both.
 //!
-//! One file without outside parts: nothing is fetched, so that it opens from an attachment and from
-//! behind a strict firewall.
+//! The page fetches nothing, so it works as an attachment and behind a strict firewall.
 
 use std::fmt::Write;
 
@@ -30,14 +29,29 @@ pub(crate) fn draw(model: &DiagramModel<'_>, caption: &Caption) -> String {
     };
     let footer = footer(caption);
     format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+        "<!doctype html>\n\
+         <html lang=\"en\">\n\
+         <head>\n\
+         <meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
          <meta name=\"color-scheme\" content=\"light dark\">\n\
-         <title>{title}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n\
-         <header><h1>{title}</h1><p>{count} Point at one, or move to it with the arrow keys, to see \
-         what led to it; Escape lets go.</p></header>\n\
-         <main>\n<figure>\n{picture}</figure>\n<ol class=\"events\">\n{rows}</ol>\n</main>\n\
-         {footer}<script type=\"module\">\n{SCRIPT}</script>\n</body>\n</html>\n"
+         <title>{title}</title>\n\
+         <style>\n\
+         {STYLE}</style>\n\
+         </head>\n\
+         <body>\n\
+         <header><h1>{title}</h1><p>{count} Point at one, or move to it with the arrow keys, to \
+         see what led to it; Escape clears the selection.</p></header>\n\
+         <main>\n\
+         <figure>\n\
+         {picture}</figure>\n\
+         <ol class=\"events\">\n\
+         {rows}</ol>\n\
+         </main>\n\
+         {footer}<script type=\"module\">\n\
+         {SCRIPT}</script>\n\
+         </body>\n\
+         </html>\n"
     )
 }
 
@@ -51,7 +65,7 @@ fn row(model: &DiagramModel<'_>, event: &DiagramEvent<'_>) -> String {
         DiagramEventKind::Disk | DiagramEventKind::State | DiagramEventKind::Timer => "state",
     };
     let cause = event.cause.map(|cause| format!(" data-cause=\"{cause}\"")).unwrap_or_default();
-    // A sending has no row of its own: behind a message comes the step that sent it.
+    // A send has no row, so a message links to the step that sent it.
     let step = model.sent_causes.get(&event.id).map(|step| format!(" data-step=\"{step}\""));
     format!(
         "<li class=\"{class}\" tabindex=\"-1\" data-id=\"{}\"{cause}{}><time>{}</time> {}</li>\n",
@@ -65,11 +79,11 @@ fn row(model: &DiagramModel<'_>, event: &DiagramEvent<'_>) -> String {
 fn footer(caption: &Caption) -> String {
     let mut footer = String::from("<footer>\n");
     for note in &caption.notes {
-        writeln!(footer, "<p>{}</p>", escape(note)).expect("a string takes all");
+        writeln!(footer, "<p>{}</p>", escape(note)).expect("writing to a String cannot fail");
     }
     if let Some(replay) = &caption.replay {
-        writeln!(footer, "<p>Again: <code>{}</code></p>", escape(replay))
-            .expect("a string takes all");
+        writeln!(footer, "<p>Replay: <code>{}</code></p>", escape(replay))
+            .expect("writing to a String cannot fail");
     }
     footer + "</footer>\n"
 }

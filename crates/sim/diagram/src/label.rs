@@ -2,7 +2,6 @@
 
 use synod_record::TraceEventKind;
 
-/// The text of an event.
 pub(crate) fn label(kind: &TraceEventKind) -> &str {
     match kind {
         TraceEventKind::Delivered { label, .. }
@@ -18,7 +17,7 @@ pub(crate) fn label(kind: &TraceEventKind) -> &str {
     }
 }
 
-/// Roles replace each other; all else changes by itself.
+/// Returns the state variable that a label's first word changes. All roles share one variable.
 pub(crate) fn state_kind(word: &str) -> &str {
     match word {
         "candidate" | "follower" | "leader" | "learner" | "pre-candidate" => "role",

@@ -1,12 +1,12 @@
-//! Space-time diagrams of simulated runs: one column per node, time downward, an arrow per message.
+//! Space-time diagrams of simulated runs: one column per node, time running downward, and one arrow
+//! per message.
 //!
-//! A run of a thousand steps is no explanation. A [`Diagram`] takes a [`Trace`](synod_record::Trace)
-//! and a [`EventSelection`], by default only what led to the violation, and is drawn three ways from the
-//! same story: as text for a terminal, as SVG, and as a page in which pointing at an
-//! event shows what brought it about. A fourth output is a log with vector clocks, which ShiViz
-//! reads.
+//! A full run is too long to read, so a [`Diagram`] shows an [`EventSelection`] of the trace, by
+//! default the events that led to the violation. One model is rendered in three ways: as terminal
+//! text, as SVG, and as an HTML page that highlights an event's causes on hover. A fourth output is
+//! a vector clock log for ShiViz.
 //!
-//! It decides nothing about right and wrong: it draws what the trace says.
+//! This crate only draws traces and does not check them.
 
 mod ancestry;
 mod caption;

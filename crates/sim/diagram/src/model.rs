@@ -1,4 +1,4 @@
-//! What is drawn, before it is known how: columns, moments, and the time faults last.
+//! The format-independent model of a diagram: lanes, events and fault intervals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,31 +11,30 @@ use crate::label::{first_word, label, state_kind};
 use crate::lane::Lane;
 use crate::timing::median;
 
-/// A message is late when it takes this many times as long as most.
+/// A message is late if its delay exceeds the median by this factor.
 const LATE_FACTOR: u32 = 4;
 
-/// What is drawn.
 #[derive(Debug)]
 pub(crate) struct DiagramModel<'a> {
     pub(crate) lanes: Vec<Lane<'a>>,
     pub(crate) events: Vec<DiagramEvent<'a>>,
     pub(crate) fault_spans: Vec<FaultSpan<'a>>,
-    /// What brought the sending of a message about, by the message's moment.
+    /// Maps a message event's id to the trace index of its send's cause.
     pub(crate) sent_causes: BTreeMap<usize, usize>,
     pub(crate) shown_count: usize,
     pub(crate) omitted_count: usize,
 }
 
-/// The time that a fault lasts.
+/// The interval during which a fault is active.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct FaultSpan<'a> {
-    /// Its column; none for the whole network.
+    /// The fault's column, or `None` for a network fault.
     pub(crate) lane: Option<usize>,
     pub(crate) label: &'a str,
     pub(crate) from: Time,
-    /// None: beyond what is drawn.
+    /// `None` if the fault outlasts the trace.
     pub(crate) until: Option<Time>,
-    /// Whether the member does nothing meanwhile.
+    /// Whether the member is down or paused during the fault.
     pub(crate) halts_member: bool,
 }
 
@@ -89,7 +88,7 @@ impl<'a> DiagramModel<'a> {
             };
             let Some(kind) = kind else { continue };
             let label = label(&event.kind);
-            // The end of a crash that never was is a member's first start.
+            // `crash ends` without an earlier crash is the member's first start.
             let is_first = is_start(label) && !ended.contains(&index);
             let (kind, label) =
                 if is_first { (DiagramEventKind::State, "starts") } else { (kind, label) };
@@ -127,7 +126,7 @@ impl<'a> DiagramModel<'a> {
         }
     }
 
-    /// The faults that stop a member at a time.
+    /// Returns whether the lane's member is down or paused at time `at`.
     pub(crate) fn is_halted(&self, lane: usize, at: Time) -> bool {
         self.fault_spans.iter().any(|span| {
             span.halts_member
@@ -138,7 +137,7 @@ impl<'a> DiagramModel<'a> {
     }
 }
 
-/// The columns, in the trace's order, of nodes that something happens to.
+/// Returns a lane for each node involved in a selected event, in the trace's order.
 fn lanes<'a>(trace: &'a Trace, selected: &BTreeSet<usize>) -> Vec<Lane<'a>> {
     let mut nodes = BTreeSet::new();
     for index in selected {
@@ -155,7 +154,7 @@ fn lanes<'a>(trace: &'a Trace, selected: &BTreeSet<usize>) -> Vec<Lane<'a>> {
     known.map(|(node, name)| Lane { node: *node, name }).collect()
 }
 
-/// Sendings whose end is drawn too.
+/// Returns the sends whose delivery or drop is also selected.
 fn completed_sends(trace: &Trace, selected: &BTreeSet<usize>) -> BTreeSet<usize> {
     let events = selected.iter().map(|index| &trace.events[*index]);
     let ends = events.filter(|event| {
@@ -184,7 +183,7 @@ fn message_kind(
     }))
 }
 
-/// Finds messages that took so long that the world had changed when they came.
+/// Marks messages that were unusually slow, or whose sender changed while they were in flight.
 fn mark_late(events: &mut [DiagramEvent<'_>]) {
     let delays = events.iter().filter_map(|event| match event.kind {
         DiagramEventKind::Message(MessageArrow {
@@ -195,7 +194,7 @@ fn mark_late(events: &mut [DiagramEvent<'_>]) {
         _ => None,
     });
     let median_delay = median(delays.collect());
-    // A sender that has changed since: it crashed, or it has another role or term.
+    // Per lane, the times of faults and of role or term changes.
     let mut changes: BTreeMap<usize, Vec<Time>> = BTreeMap::new();
     for event in &*events {
         let is_change = match event.kind {

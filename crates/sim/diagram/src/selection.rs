@@ -1,4 +1,4 @@
-//! How much of a trace is drawn.
+//! Selects the events of a trace to draw.
 
 use std::collections::BTreeSet;
 
@@ -6,27 +6,26 @@ use synod_record::{Trace, TraceEventKind};
 
 use crate::ancestry::Ancestry;
 
-/// How many events explain a violation. More than this is a log, not a picture.
+/// Maximum number of ancestors drawn for a violation. More would be unreadable.
 const ANCESTORS_MAX: usize = 64;
 
-/// How many events are drawn of a run in which nothing went wrong.
+/// Number of final events drawn for a run without a violation.
 const TAIL: usize = 60;
 
-/// How much of a trace is drawn.
+/// The part of a trace to draw.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EventSelection {
     All,
-    /// What led to the violation: its causes, the states that those acted on, the faults that
-    /// struck meanwhile and the messages that were lost by them. Without a violation, the end of the
-    /// run.
+    /// The violation's causes, the states that they acted on, concurrent faults and lost messages.
+    /// Without a violation, the end of the run.
     #[default]
     Ancestors,
-    /// The last events, and the sendings of messages that arrive among them.
+    /// The last events, plus the sends of the messages that arrive among them.
     Last(usize),
 }
 
 impl EventSelection {
-    /// The events that are drawn, by their place in the trace.
+    /// Returns the trace indices of the selected events.
     pub(crate) fn select(self, trace: &Trace) -> BTreeSet<usize> {
         match self {
             Self::All => (0..trace.events.len()).collect(),
@@ -39,7 +38,6 @@ impl EventSelection {
     }
 }
 
-/// The last violation, if any.
 fn last_violation(trace: &Trace) -> Option<usize> {
     trace.events.iter().rposition(|event| matches!(event.kind, TraceEventKind::Violation { .. }))
 }

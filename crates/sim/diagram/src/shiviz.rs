@@ -11,7 +11,7 @@ use crate::timing::seconds;
 
 type Clock = BTreeMap<NodeId, u64>;
 
-/// The whole trace, two lines per event.
+/// Formats the whole trace, with two lines per event.
 pub(crate) fn write(trace: &Trace) -> String {
     let name = |node: NodeId| {
         let known = trace.nodes.iter().find(|(id, _)| *id == node);
@@ -21,7 +21,7 @@ pub(crate) fn write(trace: &Trace) -> String {
     let mut sent: BTreeMap<usize, Clock> = BTreeMap::new();
     let mut out = String::new();
     for (index, event) in trace.events.iter().enumerate() {
-        // The network is no host: what it does has no place in the order of the hosts.
+        // The network is not a host, so its events have no vector clock.
         if event.node == 0 || matches!(event.kind, TraceEventKind::Dropped { .. }) {
             continue;
         }
@@ -43,8 +43,8 @@ pub(crate) fn write(trace: &Trace) -> String {
                 format!("gets from {}: ", name(message.from))
             }
             TraceEventKind::Fault { .. } => "fault: ".to_owned(),
-            TraceEventKind::Invoked { .. } => "asks: ".to_owned(),
-            TraceEventKind::Returned { .. } => "is answered: ".to_owned(),
+            TraceEventKind::Invoked { .. } => "request: ".to_owned(),
+            TraceEventKind::Returned { .. } => "response: ".to_owned(),
             TraceEventKind::Sent { to, .. } => format!("sends to {}: ", name(*to)),
             TraceEventKind::Violation { .. } => "VIOLATION: ".to_owned(),
             _ => String::new(),
@@ -52,9 +52,10 @@ pub(crate) fn write(trace: &Trace) -> String {
         let entries: Vec<String> =
             clock.iter().map(|(node, count)| format!("\"{}\":{count}", name(*node))).collect();
         let text = label(&event.kind).replace('\n', " ");
-        writeln!(out, "{prefix}{text} ({} s)", seconds(event.at)).expect("a string takes all");
+        writeln!(out, "{prefix}{text} ({} s)", seconds(event.at))
+            .expect("writing to a String cannot fail");
         writeln!(out, "{} {{{}}}", name(event.node), entries.join(","))
-            .expect("a string takes all");
+            .expect("writing to a String cannot fail");
     }
     out
 }

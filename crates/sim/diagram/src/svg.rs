@@ -1,9 +1,8 @@
-//! The diagram as SVG: lifelines, messages slanted from their sending to their end.
+//! Renders the diagram as SVG, with lifelines and slanted message arrows.
 //!
-//! The file stands alone: no script, no font, no sheet from outside. Colours are those of Okabe and
-//! Ito, which people with any kind of colour vision tell apart, and none of them says anything alone:
-//! what is lost ends in a cross, what is late is dotted, the violation is framed. A reader in a dark
-//! room gets a dark picture.
+//! The file needs no script, external font or external style sheet. It uses the color-blind-safe
+//! palette of Okabe and Ito, and never relies on color alone: lost messages end in a cross, late
+//! ones are dotted, and the violation is framed. It follows the viewer's dark mode.
 
 mod draw;
 mod layout;

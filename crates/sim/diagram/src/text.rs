@@ -1,7 +1,7 @@
-//! The diagram for a terminal: time downward, one row per moment, messages drawn where they end.
+//! Renders the diagram for a terminal, with time running downward and one row per event.
 //!
-//! Arrows are horizontal, on the row of the delivery, so that a row is all that happens then; a
-//! message that was sent much earlier says when. Members that are down or paused have a dotted line.
+//! Arrows are horizontal and on the row of their delivery, so each row is one instant. A late
+//! message is annotated with its send time. Members that are down or paused have a dotted lifeline.
 
 mod canvas;
 mod legend;
@@ -16,17 +16,17 @@ pub(crate) use symbols::Symbols;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Charset {
-    /// What every terminal and every mail has.
+    /// Works in any terminal or email.
     Ascii,
     /// Lines and symbols, each one cell wide.
     #[default]
     Unicode,
 }
 
-/// How a diagram is written as text.
+/// Options for text output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TextOptions {
-    /// Columns that it may take. Below 80 counts as 80; it grows where columns would be too narrow.
+    /// Width in columns, at least 80. The output is wider if the lanes would be too narrow.
     pub width: usize,
     pub charset: Charset,
 }

@@ -1,32 +1,32 @@
-//! Times for people.
+//! Time formatting and gap statistics.
 
 use std::time::Duration;
 
 use synod_base::Time;
 
-/// A gap is long from here on, if it is also much longer than most.
+/// A gap is long if it reaches both this duration and `LONG_GAP_FACTOR` times the median.
 const LONG_GAP_MIN: Duration = Duration::from_millis(1);
 const LONG_GAP_FACTOR: u32 = 10;
 
-/// How long a gap between these times, which are in order, must be to be remarkable.
+/// Returns the threshold for a long gap between the sorted `times`.
 pub(crate) fn long_gap(times: impl Iterator<Item = Time>) -> Duration {
     LONG_GAP_MIN.max(median_gap(times) * LONG_GAP_FACTOR)
 }
 
-/// How long gaps between these times mostly are, of those that are any.
+/// Returns the median non-zero gap between the sorted `times`.
 pub(crate) fn median_gap(times: impl Iterator<Item = Time>) -> Duration {
     let times: Vec<Time> = times.collect();
     let gaps = times.windows(2).map(|pair| pair[1].since(pair[0]));
     median(gaps.filter(|gap| !gap.is_zero()).collect())
 }
 
-/// Seconds to the microsecond: `1.203456`.
+/// Formats a time as seconds with microsecond precision: `1.203456`.
 pub(crate) fn seconds(at: Time) -> String {
     let micros = at.as_nanos() / 1_000;
     format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
 }
 
-/// A duration with two or three digits: `250 ms`, `1.2 s`.
+/// Formats a duration with two or three digits: `250 ms`, `1.2 s`.
 pub(crate) fn short_duration(duration: Duration) -> String {
     let micros = duration.as_micros();
     match micros {
@@ -40,7 +40,7 @@ pub(crate) fn short_duration(duration: Duration) -> String {
     }
 }
 
-/// The middle one of some durations; zero for none.
+/// Returns the median, or zero if `durations` is empty.
 pub(crate) fn median(mut durations: Vec<Duration>) -> Duration {
     durations.sort_unstable();
     durations.get(durations.len() / 2).copied().unwrap_or_default()

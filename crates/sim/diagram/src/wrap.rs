@@ -1,4 +1,4 @@
-//! Long text in short lines.
+//! Word wrapping.
 
 /// Breaks text at spaces; a longer word stays whole.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {

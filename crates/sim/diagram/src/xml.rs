@@ -1,6 +1,6 @@
-//! Text between tags.
+//! XML and HTML escaping.
 
-/// `text` as it stands between tags and in attributes of XML and HTML.
+/// Escapes `text` for element content and attribute values.
 pub(crate) fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -10,7 +10,7 @@ pub(crate) fn escape(text: &str) -> String {
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
             '\'' => out.push_str("&#39;"),
-            // XML 1.0 has no place for other control characters.
+            // XML 1.0 forbids other control characters.
             c if c.is_control() && !matches!(c, '\n' | '\t') => out.push('\u{fffd}'),
             c => out.push(c),
         }

@@ -1,4 +1,4 @@
-//! From places to shapes.
+//! Writes the SVG shapes for a computed layout.
 
 use std::fmt::Write;
 
@@ -13,10 +13,9 @@ const STYLE: &str = include_str!("style.css");
 /// Space between an arrow's head and its label.
 const LABEL_FROM_HEAD: f64 = 15.0;
 
-/// Degrees from which on a label along an arrow is hard to read.
+/// Above this angle in degrees, a label along an arrow is hard to read.
 const STEEP_DEGREES: f64 = 35.0;
 
-/// Writes shapes.
 pub(crate) struct SvgWriter<'a> {
     model: &'a DiagramModel<'a>,
     layout: &'a SvgLayout,
@@ -51,7 +50,7 @@ impl<'a> SvgWriter<'a> {
         let events = || self.model.events.iter().enumerate();
         let is_message =
             |event: &DiagramEvent<'_>| matches!(event.kind, DiagramEventKind::Message(_));
-        // Boxes lie over arrows, and what an arrow carries over both.
+        // Draw arrows first, then boxes, and arrow labels on top.
         let arrows: Vec<String> = events().filter_map(|(index, m)| self.arrow(index, m)).collect();
         let boxes: Vec<String> = events()
             .filter(|(_, m)| !is_message(m))
@@ -72,7 +71,7 @@ impl<'a> SvgWriter<'a> {
         self.out.push('\n');
     }
 
-    /// The beginning of a group that belongs to a moment.
+    /// Returns the opening tag and title of an event's group.
     fn open_group(&self, class: &str, event: &DiagramEvent<'_>) -> String {
         let cause = event.cause.map(|cause| format!(" data-cause=\"{cause}\""));
         let sentence = escape(&event.describe(&self.model.lanes));
@@ -105,7 +104,7 @@ impl<'a> SvgWriter<'a> {
         }
     }
 
-    /// Faults of the network and lasting faults of members that go on working.
+    /// Draws network faults, and lasting faults that do not halt their member.
     fn fault_areas(&mut self) {
         let SvgLayout { bottom, width, .. } = *self.layout;
         for span in self.model.fault_spans.iter().filter(|span| !span.halts_member) {
@@ -143,7 +142,7 @@ impl<'a> SvgWriter<'a> {
             while x + 12 < self.layout.width - 12 {
                 x += 12;
                 let shift = if (x - GUTTER + 8) / 12 % 2 == 0 { 3 } else { -3 };
-                write!(zigzag, " L{x} {}", y + shift).expect("a string takes all");
+                write!(zigzag, " L{x} {}", y + shift).expect("writing to a String cannot fail");
             }
             self.line(&format!(
                 "<path class=\"zigzag\" opacity=\".35\" d=\"{zigzag}\"/>\
@@ -225,11 +224,11 @@ impl<'a> SvgWriter<'a> {
              rx=\"4\"/>{}",
             cross(f64::from(GUTTER + 18), f64::from(y + box_height / 2), 6.0)
         )
-        .expect("a string takes all");
+        .expect("writing to a String cannot fail");
         for (line, y) in lines.iter().zip((y + 19..).step_by(17)) {
             let text = escape(line);
             write!(shape, "<text class=\"label\" x=\"{}\" y=\"{y}\">{text}</text>", GUTTER + 36)
-                .expect("a string takes all");
+                .expect("writing to a String cannot fail");
         }
         if let Some(x) = lane.map(|lane| self.layout.columns[lane]) {
             shape.push_str(&cross(f64::from(x), f64::from(y), 6.0));
@@ -237,7 +236,7 @@ impl<'a> SvgWriter<'a> {
         shape + "</g>"
     }
 
-    /// Both ends of a message's arrow. What does not arrive ends on the way.
+    /// Returns an arrow's `[x1, y1, x2, y2]`. An undelivered message stops short of its receiver.
     fn arrow_endpoints(&self, index: usize, arrow: MessageArrow) -> [f64; 4] {
         let x1 = f64::from(self.layout.columns[arrow.from]);
         let x2 = f64::from(self.layout.columns[arrow.to]);
@@ -267,8 +266,8 @@ impl<'a> SvgWriter<'a> {
         ))
     }
 
-    /// What an arrow carries: along it and near its head, where it is alone; level where the arrow
-    /// is steep; and beyond the end of what does not arrive.
+    /// Draws a message's label along its arrow, near the head. The label is horizontal if the arrow
+    /// is steep, and follows the arrow's end if the message is undelivered.
     fn arrow_label(&self, index: usize, event: &DiagramEvent<'_>) -> Option<String> {
         let DiagramEventKind::Message(arrow) = event.kind else { return None };
         let [x1, y1, x2, y2] = self.arrow_endpoints(index, arrow);
@@ -300,7 +299,7 @@ impl<'a> SvgWriter<'a> {
         ))
     }
 
-    /// What lines mean: only those that are there.
+    /// Draws a legend of the line styles in use.
     fn legend(&mut self, y: i32) {
         let arrows = || {
             self.model.events.iter().filter_map(|event| match event.kind {
@@ -324,7 +323,7 @@ impl<'a> SvgWriter<'a> {
                 "{}<text class=\"note\" x=\"{text_x}\" y=\"{y}\">{text}</text>",
                 shape(x)
             )
-            .expect("a string takes all");
+            .expect("writing to a String cannot fail");
             x = text_x + text_width(text) + 26;
         };
         if arrows().next().is_some() {
@@ -370,7 +369,6 @@ impl<'a> SvgWriter<'a> {
     }
 }
 
-/// An arrow's head.
 fn arrowhead(class: &str, [x1, y1, x2, y2]: [f64; 4]) -> String {
     let length = (x2 - x1).hypot(y2 - y1).max(1.0);
     let (dx, dy) = ((x2 - x1) / length, (y2 - y1) / length);

@@ -1,8 +1,9 @@
-//! Where everything stands. All measures are in pixels, and whole, so that pictures can be compared.
+//! Computes the positions in an SVG diagram. All values are whole pixels, so that outputs can be
+//! compared.
 //!
-//! Time runs downward, but not evenly: moments at one instant still need a place each, and seconds
-//! in which nothing happens need none. So each instant gets the room that its moments take, short
-//! gaps grow with their length, and long ones are cut short and marked.
+//! Time runs downward but not linearly: simultaneous events each need space, and idle seconds need
+//! none. So each instant gets the height that its events need, short gaps grow with their duration,
+//! and long gaps are shortened and marked.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::wrap::wrap;
 pub(crate) const GUTTER: i32 = 96;
 pub(crate) const BOX_HEIGHT: i32 = 18;
 pub(crate) const LINE_HEIGHT: i32 = 17;
-/// A character of the fixed-width font at the size of labels, times ten.
+/// Width of a label character, in tenths of a pixel.
 const CHAR_TENTHS: i32 = 68;
 const LANE_SPACING: i32 = 172;
 const GAP_MEDIAN: i64 = 22;
@@ -29,25 +30,25 @@ const GAP_MAX: i64 = 60;
 pub(crate) struct SvgLayout {
     pub(crate) width: i32,
     pub(crate) height: i32,
-    /// The middle of each column.
+    /// The x coordinate of each lane.
     pub(crate) columns: Vec<i32>,
     pub(crate) title: Vec<String>,
-    /// Where lifelines begin and end.
+    /// The y coordinates of the lifelines' ends.
     pub(crate) top: i32,
     pub(crate) bottom: i32,
-    /// Each moment's height; of a message, that of its end.
+    /// The y coordinate of each event; for a message, of its end.
     pub(crate) event_y: Vec<i32>,
-    /// Each message's height at its sending, by its moment.
+    /// The y coordinate of each message's send, by event index.
     pub(crate) send_y: BTreeMap<usize, i32>,
     pub(crate) ticks: Vec<(i32, String)>,
     pub(crate) gaps: Vec<(i32, String)>,
-    /// The violation's text, by its moment.
+    /// The wrapped text of each violation, by event index.
     pub(crate) banners: BTreeMap<usize, Vec<String>>,
-    /// Instants and their heights, in order.
+    /// Instants and their y coordinates, in time order.
     instants: Vec<(Time, i32)>,
 }
 
-/// Something that needs a height.
+/// An event, or a message's send, that needs a y coordinate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LayoutPoint {
     at: Time,
@@ -74,12 +75,12 @@ impl SvgLayout {
         layout
     }
 
-    /// How many characters fit between the margins.
+    /// Returns the number of characters that fit between the margins.
     fn characters(&self, margins: i32) -> usize {
         usize::try_from((self.width - margins) * 10 / CHAR_TENTHS).unwrap_or_default()
     }
 
-    /// The height of a time, also of one at which nothing is drawn.
+    /// Returns the y coordinate of any time, even one without an event.
     pub(crate) fn y_at(&self, at: Time) -> i32 {
         let next = self.instants.partition_point(|(time, _)| *time < at);
         match (next.checked_sub(1).map(|last| self.instants[last]), self.instants.get(next)) {
@@ -130,7 +131,7 @@ impl SvgLayout {
                 if let DiagramEventKind::Message(MessageArrow { from, outcome, .. }) = event.kind
                     && outcome.is_undelivered()
                 {
-                    // Those of one step one below the other, or their labels would collide.
+                    // Stack one step's undelivered messages, or their labels would collide.
                     let sent = self.send_y.get(&point.event).copied().unwrap_or(y);
                     let next_free_y = lost_here.entry((from, sent)).or_insert(y);
                     y = y.max(*next_free_y);
@@ -152,7 +153,7 @@ impl SvgLayout {
         self.bottom = bottom + 16;
     }
 
-    /// The height of a moment, or of a message's end.
+    /// Allocates the y coordinate of an event, or of a message's end.
     fn place_event(
         &self,
         index: usize,
@@ -166,7 +167,8 @@ impl SvgLayout {
                 if outcome.is_undelivered() {
                     return base.max(sent + 26);
                 }
-                // A label hangs over the end of an arrow that comes from the right, beside boxes.
+                // An arrow from the right needs more clearance, because its label is on the same
+                // side as the boxes.
                 let clearance = if from > to { 18 } else { 5 };
                 let y = base.max(cursors[to] + clearance).max(sent + 12);
                 cursors[to] = y + 3;
@@ -186,7 +188,7 @@ impl SvgLayout {
     }
 }
 
-/// Sendings and ends, in order.
+/// Returns all events and sends in time order.
 fn points(model: &DiagramModel<'_>) -> Vec<LayoutPoint> {
     let mut points = Vec::new();
     for (event, index) in model.events.iter().zip(0..) {
@@ -206,7 +208,7 @@ fn gap_height(gap: Duration, median: Duration) -> i32 {
     i32::try_from(height.clamp(GAP_MIN, GAP_MAX)).expect("between the bounds")
 }
 
-/// How far the words of the last column reach beyond it.
+/// Returns the width that the last lane's labels need.
 fn right_margin(model: &DiagramModel<'_>, lane: usize) -> i32 {
     let lane_events = model.events.iter().filter(|event| {
         event.lane == Some(lane)
@@ -215,12 +217,11 @@ fn right_margin(model: &DiagramModel<'_>, lane: usize) -> i32 {
     lane_events.map(|event| text_width(event.label) + 40).max().unwrap_or_default().max(90)
 }
 
-/// How wide a label is.
 pub(crate) fn text_width(text: &str) -> i32 {
     (px(text.chars().count()) * CHAR_TENTHS + 9) / 10
 }
 
-/// A count as a measure. Diagrams are small.
+/// Converts a count for pixel arithmetic. Diagrams are small, so it fits.
 fn px(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX / 1_000)
 }

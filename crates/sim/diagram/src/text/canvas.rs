@@ -7,7 +7,7 @@ pub(crate) struct CellRow {
 }
 
 impl CellRow {
-    /// Writes from `x` on, over what was there.
+    /// Writes `text` starting at column `x`, overwriting existing cells.
     pub(crate) fn put(&mut self, x: usize, text: &str) {
         for (cell, c) in (x..).zip(text.chars()) {
             self.set(cell, c);

@@ -1,4 +1,4 @@
-//! What the marks mean: only those that are there.
+//! The legend of the symbols that a diagram uses.
 
 use super::Symbols;
 use crate::event::{DiagramEvent, DiagramEventKind, MessageArrow, MessageOutcome};

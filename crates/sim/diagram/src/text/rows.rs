@@ -1,4 +1,4 @@
-//! From moments to rows.
+//! Renders events as text rows.
 
 use synod_base::Time;
 
@@ -9,16 +9,15 @@ use crate::model::DiagramModel;
 use crate::timing::{long_gap, seconds, short_duration};
 use crate::wrap::wrap;
 
-/// Cells for the time.
+/// Width of the time column.
 const GUTTER: usize = 12;
-/// Cells kept for what is written right of the last column.
+/// Width reserved for labels to the right of the last lane.
 const RIGHT_MARGIN: usize = 16;
 const PITCH_MIN: usize = 8;
 const PITCH_MAX: usize = 26;
-/// Names of the columns are repeated after so many rows.
+/// The lane names are repeated after this many rows.
 const HEADER_INTERVAL: usize = 40;
 
-/// Draws a story row by row.
 pub(crate) struct RowRenderer<'a> {
     model: &'a DiagramModel<'a>,
     symbols: Symbols,
@@ -121,8 +120,8 @@ impl<'a> RowRenderer<'a> {
         }
     }
 
-    /// A mark in the node's column, its words beside it: on the right, or on the left where the
-    /// right is too short, or on more rows.
+    /// Draws a symbol in the node's lane. The label goes on the right, or else on the left, or else
+    /// is wrapped over several rows.
     fn draw_local_events(&mut self, mut row: CellRow, lane: usize, events: &[DiagramEvent<'_>]) {
         let x = self.x(lane);
         let text: Vec<&str> = events.iter().map(|event| event.label).collect();
@@ -144,7 +143,7 @@ impl<'a> RowRenderer<'a> {
         }
     }
 
-    /// A fault of the network: a rule through all columns.
+    /// Draws a network fault as a rule across all lanes.
     fn draw_network_fault(&mut self, mut row: CellRow, event: &DiagramEvent<'_>) {
         let end = self.x(self.model.lanes.len().saturating_sub(1)) + 1;
         for x in GUTTER..end.max(GUTTER + 8) {
@@ -190,7 +189,8 @@ impl<'a> RowRenderer<'a> {
         let is_delivered = !lost && arrow.outcome != MessageOutcome::InFlight;
         let remark = event.remark().map(|remark| format!("({remark})"));
         let dash = if arrow.is_late { self.symbols.late } else { self.symbols.dash };
-        // Cells between the columns: all of them for what arrives, two thirds for the rest.
+        // A delivered message spans the whole distance between the lanes, and any other two thirds
+        // of it.
         let span = right - left - 1;
         let length = if is_delivered { span } else { (span * 2 / 3).max(4).min(span) };
         let cell = |offset: usize| if is_right { from + offset } else { from - offset };
@@ -236,7 +236,8 @@ impl<'a> RowRenderer<'a> {
         }
     }
 
-    /// Words beside an arrow that is too short for them; what has no room comes back.
+    /// Writes `text` beside an arrow that is too short to hold it. Returns the text if it fits on
+    /// neither side.
     fn put_beside_arrow(
         &self,
         row: &mut CellRow,
@@ -256,7 +257,7 @@ impl<'a> RowRenderer<'a> {
     }
 }
 
-/// How many of these moments, from the first on, are one step of one node and fit one row.
+/// Returns the number of leading events that belong to one step of one node and share a row.
 fn same_step(events: &[DiagramEvent<'_>]) -> usize {
     let first = &events[0];
     if !matches!(first.kind, DiagramEventKind::State | DiagramEventKind::Timer)

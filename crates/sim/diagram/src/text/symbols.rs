@@ -1,4 +1,4 @@
-//! The characters of a diagram, and their twins in ASCII.
+//! The Unicode and ASCII symbols of a text diagram.
 
 use super::Charset;
 use crate::event::{DiagramEvent, DiagramEventKind};
@@ -70,7 +70,7 @@ impl Symbols {
         }
     }
 
-    /// The mark on a column where something happens.
+    /// Returns the symbol for `event`.
     pub(crate) fn mark(&self, event: &DiagramEvent<'_>) -> char {
         match event.kind {
             DiagramEventKind::Disk => self.disk,

@@ -1,12 +1,12 @@
-//! Comparing with a file, or writing it.
+//! Golden file comparison.
 
 use std::path::Path;
 use std::{env, fs};
 
-/// Asserts that `got` is what the file in `testdata` says.
+/// Compares `actual` with the file `name` in `testdata`.
 ///
 /// # Panics
-/// When it is not.
+/// Panics if they differ.
 pub(crate) fn check(name: &str, actual: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name);
     if env::var_os("SYNOD_REWRITE").is_some() {
@@ -14,7 +14,7 @@ pub(crate) fn check(name: &str, actual: &str) {
         return;
     }
     let expected =
-        fs::read_to_string(&path).expect("the picture is there; SYNOD_REWRITE=1 makes it");
+        fs::read_to_string(&path).expect("read golden file; create it with SYNOD_REWRITE=1");
     if actual != expected {
         let differs = actual.lines().zip(expected.lines()).position(|(actual, old)| actual != old);
         panic!(

@@ -1,4 +1,4 @@
-//! Diagrams as a page.
+//! HTML output.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ fn page() -> String {
     Diagram::new(&lost_vote::trace(), EventSelection::Ancestors).html(&caption)
 }
 
-/// The values of an attribute in lines that hold `mark`.
+/// Returns the values of `attribute` in the lines that contain `mark`.
 fn values(page: &str, mark: &str, attribute: &str) -> Vec<usize> {
     let lines = page.lines().filter(|line| line.contains(mark));
     let values = lines.filter_map(|line| line.split_once(&format!(" {attribute}=\"")));
@@ -34,7 +34,7 @@ fn everything_drawn_is_listed() {
     assert_eq!(listed, drawn);
 }
 
-/// From the violation back, row by row, as the page's script goes.
+/// Follows the rows backward from the violation, as the page's script does.
 #[test]
 fn cause_chain_leads_from_violation_to_timer() {
     let page = page();
@@ -63,5 +63,5 @@ fn nothing_is_fetched() {
         let page = page.replace("http://www.w3.org/2000/svg", "");
         assert!(!page.contains(outside), "{outside}");
     }
-    assert!(page.contains("<code>synod lab replay 1742</code>"), "the command is there to copy");
+    assert!(page.contains("<code>synod lab replay 1742</code>"), "replay command is missing");
 }

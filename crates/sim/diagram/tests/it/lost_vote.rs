@@ -1,18 +1,18 @@
 //! A member that forgets its vote: n2 votes for n1, loses power before the vote is durable, and
-//! votes for n3 in the same term. Around it the everyday noise of a cluster.
+//! votes for n3 in the same term. The trace also has unrelated cluster traffic.
 
 use synod_record::Trace;
 
 use crate::trace_builder::TraceBuilder;
 
-/// The story. 5 members, 1 client.
+/// Builds the trace, with five members and one client.
 pub(crate) fn trace() -> Trace {
     let mut builder = TraceBuilder::new(5, 1);
     add_noise(&mut builder);
     let split = builder.fault(1_000_000, 0, "partition n1 n2 n5 | n3 n4");
     assert_eq!(builder.trace.events[split.0 as usize].node, 0);
 
-    // n1 stands, and gets the votes of n2 and n5.
+    // n1 starts an election and gets the votes of n2 and n5.
     let timer = builder.timer(1_150_000, 1, "election timeout");
     builder.state(1_150_000, 1, timer, "term 4 vote n1");
     let candidate = builder.state(1_150_000, 1, timer, "candidate t4");
@@ -72,7 +72,7 @@ pub(crate) fn trace() -> Trace {
     builder.trace
 }
 
-/// What goes on all the time and explains nothing.
+/// Adds routine traffic that is unrelated to the violation.
 fn add_noise(builder: &mut TraceBuilder) {
     let timer = builder.timer(200_000, 5, "election timeout");
     let candidate = builder.state(200_000, 5, timer, "candidate t3");

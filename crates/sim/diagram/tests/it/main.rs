@@ -1,7 +1,7 @@
-//! Diagrams of hand-made traces.
+//! Tests diagrams of hand-written traces.
 //!
-//! Pictures are compared with those in `testdata`. After a change that is meant, run with
-//! `SYNOD_REWRITE=1` and look at the new pictures.
+//! The output is compared with the golden files in `testdata`. After an intended change, run with
+//! `SYNOD_REWRITE=1` and review the new files.
 
 mod golden;
 mod html;

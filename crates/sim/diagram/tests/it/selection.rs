@@ -1,4 +1,4 @@
-//! What is drawn of a trace.
+//! Event selection.
 
 use synod_diagram::{Caption, Diagram, EventSelection, TextOptions};
 
@@ -72,7 +72,7 @@ fn draws_tail_without_violation() {
     assert!(text.contains("leader t4"), "{text}");
 }
 
-/// A stale read is wrong only beside the write that it missed, which is no ancestor of it.
+/// A stale read is explained by the write that it missed, which is not its ancestor.
 #[test]
 fn includes_related_responses() {
     let mut builder = TraceBuilder::new(2, 2);

@@ -16,7 +16,7 @@ fn lost_vote_matches_golden_file() {
     golden::check("lost_vote.svg", &Diagram::new(&trace, EventSelection::Ancestors).svg(&caption));
 }
 
-/// A label from a run cannot end a tag, nor bring a script in.
+/// A label must not be able to close a tag or inject a script.
 #[test]
 fn labels_are_escaped() {
     let mut builder = TraceBuilder::new(2, 0);
@@ -32,7 +32,7 @@ fn labels_are_escaped() {
     }
 }
 
-/// Later things are never drawn higher: the heights of the time axis only grow.
+/// The y coordinates of the time axis never decrease.
 #[test]
 fn time_runs_downward() {
     let trace = lost_vote::trace();

@@ -42,7 +42,7 @@ fn lines_fit_width() {
     }
 }
 
-/// Every way in which a message can end, and every mark.
+/// Covers every message outcome and every symbol.
 #[test]
 fn every_kind_of_event_is_drawn() {
     let mut builder = TraceBuilder::new(3, 1);

@@ -1,11 +1,11 @@
-//! Making traces by hand.
+//! Builds traces for tests.
 
 use std::collections::BTreeMap;
 
 use synod_base::Time;
 use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, TraceEventKind};
 
-/// A trace in the making. Times are in microseconds.
+/// Appends events to a trace. Times are in microseconds.
 #[derive(Debug, Default)]
 pub(crate) struct TraceBuilder {
     pub(crate) trace: Trace,
@@ -13,7 +13,7 @@ pub(crate) struct TraceBuilder {
 }
 
 impl TraceBuilder {
-    /// Members `n1` and so on, and clients `c0` and so on.
+    /// Creates a trace with members `n1`, `n2`, … and clients `c0`, `c1`, ….
     pub(crate) fn new(members: u32, clients: u32) -> Self {
         let members = (1..=members).map(|member| (member, format!("n{member}")));
         let clients = (0..clients).map(|client| (1000 + client, format!("c{client}")));
@@ -28,7 +28,7 @@ impl TraceBuilder {
         cause: Option<EventId>,
         kind: TraceEventKind,
     ) -> EventId {
-        let id = EventId(u32::try_from(self.trace.events.len()).expect("a short tale"));
+        let id = EventId(u32::try_from(self.trace.events.len()).expect("event count fits in u32"));
         let at = Time::from_nanos(at * 1_000);
         self.trace.events.push(TraceEvent { at, node, cause, kind });
         id
@@ -66,7 +66,6 @@ impl TraceBuilder {
         self.push(at, node, None, TraceEventKind::Violation { label: label.to_owned() });
     }
 
-    /// A message leaves.
     pub(crate) fn send(
         &mut self,
         at: u64,
@@ -84,7 +83,7 @@ impl TraceBuilder {
     fn sent(&self, sent: EventId) -> (NodeId, MessageKey, String) {
         match &self.trace.events[sent.0 as usize].kind {
             TraceEventKind::Sent { to, message, label } => (*to, *message, label.clone()),
-            other => panic!("{other:?} is no sending"),
+            other => panic!("{other:?} is not a send event"),
         }
     }
 
@@ -93,7 +92,6 @@ impl TraceBuilder {
         self.push(at, to, Some(sent), TraceEventKind::Delivered { message, label })
     }
 
-    /// It does not.
     pub(crate) fn lose(&mut self, at: u64, sent: EventId, reason: &'static str) {
         let (to, message, label) = self.sent(sent);
         self.push(at, to, Some(sent), TraceEventKind::Dropped { message, label, reason });
