@@ -1,8 +1,8 @@
-//! Dials at which nothing happens by chance: what failing scripts are brought towards.
+//! Simulation parameters without randomness. The shrinker moves failing scripts towards them.
 
 use synod_record::{DiskParams, NetworkParams, Script, Tuning};
 
-/// A network that delivers everything once, in order, at the same pace.
+/// Returns a network that delivers every message once, in order, with constant delay.
 #[must_use]
 pub fn network(script: &Script) -> NetworkParams {
     NetworkParams {
@@ -19,7 +19,7 @@ pub fn network(script: &Script) -> NetworkParams {
     }
 }
 
-/// A disk whose syncs all take the same time.
+/// Returns a disk with constant sync latency.
 #[must_use]
 pub fn disk(script: &Script) -> DiskParams {
     DiskParams {
@@ -30,7 +30,8 @@ pub fn disk(script: &Script) -> DiskParams {
     }
 }
 
-/// Sizes that are never reached in a short run. Times stay: everything else hangs on them.
+/// Returns size limits that a short run never reaches. Keeps the timeouts, because the rest of the
+/// script depends on them.
 #[must_use]
 pub fn tuning(script: &Script) -> Tuning {
     Tuning {

@@ -1,9 +1,9 @@
-//! The catalogue: bugs that software of this kind has really had.
+//! Catalogue of real bugs from consensus software and coordination stores.
 //!
-//! Each that has a place in our code is a file in `overlays/`, which `cargo xtask mutants` lays over a
-//! copy of the tree. The simulator is as good as the bugs it finds: the search goes through the seeds
-//! until one fails, and the result is the kill matrix in `docs/mutants.md`. `P` is Paxos, `R` Raft and
-//! the store, `F` how members hand proposals on, `B` the Byzantine mode.
+//! Each bug that applies to Synod has a file in `overlays/`, which `cargo xtask mutants` applies to
+//! a copy of the tree. To measure the simulator, the search then runs seeds until one fails;
+//! `docs/mutants.md` has the results. Ids start with `P` for Paxos, `R` for Raft and the store, `F`
+//! for proposal forwarding, and `B` for the Byzantine mode.
 
 mod inapplicable;
 mod overlays;
@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 
 use synod_overlay::BugId;
 
-/// How hard a bug is to find: how many seeds of one profile it may survive.
+/// The difficulty of detecting a bug, as the number of seeds per profile that it may survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BugTier {
     /// 200 seeds.
@@ -25,7 +25,7 @@ pub enum BugTier {
 }
 
 impl BugTier {
-    /// The most seeds per profile.
+    /// Returns the seed limit per profile.
     #[must_use]
     pub const fn seeds_max(self) -> u64 {
         match self {
@@ -35,7 +35,7 @@ impl BugTier {
         }
     }
 
-    /// As the matrix prints it.
+    /// Returns the tier's letter in the kill matrix.
     #[must_use]
     pub const fn letter(self) -> char {
         match self {
@@ -46,41 +46,41 @@ impl BugTier {
     }
 }
 
-/// A known bug.
+/// An entry of the catalogue.
 #[derive(Clone, Copy, Debug)]
 pub struct KnownBug {
-    /// Its number.
+    /// For example `R10`.
     pub id: &'static str,
-    /// How hard it is to find.
     pub tier: BugTier,
     pub description: &'static str,
-    /// Which kinds of oracle should see it: `D` state digest, `E` durability before sending, `I`
-    /// invariants, `L` linearizability and the serial oracle, `V` progress, `W` watches.
+    /// The kinds of oracle expected to detect the bug: `D` state digest, `E` durability before
+    /// sending, `I` invariants, `L` linearizability and the serial oracle, `V` progress, `W`
+    /// watches.
     pub oracles: &'static str,
-    /// Who had it, or where the rule is written that it breaks.
+    /// The project that had the bug, or a reference for the rule that it breaks.
     pub source: &'static str,
-    /// Why it can not be put back into our code, if so.
+    /// If the bug cannot be injected into Synod, the reason.
     pub inapplicable: Option<&'static str>,
 }
 
 impl KnownBug {
-    /// Whether a failure counts as the bug's, and not as something beside it.
+    /// Returns whether a violation of `oracle` shows the bug itself rather than a side effect.
     #[must_use]
     pub fn is_detected_by(&self, oracle: &str) -> bool {
         match self.id {
-            // An entry that was read back may not be durable yet, which the entry of one's own term
-            // sees to as well. The bug is that a committed entry is overwritten.
+            // A recovered entry may not be durable yet, and committing an entry of the current term
+            // also guards against that. The bug itself is that a committed entry is overwritten.
             "R1" => oracle != "durability",
-            // Paxos promises agreement, not progress: that proposers hinder each other for longer
-            // than without the bug shows nothing.
+            // Paxos guarantees agreement, not progress, so a longer duel of proposers proves
+            // nothing.
             id if id.starts_with('P') => oracle != "liveness",
             _ => true,
         }
     }
 }
 
-/// The order of the catalogue, by subject. A bug belongs to the first part that has its number, and
-/// bugs of no part come last.
+/// The catalogue's sections, in order. A bug belongs to the first section that contains its id;
+/// other bugs come last.
 const SECTIONS: [(char, RangeInclusive<u16>); 8] = [
     ('P', 1..=u16::MAX),
     // Elections, commitment, membership and reads.
@@ -100,23 +100,23 @@ static BUGS: LazyLock<Vec<&KnownBug>> = LazyLock::new(|| {
     bugs
 });
 
-/// The whole catalogue, in its order.
+/// Returns all bugs in catalogue order.
 ///
 /// # Panics
-/// When a file in `overlays/` is no overlay.
+/// Panics if a file in `overlays/` is invalid.
 pub fn all() -> impl Iterator<Item = &'static KnownBug> {
     BUGS.iter().copied()
 }
 
 fn sort_key(id: &str) -> (usize, BugId) {
-    let bug_id = BugId::parse(id).expect("every row has a number");
+    let bug_id = BugId::parse(id).expect("every bug has a valid id");
     let section = SECTIONS.iter().position(|(series, ordinals)| {
         *series == bug_id.series && ordinals.contains(&bug_id.ordinal)
     });
     (section.unwrap_or(SECTIONS.len()), bug_id)
 }
 
-/// The row with this number.
+/// Looks up a bug by id.
 #[must_use]
 pub fn find(id: &str) -> Option<&'static KnownBug> {
     all().find(|bug| bug.id == id)
@@ -131,7 +131,7 @@ const fn medium(
     KnownBug { id, tier: BugTier::Medium, description, oracles, source, inapplicable: None }
 }
 
-/// The bug has no place in our code.
+/// Marks `bug` as not applicable to Synod.
 const fn not_applicable(bug: KnownBug, reason: &'static str) -> KnownBug {
     KnownBug { inapplicable: Some(reason), ..bug }
 }
@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn side_effects_do_not_count_as_detection() {
-        let is_detected = |id: &str, oracle| find(id).expect("it is there").is_detected_by(oracle);
+        let is_detected =
+            |id: &str, oracle| find(id).expect("bug is in the catalogue").is_detected_by(oracle);
         assert!(is_detected("P6", "agreement") && !is_detected("P6", "liveness"));
         assert!(is_detected("R33", "liveness"));
         assert!(is_detected("R1", "leader-completeness") && !is_detected("R1", "durability"));

@@ -1,40 +1,36 @@
-//! One run of one script.
+//! Runs one script under all oracles.
 
 use serde::Serialize;
 use synod_oracle::{OracleVerdict, Oracles};
 use synod_record::{ConsensusProtocol, Script, Violation};
 use synod_world::{RecordingMode, RunResult, run};
 
-/// What came of running a script once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckedRun {
-    /// What must not have happened, if something did.
     pub violation: Option<Violation>,
-    /// Folded over everything that happened: equal for equal runs.
+    /// A hash of all events, equal for identical runs.
     pub hash: u64,
-    /// How much happened.
     pub stats: RunCounters,
 }
 
-/// How much happened.
+/// Counters for one or more runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RunCounters {
-    /// Inputs that members took.
+    /// Inputs handled by members.
     pub steps: u64,
     pub messages: u64,
-    /// Client calls that ended.
+    /// Completed client calls.
     pub calls: u64,
     /// Simulated time, in microseconds.
     pub simulated_us: u64,
     /// Histories of single keys that were checked for linearizability.
     pub checked: u64,
-    /// Those among them that were too entangled to be judged within the budget.
+    /// Histories that the checker could not decide within its budget.
     pub unknown: u64,
 }
 
 impl RunCounters {
-    /// Adds another run's.
     pub fn add(&mut self, other: &Self) {
         self.steps += other.steps;
         self.messages += other.messages;
@@ -45,18 +41,18 @@ impl RunCounters {
     }
 }
 
-/// Runs a script once, with all oracles watching.
+/// Runs a script under all oracles, without recording a trace.
 #[must_use]
 pub fn check_script(script: &Script) -> CheckedRun {
     run_script(script, RecordingMode::Off).0
 }
 
-/// Runs a script once, with all oracles watching, and keeps its story if told to.
+/// Runs a script under all oracles, optionally recording a trace.
 #[must_use]
 pub fn run_script(script: &Script, recording: RecordingMode) -> (CheckedRun, RunResult) {
     let mut oracles = Oracles::new(script);
     let run = run(script, &mut oracles, recording);
-    // The world of PBFT has its own oracles, and leaves no store to scan.
+    // The PBFT simulation has its own oracles and leaves no store to scan.
     let verdict = if script.protocol == ConsensusProtocol::Pbft {
         OracleVerdict { violation: None, checked_partitions: 0, unknown_partitions: 0 }
     } else {
@@ -70,7 +66,7 @@ pub fn run_script(script: &Script, recording: RecordingMode) -> (CheckedRun, Run
         checked: verdict.checked_partitions,
         unknown: verdict.unknown_partitions,
     };
-    // What the run itself ended with came first; the end it then has is that of an ended run.
+    // Prefer the violation that aborted the run: the final scan then saw only an incomplete state.
     let violation = run.violation.clone().or(verdict.violation);
     (CheckedRun { violation, hash: run.trace_hash, stats }, run)
 }

@@ -1,4 +1,4 @@
-//! What is told of a failure: the footer under its diagram.
+//! The failure report that is printed below a diagram.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,25 +7,24 @@ use synod_record::{EventId, Script, Trace, TraceEvent, TraceEventKind, Violation
 
 use crate::{FaultClasses, Profile, summary};
 
-/// A failure and how to see it again.
+/// A failed run, with the data needed to reproduce it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FailureReport {
-    /// The seed that found it, with its profile; none for a script that was replayed.
+    /// `None` if the script was read from a file.
     pub seed: Option<(Profile, u64)>,
     /// The commit that was run, if known.
     pub commit: Option<String>,
-    /// The bug that was put back on purpose, if any.
+    /// The injected bug, if any.
     pub mutant: Option<&'static str>,
-    /// What failed, as small as it was made.
+    /// The failing script, after any shrinking.
     pub script: Script,
-    /// Where the script was written, if it was.
+    /// The script's file, if it was saved.
     pub path: Option<PathBuf>,
-    /// What it breaks.
     pub violation: Violation,
 }
 
 impl FailureReport {
-    /// What stands under the diagram: everything but the violation and the command.
+    /// Returns the lines for a diagram's caption: all but the violation and the replay command.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
         let text = self.to_string();
@@ -33,11 +32,11 @@ impl FailureReport {
         lines.map(str::to_owned).collect()
     }
 
-    /// The command that shows the failure again.
+    /// Returns the command that reproduces the failure.
     #[must_use]
     pub fn replay_command(&self) -> Option<String> {
         if self.mutant.is_some() {
-            // Released builds hold no bugs to put back.
+            // Release builds contain no mutants.
             let (mutant, path) = (self.mutant?, self.path.as_ref()?);
             return Some(format!("cargo xtask mutants replay {mutant} {}", path.display()));
         }
@@ -53,7 +52,7 @@ impl fmt::Display for FailureReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let script = &self.script;
         writeln!(f, "{}", self.violation)?;
-        writeln!(f, "story:   {}", summary::summarize(script, &self.violation))?;
+        writeln!(f, "summary: {}", summary::summarize(script, &self.violation))?;
         if let Some((profile, seed)) = self.seed {
             writeln!(f, "seed:    {seed}, profile {profile}")?;
         }
@@ -61,12 +60,12 @@ impl fmt::Display for FailureReport {
             writeln!(f, "commit:  {commit}")?;
         }
         if let Some(mutant) = self.mutant {
-            writeln!(f, "mutant:  {mutant}, put back on purpose")?;
+            writeln!(f, "mutant:  {mutant}, injected on purpose")?;
         }
         writeln!(f, "faults:  {}", FaultClasses::from_script(script))?;
         writeln!(
             f,
-            "size:    {} members, {} clients, {} calls, {} faults, {} messages' fates, {}",
+            "size:    {} members, {} clients, {} calls, {} faults, {} message faults, {}",
             script.members,
             script.clients,
             script.calls.len(),
@@ -84,14 +83,14 @@ impl fmt::Display for FailureReport {
     }
 }
 
-/// The story of a run, ending with what it broke.
+/// Returns the trace, with `violation` appended unless the trace already has one.
 #[must_use]
 pub fn trace_with_violation(trace: Option<Trace>, violation: Option<&Violation>) -> Trace {
     let mut trace = trace.unwrap_or_default();
     let has_violation =
         trace.events.iter().any(|event| matches!(event.kind, TraceEventKind::Violation { .. }));
     if let (Some(violation), false) = (violation, has_violation) {
-        // Found by the scan at the end: it happened where its subject last did something.
+        // The final scan found the violation, so attach it to the last event of the affected node.
         let node = violation.nodes.first().copied().unwrap_or_default();
         let cause = trace.events.iter().rposition(|event| event.node == node);
         let cause = cause.and_then(|at| u32::try_from(at).ok()).map(EventId);
@@ -146,7 +145,7 @@ mod tests {
         assert_eq!(
             trace_with_violation(Some(trace), Some(&violation)).events.len(),
             3,
-            "it is told once"
+            "violation is appended once"
         );
     }
 }

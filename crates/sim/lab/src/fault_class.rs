@@ -8,9 +8,9 @@ use synod_record::{Fault, OperatorAction, Script};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FaultClass {
-    /// Clocks that are off, run at other speeds, or jump.
+    /// Clock offset, drift and jumps.
     Clock,
-    /// Members lose power and come back.
+    /// Members lose power and restart.
     Crash,
     /// Disks that are slow, stuck, full or fail to sync.
     Disk,
@@ -22,20 +22,20 @@ pub enum FaultClass {
     Links,
     /// Messages that are lost or garbled.
     Loss,
-    /// Members that are added, removed, replaced, or lose their disk for good.
+    /// Members that are added, removed, replaced, or permanently lose their disk.
     Membership,
-    /// Operators who hand leadership over, restart members, cut snapshots.
+    /// Operator actions: leadership transfers, restarts and snapshots.
     Operator,
     /// Groups of members that do not reach each other.
     Partition,
     /// Members that are not scheduled for a while.
     Pause,
-    /// Acknowledged bytes that rot, or sectors that hold something else.
+    /// Corruption of durable data: bit rot, and lost or misdirected writes.
     Rot,
 }
 
 impl FaultClass {
-    /// In the order in which seeds draw them.
+    /// All classes, in the order in which the swarm samples them.
     pub const ALL: [Self; 12] = [
         Self::Clock,
         Self::Crash,
@@ -51,7 +51,7 @@ impl FaultClass {
         Self::Lies,
     ];
 
-    /// As it is written on command lines.
+    /// Returns the name used on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -120,19 +120,17 @@ impl FaultClasses {
         Self(FaultClass::ALL.into())
     }
 
-    /// No class: a peaceful world.
     #[must_use]
     pub const fn none() -> Self {
         Self(BTreeSet::new())
     }
 
-    /// Whether a class is in the set.
     #[must_use]
     pub fn contains(&self, class: FaultClass) -> bool {
         self.0.contains(&class)
     }
 
-    /// The classes that a script makes use of.
+    /// Returns the classes that `script` uses.
     #[must_use]
     pub fn from_script(script: &Script) -> Self {
         let mut used: BTreeSet<FaultClass> =
@@ -190,11 +188,10 @@ impl fmt::Display for FaultClasses {
     }
 }
 
-/// There is no such class of faults.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no class of faults is called {0:?}; give all, none, or some of clock, crash, disk, duplicate, \
-     lies, links, loss, membership, operator, partition, pause and rot, with commas between them"
+    "unknown fault class {0:?}; use all, none, or a comma-separated list of clock, crash, disk, \
+     duplicate, lies, links, loss, membership, operator, partition, pause and rot"
 )]
 pub struct ParseFaultClassError(String);
 

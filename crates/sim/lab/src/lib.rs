@@ -1,10 +1,10 @@
-//! The lab: seeds into scripts, scripts into verdicts, failures into something people can read.
+//! Generates simulation scripts from seeds, runs them, and shrinks and reports failures.
 //!
-//! - A [`Swarm`] turns a seed into a [`synod_record::Script`], after a [`Profile`].
-//! - A [`SeedSweep`] runs ranges of seeds on several threads and reports them in order.
-//! - [`shrink()`] makes a failing script small, and a [`FailureReport`] tells its story in a few lines.
-//! - The [`catalogue`] lists known bugs of this kind of software. Each can be put
-//!   back into our code; the kill matrix says which seed then finds it.
+//! - A [`Swarm`] generates a [`synod_record::Script`] from a seed and a [`Profile`].
+//! - A [`SeedSweep`] runs a range of seeds on several threads and reports them in order.
+//! - [`shrink()`] minimizes a failing script, and a [`FailureReport`] summarizes it.
+//! - The [`catalogue`] lists known bugs of consensus software. They can be injected into Synod as
+//!   mutants, and the [`KillMatrix`] records the seed that detects each one.
 
 pub mod baseline;
 pub mod catalogue;

@@ -1,7 +1,7 @@
-//! The kill matrix: which seed finds which known bug.
+//! The kill matrix, which maps each known bug to a script that detects it.
 //!
-//! `testdata/kills.json` is what machines read: every pinned kill is replayed in CI, on the code
-//! with the bug (it must fail) and without (it must pass). `docs/mutants.md` is written from it.
+//! It is stored in `testdata/kills.json`, from which `docs/mutants.md` is generated. CI replays
+//! every pinned kill: it must fail with the bug and pass without.
 
 use std::fmt::Write;
 
@@ -10,36 +10,34 @@ use serde::{Deserialize, Serialize};
 use crate::catalogue::{self, BugTier, KnownBug};
 use crate::{KillSource, MutantKill};
 
-/// All that is known of the bugs that were looked for.
+/// The latest search result for each bug.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct KillMatrix {
-    /// Bugs that are found, and how.
     pub kills: Vec<MutantKill>,
-    /// Bugs that no seed has found yet.
     pub survivors: Vec<SurvivingMutant>,
 }
 
-/// A bug that no seed has found.
+/// A mutant that no seed has detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct SurvivingMutant {
-    /// The bug's number.
+    /// The bug's id.
     pub id: String,
-    /// How many seeds were run, over all profiles.
+    /// Number of seeds run, across all profiles.
     pub seeds_tried: u64,
 }
 
 impl KillMatrix {
-    /// Reads what machines read.
+    /// Parses the contents of `kills.json`.
     ///
     /// # Errors
-    /// When it is not that.
+    /// Fails if `text` is not a valid matrix.
     pub fn parse(text: &str) -> Result<Self, serde_json::Error> {
         serde_json::from_str(text)
     }
 
-    /// Writes what machines read: a line for each bug, in the catalogue's order.
+    /// Formats the matrix as JSON, with one line per bug in catalogue order.
     #[must_use]
     pub fn format(&self) -> String {
         let lines = |items: Vec<String>| {
@@ -56,15 +54,14 @@ impl KillMatrix {
         self.kills.iter().find(|kill| kill.id == id)
     }
 
-    /// Notes that a bug is found.
+    /// Records a kill, replacing the bug's previous result.
     pub fn add_kill(&mut self, kill: MutantKill) {
         self.remove(&kill.id.clone());
         self.kills.push(kill);
         self.kills.sort_by_key(|kill| catalogue_index(&kill.id));
     }
 
-    /// Notes that a bug was looked for in vain. A kill that was known is forgotten: it was for
-    /// other code.
+    /// Records a survivor. Any earlier kill is dropped, because it applied to older code.
     pub fn add_survivor(&mut self, survivor: SurvivingMutant) {
         self.remove(&survivor.id.clone());
         self.survivors.push(survivor);
@@ -76,7 +73,7 @@ impl KillMatrix {
         self.survivors.retain(|survivor| survivor.id != id);
     }
 
-    /// The page for people.
+    /// Renders `docs/mutants.md`.
     #[must_use]
     pub fn to_markdown(&self) -> String {
         let mut page = String::from(PAGE_INTRO);
@@ -89,7 +86,7 @@ impl KillMatrix {
         for bug in catalogue::all() {
             if let Some(reason) = bug.inapplicable {
                 writeln!(page, "| {} | {} | {reason} | {} |", bug.id, bug.description, bug.source)
-                    .expect("strings take all");
+                    .expect("writing to a String cannot fail");
             }
         }
         page
@@ -101,13 +98,13 @@ impl KillMatrix {
                 || catalogue::all().filter(|bug| bug.inapplicable.is_none() && bug.tier == tier);
             let killed = bugs().filter(|bug| self.find_kill(bug.id).is_some()).count();
             writeln!(page, "- {name}: {killed} of {} found.", bugs().count())
-                .expect("strings take all");
+                .expect("writing to a String cannot fail");
         }
     }
 
     fn write_row(&self, bug: &KnownBug, page: &mut String) {
         write!(page, "| {} | {} | {} | ", bug.id, bug.tier.letter(), bug.description)
-            .expect("strings take all");
+            .expect("writing to a String cannot fail");
         let survivor = self.survivors.iter().find(|survivor| survivor.id == bug.id);
         let cells = match (self.find_kill(bug.id), survivor) {
             (Some(kill), _) => {
@@ -127,18 +124,18 @@ impl KillMatrix {
                 )
             }
             (None, Some(survivor)) => format!("{} | not found | | ", survivor.seeds_tried),
-            (None, None) => "| not looked for | | ".into(),
+            (None, None) => "| not searched | | ".into(),
         };
-        writeln!(page, "{cells} | {} | {} |", bug.oracles, bug.source).expect("strings take all");
+        writeln!(page, "{cells} | {} | {} |", bug.oracles, bug.source)
+            .expect("writing to a String cannot fail");
     }
 }
 
-/// Where the catalogue has the bug.
 fn catalogue_index(id: &str) -> usize {
     catalogue::all().position(|bug| bug.id == id).unwrap_or(usize::MAX)
 }
 
-/// Writing items of two types by one function.
+/// Type-erased serialization, so that one closure can format both kills and survivors.
 mod erased {
     pub(super) trait ToJson {
         fn to_json(&self) -> String;
@@ -146,7 +143,7 @@ mod erased {
 
     impl<T: serde::Serialize> ToJson for T {
         fn to_json(&self) -> String {
-            serde_json::to_string(self).expect("only numbers, names and lists")
+            serde_json::to_string(self).expect("matrix entries serialize to JSON")
         }
     }
 }
@@ -154,41 +151,40 @@ mod erased {
 const PAGE_INTRO: &str = "\
 # Known bugs, and the seeds that find them
 
-How far can the simulator be trusted? As far as the bugs that it finds. This is a catalogue of bugs
-that consensus software, coordination stores and their disks have really had. Each that has a place
-in our code can be put back there, one at a time, by a build that no release is made from. The search
-then runs seeds until one fails on the code with the bug, and checks that the same seed passes on the
-code as it is.
+This catalogue measures the simulator against real bugs from consensus software, coordination stores
+and their storage. A special build, which is never released, injects each bug that applies to Synod,
+one at a time. The search then runs seeds until one fails with the bug, and checks that the same seed
+passes without it.
 
 - Add one: [a small file](lab.md#adding-a-known-bug) in `crates/sim/lab/overlays`, then `cargo xtask
-  mutants hunt R64` with its number.
+  mutants hunt R64` with its id.
 - Search again: `cargo xtask mutants`; `cargo xtask mutants hunt R10 R11` for some, and with `--stale`
-  for those whose kill no longer holds because the code has changed.
+  for those whose kill no longer reproduces because the code has changed.
 - Replay every kill below, with and without the bug: `cargo xtask mutants replay`. `cargo xtask
   verify` does that.
-- See what a bug leads to, as a diagram: `cargo xtask mutants draw R10`, with `--html FILE` as a page.
-- This page is written by the search, from `crates/sim/lab/testdata/kills.json`.
+- Draw the failure that a bug causes: `cargo xtask mutants draw R10`, with `--html FILE` as a page.
+- This page is generated from `crates/sim/lab/testdata/kills.json`.
 
-*Tier*: E is to be found within 200 seeds of a profile, M within 2,000, H within 20,000 or by a
-scenario written for it. *Tried*: seeds until the first that fails, over all profiles. *Left*: what
-remains of the failing script after shrinking; fates are messages whose loss or delay matters.
+*Tier*: E must be found within 200 seeds of a profile, M within 2,000, H within 20,000 or by a
+scenario written for it. *Tried*: seeds until the first that fails, over all profiles. *Left*: the
+size of the failing script after shrinking; fates are messages whose loss or delay matters.
 *Expected* oracles: D state digests, E durability before sending, I invariants, L linearizability
 and the serial oracle, V progress, W watches. The oracle `panic` is an assertion in the code under
-test: it counts, but it is no independent witness.
+test: it counts, but it is not an independent check.
 
 ";
 
 const TABLE_HEAD: &str = "
-## Bugs that can be put back
+## Bugs that can be injected
 
 | Bug | Tier | What is wrong | Tried | Found by | Oracle | Left | Expected | Source |
 |---|---|---|---|---|---|---|---|---|
 ";
 
 const INAPPLICABLE_HEAD: &str = "
-## Bugs that cannot show in our code
+## Bugs that do not apply to Synod
 
-| Bug | What is wrong | Why not here | Source |
+| Bug | What is wrong | Reason | Source |
 |---|---|---|---|
 ";
 
@@ -211,11 +207,11 @@ mod tests {
     #[test]
     fn round_trips_in_catalogue_order() {
         let mut matrix = KillMatrix::default();
-        assert_eq!(KillMatrix::parse(&matrix.format()).expect("it reads back"), matrix);
+        assert_eq!(KillMatrix::parse(&matrix.format()).expect("formatted text parses"), matrix);
         matrix.add_kill(kill("R11", 3));
         matrix.add_kill(kill("R2", 4));
         matrix.add_survivor(SurvivingMutant { id: "R60".into(), seeds_tried: 80_000 });
-        assert_eq!(KillMatrix::parse(&matrix.format()).expect("it reads back"), matrix);
+        assert_eq!(KillMatrix::parse(&matrix.format()).expect("formatted text parses"), matrix);
         let ids: Vec<&str> = matrix.kills.iter().map(|kill| kill.id.as_str()).collect();
         assert_eq!(ids, ["R2", "R11"]);
     }

@@ -1,4 +1,4 @@
-//! Looking for a seed that finds a known bug.
+//! Searches for a seed that kills (detects) a mutant.
 
 use std::ops::ControlFlow;
 
@@ -8,20 +8,20 @@ use synod_record::{Script, ScriptedMessageFault, Violation};
 use crate::catalogue::KnownBug;
 use crate::{CheckedRun, Profile, ScriptRunner, SeedSweep, ShrunkFailure, Swarm, shrink};
 
-/// Runs scripts on the code with the bug and on the code as it is.
+/// Runs scripts with and without a mutant.
 pub trait MutantRunner: Sync {
-    /// Runs the script with the bug put back. Called from several threads at once.
+    /// Runs the script with the mutant. Called concurrently from several threads.
     fn run_mutated(&self, script: &Script) -> CheckedRun;
 
-    /// Runs the script without it. Called from one thread, while nothing else runs.
+    /// Runs the script without the mutant. Never called concurrently with another run.
     fn run_clean(&self, script: &Script) -> CheckedRun;
 
-    /// Whether to stop searching and shrinking, and come to an end with what there is.
+    /// Returns whether searching and shrinking should stop with the results so far.
     fn is_timed_out(&self) -> bool {
         false
     }
 
-    /// What became of every message in a run with the bug.
+    /// Runs the script with the mutant and returns the delivery outcome of every message.
     fn message_faults(&self, script: &Script) -> Vec<ScriptedMessageFault>;
 }
 
@@ -29,78 +29,72 @@ pub trait MutantRunner: Sync {
 #[derive(Clone, Debug)]
 pub struct MutantSearch<'a> {
     pub bug: &'a KnownBug,
-    /// Where to look.
     pub swarms: Vec<Swarm>,
-    /// The most seeds of each.
+    /// Seed limit per swarm.
     pub seeds_max: u64,
-    /// Threads.
+    /// Number of threads.
     pub jobs: usize,
-    /// The most scripts that are run to shrink the first failure.
+    /// Replay limit for shrinking the first failure.
     pub replays_max: u32,
 }
 
-/// How a bug was found.
+/// Records the script and the oracle that detect a mutant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct MutantKill {
-    /// The bug's number.
+    /// The bug's id.
     pub id: String,
-    /// The script that finds it.
     #[serde(rename = "found")]
     pub source: KillSource,
     pub oracle: String,
-    /// What it saw, after shrinking.
+    /// The violation's message after shrinking.
     #[serde(rename = "what")]
     pub message: String,
-    /// How many seeds were run until then, over all profiles.
+    /// Number of seeds run up to the kill, across all profiles.
     pub seeds_tried: u64,
-    /// How much was left after shrinking.
     #[serde(rename = "left")]
     pub shrunk_size: ScriptSize,
 }
 
-/// Where a script comes from.
+/// The origin of the script that kills a mutant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum KillSource {
     /// A file in `testdata/scenarios`.
     Scenario(String),
-    /// The swarm.
+    /// A script generated from a seed.
     Seed { profile: Profile, seed: u64 },
 }
 
-/// How much a shrunk script says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct ScriptSize {
-    /// Voters at the beginning.
+    /// Initial number of voters.
     pub members: u32,
     pub calls: usize,
     pub faults: usize,
-    /// Messages whose fate is written down.
     #[serde(rename = "fates")]
     pub message_faults: usize,
 }
 
-/// What came of a search.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SearchOutcome {
-    /// A script finds the bug; on the code as it is, it passes.
+    /// A script fails with the mutant and passes without it.
     Killed(Box<MutantKill>, Box<ShrunkFailure>),
-    /// No seed found it.
+    /// No seed detected the mutant.
     Survived {
         seeds_tried: u64,
-        /// Seeds that failed with the bug, but also without it: those are bugs of ours.
+        /// Seeds that also fail without the mutant, and so show real bugs in Synod.
         baseline_failures: Vec<(Profile, u64)>,
     },
 }
 
 impl MutantSearch<'_> {
-    /// Seeds of one profile before the next has its turn: a bug that only dies in one profile is
-    /// not to wait for all seeds of the others.
+    /// Seeds run per profile before moving to the next, so that a mutant that only one profile
+    /// kills does not wait for all seeds of the others.
     const BATCH_SIZE: u64 = 50;
 
-    /// The profiles in which a bug is looked for.
+    /// Returns the profiles in which to search for `bug`.
     #[must_use]
     pub fn profiles_for(bug: &KnownBug) -> Vec<Profile> {
         if bug.id.starts_with('P') {
@@ -110,11 +104,11 @@ impl MutantSearch<'_> {
             return vec![Profile::Byzantine];
         }
         match bug.id {
-            // Kernels keep the bytes of a failed sync there only.
+            // Only this profile keeps the bytes of a failed sync in the page cache.
             "R62" => vec![Profile::Storage],
-            // Whole files of the log get lost there only.
+            // Only this profile loses whole log segments.
             "R90" => vec![Profile::Storage],
-            // Members say something of each other there only.
+            // Only in this profile do members report on each other's identity.
             "R63" => vec![Profile::Strangers],
             _ => vec![
                 Profile::Safety,
@@ -127,7 +121,7 @@ impl MutantSearch<'_> {
         }
     }
 
-    /// Goes through the seeds, some of each profile at a time, until one finds the bug.
+    /// Runs batches of seeds, rotating through the profiles, until one kills the mutant.
     pub fn run(&self, runner: &impl MutantRunner) -> SearchOutcome {
         let mut seeds_tried = 0;
         let mut baseline_failures = Vec::new();
@@ -254,12 +248,12 @@ enum BatchOutcome {
     Survived,
 }
 
-/// The code with the bug, as the shrinker runs it.
+/// Lets the shrinker run scripts with the mutant.
 struct ShrinkAdapter<'a, A>(&'a A);
 
 impl<A: MutantRunner> ScriptRunner for ShrinkAdapter<'_, A> {
     fn run(&mut self, script: &Script) -> Option<Violation> {
-        // What is not run is not smaller.
+        // After the timeout, report no violation, so that the shrinker rejects every candidate.
         if self.0.is_timed_out() { None } else { self.0.run_mutated(script).violation }
     }
 
@@ -273,7 +267,7 @@ mod tests {
     use super::*;
     use crate::catalogue;
 
-    /// With the bug, seeds of the disk profile fail from 60 on; seed 61 always fails.
+    /// With the mutant, seeds of the disk profile fail from 61 on. Seed 61 also fails without it.
     struct FakeRunner;
 
     fn failed_run() -> CheckedRun {
@@ -303,7 +297,7 @@ mod tests {
     }
 
     fn search(seeds_max: u64) -> MutantSearch<'static> {
-        let bug = catalogue::find("R10").expect("it is there");
+        let bug = catalogue::find("R10").expect("bug is in the catalogue");
         let swarms = MutantSearch::profiles_for(bug).into_iter().map(Swarm::new).collect();
         MutantSearch { bug, swarms, seeds_max, jobs: 2, replays_max: 2_000 }
     }
@@ -311,7 +305,7 @@ mod tests {
     #[test]
     fn kill_requires_passing_clean_run() {
         let SearchOutcome::Killed(kill, shrunk) = search(200).run(&FakeRunner) else {
-            panic!("it is found")
+            panic!("mutant survived")
         };
         assert_eq!(kill.source, KillSource::Seed { profile: Profile::Disk, seed: 62 });
         // 50 of each profile, 50 of safety, and 62 - 50 of disk.

@@ -1,38 +1,39 @@
-//! Profiles: what a range of seeds is after.
+//! Profiles, which focus a range of seeds on one kind of failure.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What a range of seeds is after. The same seed means another script in another profile.
+/// The focus of a range of seeds. The same seed yields a different script in each profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Profile {
-    /// PBFT, with as many lying members as it must bear.
+    /// PBFT, with up to f Byzantine members.
     Byzantine,
-    /// Members that get old copies of their directories back or are cloned, and clusters that begin anew from them.
+    /// Members that are rolled back to old copies of their directories or are cloned, and new
+    /// clusters bootstrapped from them.
     Copies,
-    /// Losing power, failing and rotting disks, tiny segments and snapshots.
+    /// Power loss, disk errors and corruption, with tiny segments and snapshots.
     Disk,
-    /// What the keyspace offers beyond single keys: spans, earlier revisions, lease ids that are used again.
+    /// Keyspace features beyond single keys: spans, historical reads and reused lease ids.
     Keyspace,
-    /// Everything but a quorum stays broken: the quorum must make progress.
+    /// Faults outside one quorum are permanent, and that quorum must make progress.
     Liveness,
-    /// Members come and go, join as learners, are replaced jointly, lose their disks.
+    /// Members join as learners, leave, are replaced by joint consensus, and lose their disks.
     Membership,
     /// Single-decree Paxos.
     Paxos,
-    /// A bit of everything, mostly the network.
+    /// A mix of faults, mostly in the network.
     Safety,
-    /// Members fall behind and need snapshots, whose chunks are damaged on the way.
+    /// Members fall behind and need snapshots, whose chunks are corrupted in transit.
     Snapshots,
-    /// Disks as kernels and machines really have them: bytes of failed syncs that pass for written,
-    /// sectors that can't be read, slow syncs, no room at any step, power cuts in the very first start.
+    /// Realistic storage faults: failed syncs whose bytes stay cached, unreadable sectors, slow
+    /// syncs, a full disk at any step, and power loss during the first start.
     Storage,
-    /// Members that come back as others than they were: removed, edited, or without their data.
+    /// Members that return after being removed, edited or wiped.
     Strangers,
-    /// Records of streams: appended and read back while members lose power, fall behind and are replaced.
+    /// Stream appends and reads while members lose power, fall behind and are replaced.
     Streams,
 }
 
@@ -52,7 +53,7 @@ impl Profile {
         Self::Streams,
     ];
 
-    /// As it is written on command lines and in files.
+    /// Returns the name used on the command line and in files.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -71,7 +72,8 @@ impl Profile {
         }
     }
 
-    /// What the dice of a seed begin with. These numbers never change, or pinned seeds would mean other scripts.
+    /// Returns the RNG seed for `seed` in this profile. The offsets must never change, or pinned
+    /// seeds would yield different scripts.
     pub(crate) const fn rng_seed(self, seed: u64) -> u64 {
         let offset = match self {
             Self::Byzantine => 3 << 56,
@@ -97,10 +99,9 @@ impl fmt::Display for Profile {
     }
 }
 
-/// There is no such profile.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no profile is called {0:?}; there are byzantine, copies, disk, keyspace, liveness, \
+    "unknown profile {0:?}; the profiles are byzantine, copies, disk, keyspace, liveness, \
      membership, paxos, safety, snapshots, storage, strangers and streams"
 )]
 pub struct ParseProfileError(String);

@@ -1,10 +1,10 @@
-//! Drawing from the generator what scripts are made of.
+//! Random distributions for script generation.
 //!
-//! Integers only: what a seed means must not depend on a platform's floating point library.
+//! Uses only integers, so that a seed's script does not depend on the platform's floating-point
+//! library.
 
 use synod_base::Xoshiro256;
 
-/// A generator with the draws that scripts need.
 #[derive(Clone, Debug)]
 pub(crate) struct ScriptRng {
     inner: Xoshiro256,
@@ -15,38 +15,36 @@ impl ScriptRng {
         Self { inner: Xoshiro256::new(seed) }
     }
 
-    /// Dice of its own for a part of the whole.
+    /// Derives an independent generator for one part of the script.
     pub(crate) const fn fork(&mut self, label: u64) -> Self {
         Self { inner: self.inner.fork(label) }
     }
 
-    /// From `low` to `high`, both inclusive, evenly.
+    /// Samples uniformly from `low..=high`.
     pub(crate) fn uniform(&mut self, low: u64, high: u64) -> u64 {
-        assert!(low <= high, "a range runs upwards");
+        assert!(low <= high, "range must not be empty");
         low + self.inner.below(high - low + 1)
     }
 
-    /// As [`Self::uniform`], for counts.
     pub(crate) fn uniform_u32(&mut self, low: u32, high: u32) -> u32 {
         u32::try_from(self.uniform(u64::from(low), u64::from(high))).expect("no more than `high`")
     }
 
-    /// From `low` to `high`, both inclusive, each doubling as likely as the next.
+    /// Samples from `low..=high` so that each doubling is equally likely.
     pub(crate) fn log_uniform(&mut self, low: u64, high: u64) -> u64 {
-        assert!(0 < low && low <= high, "a range runs upwards from above zero");
+        assert!(0 < low && low <= high, "range must be positive and not empty");
         let doublings = (high / low).ilog2();
         let from = low << self.uniform(0, u64::from(doublings));
         self.uniform(from, (from * 2).min(high).max(from))
     }
 
-    /// As [`Self::log_uniform`], for sizes.
     pub(crate) fn log_uniform_u32(&mut self, low: u32, high: u32) -> u32 {
         u32::try_from(self.log_uniform(u64::from(low), u64::from(high)))
             .expect("no more than `high`")
     }
 
-    /// Around `mean`, as waits between independent happenings are: mostly short, now and then long.
-    /// The logarithm is taken linearly between powers of two.
+    /// Samples an approximately exponential distribution. The logarithm is interpolated linearly
+    /// between powers of two.
     pub(crate) fn exponential(&mut self, mean: u64) -> u64 {
         const LN_2: u128 = 45_426; // × 2^16
         let drawn = self.inner.next_u64() | 1;
@@ -56,7 +54,7 @@ impl ScriptRng {
         u64::try_from((u128::from(mean) * halvings * LN_2) >> 32).unwrap_or(u64::MAX)
     }
 
-    /// True in so many cases of a hundred.
+    /// Returns `true` with a probability of `percent` percent.
     pub(crate) fn percent(&mut self, percent: u32) -> bool {
         self.inner.chance(percent * 10_000)
     }
@@ -65,7 +63,8 @@ impl ScriptRng {
         &items[self.index(items.len())]
     }
 
-    /// One of the kinds, each as likely as its weight says; none when all weights are zero.
+    /// Picks a kind with probability proportional to its weight. Returns `None` if all weights are
+    /// zero.
     pub(crate) fn weighted<T: Copy>(&mut self, kinds: &[(T, u32)]) -> Option<T> {
         let sum: u64 = kinds.iter().map(|(_, weight)| u64::from(*weight)).sum();
         if sum == 0 {
@@ -78,10 +77,10 @@ impl ScriptRng {
                 None => return Some(*kind),
             }
         }
-        unreachable!("what is drawn lies below the sum")
+        unreachable!("the sample is less than the total weight")
     }
 
-    /// `count` of them (or all), in random order.
+    /// Returns up to `count` distinct items in random order.
     pub(crate) fn sample<T: Clone>(&mut self, items: &[T], count: usize) -> Vec<T> {
         let mut all = items.to_vec();
         self.shuffle(&mut all);
@@ -96,8 +95,8 @@ impl ScriptRng {
     }
 
     fn index(&mut self, len: usize) -> usize {
-        assert!(len > 0, "there is something to pick from");
-        usize::try_from(self.inner.below(len as u64)).expect("below a length")
+        assert!(len > 0, "cannot pick from an empty slice");
+        usize::try_from(self.inner.below(len as u64)).expect("index fits usize")
     }
 }
 

@@ -1,4 +1,4 @@
-//! Scripts on disk: JSON, with a version.
+//! Reads and writes scripts as versioned JSON files.
 
 use std::fs;
 use std::io;
@@ -10,27 +10,27 @@ use synod_record::Script;
 /// The version of scripts that this build reads and writes.
 pub const VERSION: u32 = 1;
 
-/// A script file that is of no use.
 #[derive(Debug, thiserror::Error)]
 pub enum ScriptFileError {
-    /// It cannot be read or written.
+    /// The file cannot be read or written.
     #[error("cannot access the script {path}")]
     Io {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// It is no script.
-    #[error("{path}, line {line}, column {column}: this is no script ({what}); write it with `synod lab run --save` or correct that place", path = path.display())]
+    /// The file is not a valid script.
+    #[error("{path}, line {line}, column {column}: invalid script ({what}); fix it, or create one \
+         with `synod lab run --save`", path = path.display())]
     Malformed {
         path: PathBuf,
-        /// Counted from one.
+        /// 1-based.
         line: usize,
-        /// Counted from one.
+        /// 1-based.
         column: usize,
         what: String,
     },
-    /// It is of another version.
+    /// The script has an unsupported version.
     #[error("{path} is a script of version {found}, and this build reads version {VERSION}; replay it with the build that wrote it, or find the failure again from its seed", path = path.display())]
     Version { path: PathBuf, found: u32 },
 }
@@ -38,26 +38,26 @@ pub enum ScriptFileError {
 /// Reads a script.
 ///
 /// # Errors
-/// When there is no file, or what is in it is no script of this version.
+/// Fails if the file is unreadable, invalid or of another version.
 pub fn read_script(path: &Path) -> Result<Script, ScriptFileError> {
     let io = |source| ScriptFileError::Io { path: path.to_path_buf(), source };
     parse_script(path, &fs::read_to_string(path).map_err(io)?)
 }
 
-/// Writes a script, replacing what is there.
+/// Writes a script, replacing any existing file.
 ///
 /// # Errors
-/// When the file cannot be written.
+/// Fails if the file cannot be written.
 pub fn write_script(path: &Path, script: &Script) -> Result<(), ScriptFileError> {
     let io = |source| ScriptFileError::Io { path: path.to_path_buf(), source };
     fs::write(path, format_script(script)).map_err(io)
 }
 
-/// A script as text: each call, fault and fate on a line of its own, so that files can be read,
-/// edited and compared.
+/// Formats a script as JSON with one call, fault or message fault per line, for easy editing and
+/// diffing.
 #[must_use]
 pub fn format_script(script: &Script) -> String {
-    let value = serde_json::to_value(script).expect("a script has only numbers, names and lists");
+    let value = serde_json::to_value(script).expect("a script serializes to JSON");
     let fields = value.as_object().expect("a script has named fields");
     let mut text = String::from("{\n");
     for (index, (name, field)) in fields.iter().enumerate() {
@@ -79,7 +79,7 @@ pub fn format_script(script: &Script) -> String {
 }
 
 fn parse_script(path: &Path, text: &str) -> Result<Script, ScriptFileError> {
-    /// Read first, so that another version's fields are not called mistakes.
+    /// Parsed first, so that another version's fields are not reported as invalid.
     #[derive(Deserialize)]
     struct VersionHeader {
         version: u32,
@@ -111,7 +111,10 @@ mod tests {
         for profile in Profile::ALL {
             let script = Swarm::new(profile).script(7);
             let text = format_script(&script);
-            assert_eq!(parse_script(Path::new("a.json"), &text).expect("it reads back"), script);
+            assert_eq!(
+                parse_script(Path::new("a.json"), &text).expect("formatted text parses"),
+                script
+            );
         }
     }
 
@@ -124,7 +127,7 @@ mod tests {
         assert!(error.starts_with("a.json, line ") && error.contains("`sead`"), "{error}");
 
         let newer = text.replacen("\"version\": 1", "\"version\": 9", 1);
-        let error = parse_script(path, &newer).expect_err("it is too new").to_string();
+        let error = parse_script(path, &newer).expect_err("unsupported version").to_string();
         assert!(error.contains("version 9") && error.contains("reads version 1"), "{error}");
     }
 }

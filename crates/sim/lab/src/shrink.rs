@@ -1,12 +1,14 @@
-//! Making a failing script small.
+//! Minimizes a failing script.
 //!
-//! A seed does not shrink: another seed is another world. A script does, because what it leaves
-//! open hangs on names and not on the order of draws (see [`synod_record::Script`]). What can go is
-//! taken away, coarse before fine: the time behind the failure, clients, calls, faults, members,
-//! dials, and at last the fate of single messages, which are written down one by one once few
-//! enough of them are left. A smaller script is kept only if *the same oracle* fires: any other
-//! violation is another story. The order is that of the DEMi work (Scott et al., NSDI 2016); each
-//! reduction is delta debugging's (Zeller and Hildebrandt, TSE 2002).
+//! A seed cannot be shrunk, because another seed yields an unrelated run. A script can, because its
+//! remaining random choices are keyed by name rather than by draw order (see
+//! [`synod_record::Script`]).
+//!
+//! Passes run from coarse to fine: time after the failure, clients, faults, calls, members,
+//! parameters, and then individual messages, once few enough remain to list them. A smaller script
+//! is kept only if *the same oracle* fires, since any other violation is a different failure. The
+//! order follows DEMi (Scott et al., NSDI 2016); each reduction uses delta debugging (Zeller and
+//! Hildebrandt, TSE 2002).
 
 mod delta_debug;
 mod passes;
@@ -15,10 +17,10 @@ use synod_record::{Script, ScriptedMessageFault, Violation};
 
 /// Runs scripts for the shrinker.
 pub trait ScriptRunner {
-    /// What the script breaks.
+    /// Runs the script and returns its violation, if any.
     fn run(&mut self, script: &Script) -> Option<Violation>;
 
-    /// What became of every message in a run of the script; nothing if that is not known, and then
+    /// Runs the script and returns the delivery outcome of every message. If the result is empty,
     /// messages are not shrunk.
     fn message_faults(&mut self, script: &Script) -> Vec<ScriptedMessageFault> {
         let _ = script;
@@ -32,29 +34,27 @@ impl<F: FnMut(&Script) -> Option<Violation>> ScriptRunner for F {
     }
 }
 
-/// A failure after shrinking.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShrunkFailure {
     /// The smallest script found.
     pub script: Script,
-    /// What it breaks.
     pub violation: Violation,
-    /// How many scripts were run for it.
+    /// Number of candidate scripts run.
     pub replays: u32,
 }
 
 impl ShrunkFailure {
-    /// How many things the script says to happen.
+    /// Counts the script's calls, faults and message faults.
     #[must_use]
     pub fn event_count(&self) -> usize {
         event_count(&self.script)
     }
 }
 
-/// The most scripts that are run to shrink one.
+/// Default replay limit for shrinking one script.
 pub const REPLAYS_MAX: u32 = 2_000;
 
-/// Makes a script that breaks something small, running no more than `replays_max` others.
+/// Minimizes a failing script, running at most `replays_max` candidates.
 pub fn shrink(
     script: &Script,
     violation: &Violation,
@@ -90,7 +90,7 @@ pub fn shrink(
     }
 }
 
-/// The smallest script so far, and how it is looked for.
+/// Holds the smallest failing script so far and the replay budget.
 struct Shrinker<'a, S> {
     best: Script,
     violation: Violation,
@@ -104,7 +104,7 @@ impl<S: ScriptRunner> Shrinker<'_, S> {
         self.replays >= self.replays_max
     }
 
-    /// Takes a smaller script if it breaks the same.
+    /// Keeps `candidate` and returns `true` if it violates the same oracle.
     fn try_candidate(&mut self, candidate: Script) -> bool {
         if candidate == self.best || self.is_exhausted() {
             return false;
@@ -120,7 +120,7 @@ impl<S: ScriptRunner> Shrinker<'_, S> {
         }
     }
 
-    /// Takes the script if it breaks the same after this change.
+    /// Applies `change` to a copy of the best script and tries it as a candidate.
     fn try_change(&mut self, change: impl FnOnce(&mut Script)) -> bool {
         let mut candidate = self.best.clone();
         change(&mut candidate);
@@ -128,7 +128,7 @@ impl<S: ScriptRunner> Shrinker<'_, S> {
     }
 }
 
-/// How many things a script says to happen.
+/// Counts a script's calls, faults and message faults.
 #[must_use]
 pub fn event_count(script: &Script) -> usize {
     script.calls.len() + script.faults.len() + script.message_faults.len()

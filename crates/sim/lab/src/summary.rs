@@ -1,10 +1,10 @@
-//! A failure in one line.
+//! Summarizes a failure in one line.
 
 use std::fmt;
 
 use synod_record::{CrashRetention, Fault, LinkState, OperatorAction, Script, Violation};
 
-/// Microseconds as seconds.
+/// Displays microseconds as seconds.
 pub(crate) struct DisplaySeconds(pub(crate) u64);
 
 impl fmt::Display for DisplaySeconds {
@@ -13,10 +13,10 @@ impl fmt::Display for DisplaySeconds {
     }
 }
 
-/// The most faults that one line tells.
+/// Maximum number of faults in a summary.
 const FAULTS_MAX: usize = 8;
 
-/// What happened, in one line: the faults in order, then what they led to.
+/// Describes the script's faults in order, followed by the violation.
 pub(crate) fn summarize(script: &Script, violation: &Violation) -> String {
     let mut parts: Vec<String> = script
         .faults
@@ -49,13 +49,13 @@ fn describe_fault(fault: &Fault) -> String {
         Fault::Forced { member, .. } => format!("a new cluster is forced from n{member}"),
         Fault::Restored { member } => format!("a new cluster is restored from n{member}"),
         Fault::Copied { member } => format!("n{member}'s directory is copied"),
-        Fault::Comeback { member } => format!("n{member} is started again, though removed"),
+        Fault::Comeback { member } => format!("n{member} restarts after its removal"),
         Fault::Crash { member, keep, down_us } => {
             let kept = match keep {
-                CrashRetention::All => "loses nothing written",
-                CrashRetention::Nothing => "loses what is not synced",
-                CrashRetention::Prefix => "keeps the first of what is not synced",
-                CrashRetention::Subset => "keeps some of what is not synced",
+                CrashRetention::All => "keeps all writes",
+                CrashRetention::Nothing => "loses unsynced writes",
+                CrashRetention::Prefix => "keeps a prefix of its unsynced writes",
+                CrashRetention::Subset => "keeps some unsynced writes",
             };
             format!("n{member} crashes for {} and {kept}", DisplaySeconds(*down_us))
         }
@@ -67,12 +67,15 @@ fn describe_fault(fault: &Fault) -> String {
         }
         Fault::DiskSwap { first, second } => format!("n{first} and n{second} swap disks"),
         Fault::DiskSyncError { member, is_kept: true, .. } => {
-            format!("n{member}'s sync fails, and its bytes pass for written")
+            format!("n{member}'s sync fails, but its bytes stay in the page cache")
         }
         Fault::DiskSyncError { member, .. } => format!("n{member}'s sync fails"),
         Fault::FaultyClient { trick } => format!("a faulty client {trick}"),
         Fault::Forged { member, for_us } => {
-            format!("n{member} takes all others for other ones for {}", DisplaySeconds(*for_us))
+            format!(
+                "n{member} expects wrong identities of its peers for {}",
+                DisplaySeconds(*for_us)
+            )
         }
         Fault::Lie { member, lie, .. } => format!("n{member} {lie}"),
         Fault::Link { from, to, state, for_us } => {
@@ -89,25 +92,27 @@ fn describe_fault(fault: &Fault) -> String {
                 members.iter().map(|member| format!("n{member}")).collect::<String>()
             };
             let groups: Vec<String> = groups.iter().map(group).collect();
-            format!("{} apart for {}", groups.join(" | "), DisplaySeconds(*for_us))
+            format!("{} partitioned for {}", groups.join(" | "), DisplaySeconds(*for_us))
         }
         Fault::Pause { member, for_us } => {
             format!("n{member} pauses for {}", DisplaySeconds(*for_us))
         }
-        Fault::PutBack { member, .. } => format!("n{member} comes back with its old copy"),
-        Fault::Reborn { member, .. } => format!("n{member} comes back with an empty disk"),
+        Fault::PutBack { member, .. } => {
+            format!("n{member} restarts from an old copy of its directory")
+        }
+        Fault::Reborn { member, .. } => format!("n{member} restarts with an empty disk"),
         Fault::Rot { member, is_unreadable: true, .. } => {
             format!("n{member}'s disk can't read a sector")
         }
-        Fault::Rot { member, .. } => format!("n{member}'s disk rots"),
+        Fault::Rot { member, .. } => format!("n{member}'s disk is corrupted"),
         Fault::SectorSwap { member, is_lost: true, .. } => {
             format!("n{member}'s disk lost a write it had confirmed")
         }
         Fault::SectorSwap { member, .. } => {
             format!("n{member}'s disk wrote to the wrong place")
         }
-        Fault::SegmentLost { member, .. } => format!("n{member} lost a file of its log"),
-        Fault::SnapshotRot { member, .. } => format!("n{member}'s newest snapshot rots"),
+        Fault::SegmentLost { member, .. } => format!("n{member} lost a log segment"),
+        Fault::SnapshotRot { member, .. } => format!("n{member}'s newest snapshot is corrupted"),
         Fault::TimerStarvation { member, late_us, .. } => {
             format!("n{member}'s timers are {} late", DisplaySeconds(*late_us))
         }
@@ -125,7 +130,7 @@ fn describe_operator_action(operator: &OperatorAction) -> String {
             format!("the voters become {voters}")
         }
         OperatorAction::Restart { member } => format!("n{member} restarts"),
-        OperatorAction::Snapshot { member } => format!("n{member} cuts a snapshot"),
+        OperatorAction::Snapshot { member } => format!("n{member} takes a snapshot"),
         OperatorAction::Transfer { to: Some(to) } => format!("n{to} is made leader"),
         OperatorAction::Transfer { to: None } => "leadership moves".into(),
     }

@@ -1,13 +1,12 @@
-//! Seeds into scripts.
+//! Generates scripts from seeds.
 //!
-//! Swarm testing (Groce et al., ISSTA 2012): a seed does not draw from fixed rates but first draws
-//! the rates themselves, and leaves out whole classes of faults. Some runs thereby consist of one
-//! kind of trouble only, over and over, which is how rare combinations come about; with everything
-//! always on, one fault keeps hiding another.
+//! This is swarm testing (Groce et al., ISSTA 2012): each seed first samples its own fault rates
+//! and disables whole fault classes. Some runs therefore repeat a single kind of fault, which
+//! reaches rare states. With every class enabled, faults would mask each other.
 //!
-//! Times are drawn in units of the election timeout, the one time that everything in consensus is
-//! long or short against. Faults come as episodes with peace between them, however short, so that
-//! the members get somewhere worth being thrown back from.
+//! Durations are sampled in units of the election timeout, the time scale of consensus. Faults come
+//! in episodes with gaps between them, so that the cluster makes progress that the next episode can
+//! disrupt.
 
 mod byzantine;
 mod copies;
@@ -25,25 +24,24 @@ use crate::rng::ScriptRng;
 use crate::script_file::VERSION;
 use crate::{FaultClass, FaultClasses, Profile};
 
-/// What scripts are drawn from, besides the seed.
+/// A script generator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Swarm {
-    /// What the seeds are after.
     pub profile: Profile,
-    /// How many voters there are at the beginning; drawn when not given.
+    /// Initial number of voters. Random if `None`.
     pub members: Option<u32>,
-    /// How many clients; drawn when not given.
+    /// Number of clients. Random if `None`.
     pub clients: Option<u32>,
-    /// How many client calls; drawn when not given.
+    /// Number of client calls. Random if `None`.
     pub operations: Option<u32>,
-    /// Which classes of faults a seed may make use of.
+    /// Fault classes that a seed may enable.
     pub faults: FaultClasses,
-    /// Which of those every seed makes use of: to look for what needs several at once.
+    /// The classes in `faults` that every seed enables, to find bugs that need several at once.
     pub always: FaultClasses,
 }
 
 impl Swarm {
-    /// A swarm in which everything is drawn.
+    /// Creates a swarm in which every parameter is random.
     #[must_use]
     pub fn new(profile: Profile) -> Self {
         let faults = FaultClasses::all();
@@ -51,7 +49,7 @@ impl Swarm {
         Self { profile, members: None, clients: None, operations: None, faults, always }
     }
 
-    /// The script that a seed means. It is the same for ever as long as the swarm is.
+    /// Generates the script for `seed`. The same swarm and seed always yield the same script.
     #[must_use]
     pub fn script(&self, seed: u64) -> Script {
         let mut rng = ScriptRng::new(self.profile.rng_seed(seed));
@@ -98,18 +96,18 @@ impl Swarm {
     }
 }
 
-/// What all parts of a script are drawn against.
+/// The per-seed choices that all parts of a script depend on.
 #[derive(Clone, Debug)]
 struct SeedConfig {
     profile: Profile,
     members: u32,
     clients: u32,
-    /// The election timeout.
+    /// The election timeout, which is the unit for other durations.
     unit_us: u64,
     duration_us: u64,
-    /// When clients fall silent: at the end, or some time before.
+    /// The time at which clients stop calling; at most `duration_us`.
     workload_end_us: u64,
-    /// The classes of faults that this seed makes use of.
+    /// The enabled fault classes.
     classes: FaultClasses,
     /// Whether clients append records and read them.
     has_streams: bool,
@@ -138,7 +136,7 @@ impl SeedConfig {
         let drawn_clients =
             if rng.percent(50) { rng.uniform_u32(1, 4) } else { rng.uniform_u32(3, 10) };
         let is_paxos = profile == Profile::Paxos;
-        // One decision takes a few messages: all that goes wrong must fall into that short time.
+        // A Paxos decision takes only a few messages, so all faults must fit into a short time.
         let unit_us = if is_paxos {
             rng.log_uniform(10_000, 160_000)
         } else {
@@ -158,13 +156,13 @@ impl SeedConfig {
             | Profile::Strangers
             | Profile::Streams => rng.uniform(25, 90),
         };
-        // With nothing new to say, what is stuck stays stuck.
+        // Sometimes stop the workload early, because new requests could hide a stall.
         let workload_percent = if rng.percent(20) { rng.uniform(50, 90) } else { 100 };
-        // Only PBFT draws for lies, so that they shift nothing in the seeds of other profiles.
+        // Only PBFT samples `Lies`, so that the random sequence of other profiles is unaffected.
         let is_sampled =
             |class: &FaultClass| *class != FaultClass::Lies || profile == Profile::Byzantine;
         let classes = FaultClass::ALL.into_iter().filter(is_sampled).filter(|class| {
-            // Drawn for every class, so that what is allowed does not shift what follows.
+            // Sample every class, so that disallowing one does not shift the random sequence.
             let is_drawn = rng.percent(likelihood(profile, *class));
             (is_drawn || swarm.always.contains(*class)) && swarm.faults.contains(*class)
         });
@@ -192,13 +190,12 @@ impl SeedConfig {
         self.classes.contains(class)
     }
 
-    /// The members at the beginning.
     fn initial_members(&self) -> Vec<u32> {
         (1..=self.members).collect()
     }
 }
 
-/// In how many seeds of a hundred a class of faults occurs.
+/// Returns the percentage of seeds that enable `class`.
 const fn likelihood(profile: Profile, class: FaultClass) -> u32 {
     use FaultClass as F;
     match (profile, class) {

@@ -1,7 +1,7 @@
-//! Running ranges of seeds on several threads.
+//! Runs ranges of seeds on several threads.
 //!
-//! Each run has one thread and shares nothing with others; what is reported comes in the order of
-//! the seeds, however many threads there are: the first violation is the same on every machine.
+//! Each run is single-threaded and shares no state. Results are reported in seed order, so the
+//! first violation is the same for any number of threads.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, RangeInclusive};
@@ -18,58 +18,51 @@ use crate::{CheckedRun, Profile, RunCounters, Swarm};
 /// A range of seeds to run.
 #[derive(Clone, Debug)]
 pub struct SeedSweep {
-    /// What scripts are drawn from.
+    /// Generates the script for each seed.
     pub swarm: Swarm,
-    /// The seeds, both ends included.
     pub seeds: RangeInclusive<u64>,
-    /// Threads, at least one.
+    /// Number of threads; at least one is used.
     pub jobs: usize,
-    /// Whether to end at the first violation.
+    /// Whether to stop at the first violation.
     pub stops_at_violation: bool,
-    /// Whether to run each script twice and compare what happened.
+    /// Whether to run each script twice and compare the results.
     pub checks_determinism: bool,
 }
 
-/// What came of one seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedReport {
     pub seed: u64,
     pub profile: Profile,
-    /// How it went.
     pub result: CheckedRun,
 }
 
-/// What came of a range of seeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SweepSummary {
     pub profile: Profile,
-    /// How many seeds were run.
+    /// Number of seeds run.
     pub seeds: u64,
-    /// The last of them; the range may have ended early.
+    /// The last seed run. The sweep may have stopped before the end of its range.
     pub last_seed: Option<u64>,
-    /// The seeds that broke something, in order.
+    /// The failing seeds, in order.
     pub violations: Vec<FailedSeed>,
-    /// How much happened in all of them together.
+    /// Totals across all seeds.
     pub figures: RunCounters,
 }
 
-/// A seed that broke something.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FailedSeed {
     pub seed: u64,
     pub oracle: String,
-    /// What it saw.
     #[serde(rename = "what")]
     pub message: String,
 }
 
 impl SeedSweep {
-    /// Runs the seeds with `run`, and tells `on_report` of each, in their order. It may end the
-    /// sweep, which is how callers keep to a time budget.
+    /// Runs the seeds with `run` and calls `on_report` for each, in seed order. `on_report` may
+    /// stop the sweep, for example to keep a time limit.
     ///
-    /// A panic of `run` itself counts as a violation of that seed: it is what we would want to
-    /// know, and the seed with it.
+    /// A panic in `run` is reported as a violation, so that its seed is known.
     pub fn run(
         &self,
         run: impl Fn(&Script) -> CheckedRun + Sync,
@@ -102,7 +95,7 @@ impl SeedSweep {
             }
             drop(sender);
             self.collect(&receiver, &mut summary, &mut on_report);
-            // Whoever still has something to say notices that nobody listens.
+            // Dropping the receiver wakes workers that are blocked in `send`.
             should_stop.store(true, Ordering::Relaxed);
             drop(receiver);
         });
@@ -116,7 +109,7 @@ impl SeedSweep {
         on_report: &mut impl FnMut(&SeedReport) -> ControlFlow<()>,
     ) {
         let mut expected = *self.seeds.start();
-        // At most one per thread and slot of the channel lies here for one seed that takes long.
+        // Buffers reports that arrive while an earlier seed is still running.
         let mut pending = BTreeMap::new();
         for report in receiver {
             pending.insert(report.seed, report);
@@ -163,8 +156,8 @@ impl SeedSweep {
     }
 }
 
-/// Reports on their way from the threads to the one that collects them: enough that a seed that
-/// takes ten times as long as others stops nobody.
+/// Capacity of the report channel: enough that a seed ten times slower than the others blocks no
+/// worker.
 const REPORTS_MAX: usize = 64;
 
 impl SweepSummary {

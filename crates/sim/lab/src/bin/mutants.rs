@@ -1,7 +1,7 @@
-//! Puts known bugs back, one at a time, and looks for seeds that find them: `cargo xtask mutants`.
+//! `cargo xtask mutants`: injects known bugs one at a time and searches for seeds that detect them.
 //!
-//! Which bug is put back holds for a whole process, so each is hunted in a process of its own;
-//! that also ends those whose bug is never to return.
+//! The active mutant is process-wide, so each search runs in a child process. That also lets the
+//! parent kill a search whose mutant hangs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use synod_record::{Script, ScriptedMessageFault, TraceEventKind};
 use synod_world::RecordingMode;
 
 #[derive(Parser)]
-#[command(about = "Puts known bugs back and looks for seeds that find them")]
+#[command(about = "Injects known bugs and searches for seeds that detect them")]
 struct Cli {
     #[command(subcommand)]
     command: MutantsCommand,
@@ -32,33 +32,33 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum MutantsCommand {
-    /// Makes the pinned kill of a bug small and draws what the bug leads to.
+    /// Shrinks the pinned kill of a bug and draws the failure.
     Draw {
-        /// The bug.
+        /// The bug's id.
         id: String,
-        /// Writes the diagram as a page, too.
+        /// Also writes the diagram as an HTML page.
         #[arg(long)]
         html: Option<PathBuf>,
     },
-    /// Looks for seeds that find the bugs, and writes what it finds to the kill matrix.
+    /// Searches for seeds that detect the bugs, and updates the kill matrix.
     Hunt(HuntOptions),
-    /// Looks for one bug in this process and prints what it finds as JSON.
+    /// Searches for one bug in this process and prints the result as JSON.
     HuntOne {
-        /// The bug.
+        /// The bug's id.
         id: String,
         #[command(flatten)]
         bounds: SearchBounds,
     },
-    /// Writes docs/mutants.md again.
+    /// Regenerates docs/mutants.md.
     Page,
-    /// Replays the pinned kills: each must fail with its bug and pass without. With a script, shows
-    /// what the bug does to it.
+    /// Replays the pinned kills: each must fail with its bug and pass without. Given a script, runs
+    /// it with the bug.
     Replay {
-        /// The bug; all when not given.
+        /// The bug's id. Defaults to all bugs.
         id: Option<String>,
-        /// The script; the pinned one when not given.
+        /// The script. Defaults to the pinned one.
         script: Option<PathBuf>,
-        /// Prints how members changed and what went wrong from outside.
+        /// Prints the run's faults, client calls and member state changes.
         #[arg(long)]
         story: bool,
     },
@@ -66,12 +66,12 @@ enum MutantsCommand {
 
 #[derive(clap::Args)]
 struct HuntOptions {
-    /// The bugs; all that can be put back when not given.
+    /// The bugs' ids. Defaults to all bugs that can be injected.
     ids: Vec<String>,
-    /// Only bugs of which no kill is known.
+    /// Only bugs without a pinned kill.
     #[arg(long)]
     missing: bool,
-    /// Only bugs of which no kill is known that still holds.
+    /// Only bugs whose pinned kill is missing or no longer reproduces.
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
@@ -80,31 +80,32 @@ struct HuntOptions {
 
 #[derive(Clone, clap::Args)]
 struct SearchBounds {
-    /// The most seeds per profile; the tier's bound when not given.
+    /// Maximum number of seeds per profile. Defaults to the tier's limit.
     #[arg(long)]
     seeds: Option<u64>,
-    /// Profiles to look in; those that fit the bug when not given.
+    /// Profiles to search. Defaults to those that suit the bug.
     #[arg(long)]
     profile: Vec<Profile>,
-    /// Threads.
+    /// Number of threads.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Seconds after which the search for one bug ends.
+    /// Time limit per bug, in seconds.
     #[arg(long, default_value_t = 900)]
     seconds: u64,
-    /// The most scripts that are run to shrink a failure.
+    /// Maximum number of replays for shrinking a failure.
     #[arg(long, default_value_t = REPLAYS_MAX)]
     replays: u32,
-    /// Where the shrunk script is written, as `<bug>.json` in this folder.
+    /// Writes the shrunk script to `<bug>.json` in this directory.
     #[arg(long)]
     save: Option<PathBuf>,
-    /// Pins the shrunk script as the bug's scenario, instead of the seed. Goes with what follows.
+    /// Pins the shrunk script as the bug's scenario, instead of the seed. Required by `--members`
+    /// and `--always`.
     #[arg(long)]
     pin: bool,
-    /// Voters at the beginning.
+    /// Initial number of voters.
     #[arg(long, requires = "pin")]
     members: Option<u32>,
-    /// Classes of faults that every seed makes use of.
+    /// Fault classes to enable for every seed.
     #[arg(long, requires = "pin", default_value = "none")]
     always: FaultClasses,
 }
@@ -129,7 +130,7 @@ fn main() -> anyhow::Result<ExitCode> {
     }
 }
 
-/// What one process found.
+/// The result that a `hunt-one` child process prints.
 #[derive(Serialize, Deserialize)]
 enum ChildResult {
     Killed(MutantKill),
@@ -175,20 +176,20 @@ fn hunt(options: &HuntOptions) -> anyhow::Result<ExitCode> {
             }
             None => {
                 survived += 1;
-                eprintln!("{}: gave up after {seconds:.1} s", bug.id);
+                eprintln!("{}: timed out after {seconds:.1} s", bug.id);
             }
         }
-        // After each: a search that is interrupted keeps what it has.
+        // Save after each bug, so that an interrupted search keeps its results.
         fs::write(matrix_path(), matrix.format())?;
         fs::write(page_path(), matrix.to_markdown())?;
     }
     Ok(if survived == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// How much longer than its time a search may take: its last runs, and clean ones.
+/// Time past its limit in which a search may finish its last mutated and clean runs.
 const GRACE_SECONDS: u64 = 30;
 
-/// Hunts in a process of its own; nothing when that took too long.
+/// Runs the search in a child process. Returns `None` on timeout.
 fn hunt_in_child(bug: &KnownBug, options: &HuntOptions) -> anyhow::Result<Option<ChildResult>> {
     let bounds = &options.bounds;
     let mut command = Command::new(std::env::current_exe()?);
@@ -210,10 +211,10 @@ fn hunt_in_child(bug: &KnownBug, options: &HuntOptions) -> anyhow::Result<Option
     if let Some(dir) = &bounds.save {
         command.arg("--save").arg(dir);
     }
-    let mut child = command.stdout(Stdio::piped()).spawn().context("cannot start the search")?;
-    // It ends by itself in time, unless the bug keeps a run from ending.
+    let mut child = command.stdout(Stdio::piped()).spawn().context("failed to start the search")?;
+    // The child keeps its own time limit unless the mutant hangs a run.
     let deadline = Instant::now() + Duration::from_secs(bounds.seconds + GRACE_SECONDS);
-    // It prints one line at the end, which fits the pipe: it never waits for us to read.
+    // The child prints one line, which fits the pipe buffer, so it never blocks on writing.
     let status = loop {
         if let Some(status) = child.try_wait()? {
             break status;
@@ -227,7 +228,7 @@ fn hunt_in_child(bug: &KnownBug, options: &HuntOptions) -> anyhow::Result<Option
     };
     let output = child.wait_with_output()?;
     if !status.success() {
-        bail!("the search for {} ended with {status}", bug.id);
+        bail!("the search for {} failed with {status}", bug.id);
     }
     Ok(Some(serde_json::from_slice(&output.stdout)?))
 }
@@ -253,7 +254,7 @@ fn hunt_one(bug: &'static KnownBug, bounds: &SearchBounds) -> anyhow::Result<Chi
         jobs: bounds.jobs,
         replays_max: bounds.replays,
     };
-    // What has a scenario was looked for in vain by seeds, or for long.
+    // Try the scenario first: a bug has one because seeds detect it slowly or not at all.
     let name = format!("{}.json", bug.id);
     let scenario = scenario_path(&name);
     let by_scenario = if scenario.exists() && !bounds.pin {
@@ -296,7 +297,7 @@ fn replay(only: Option<&str>) -> anyhow::Result<ExitCode> {
     Ok(if failures == 0 && count > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The script that finds the bug.
+/// Returns the script that reproduces `kill`.
 fn pinned_script(kill: &MutantKill) -> anyhow::Result<Script> {
     Ok(match &kill.source {
         KillSource::Scenario(name) => read_script(&scenario_path(name))?,
@@ -304,7 +305,7 @@ fn pinned_script(kill: &MutantKill) -> anyhow::Result<Script> {
     })
 }
 
-/// What is not as it was pinned.
+/// Replays `kill` with and without its mutant, and describes each unexpected result.
 fn verify_kill(kill: &MutantKill) -> anyhow::Result<Vec<String>> {
     let script = pinned_script(kill)?;
     let bug = find_bug(&kill.id)?;
@@ -317,7 +318,7 @@ fn verify_kill(kill: &MutantKill) -> anyhow::Result<Vec<String>> {
     let mut problems = Vec::new();
     if !is_detected {
         let hint = "the code or the swarm has changed; search with `hunt --stale`";
-        problems.push(format!("{id}: {source:?} no longer finds it ({hint})"));
+        problems.push(format!("{id}: {source:?} no longer detects the bug ({hint})"));
     }
     if let Some(violation) = clean {
         problems.push(format!("{id}: {source:?} fails without the bug: {violation}"));
@@ -328,14 +329,14 @@ fn verify_kill(kill: &MutantKill) -> anyhow::Result<Vec<String>> {
 fn draw(bug: &'static KnownBug, html: Option<&Path>) -> anyhow::Result<ExitCode> {
     let id = bug.id;
     let matrix = load_matrix()?;
-    let kill = matrix.find_kill(id).with_context(|| format!("no kill of {id} is known"))?;
+    let kill = matrix.find_kill(id).with_context(|| format!("{id} has no pinned kill"))?;
     let runner = SwitchRunner { mutant: mutant_id(bug)?, deadline: None };
     let hunt =
         MutantSearch { bug, swarms: Vec::new(), seeds_max: 0, jobs: 1, replays_max: REPLAYS_MAX };
     let Some(SearchOutcome::Killed(_, shrunk)) =
         hunt.run_scenario(id, &pinned_script(kill)?, &runner)
     else {
-        bail!("the pinned kill of {id} no longer holds; search with `hunt --stale`");
+        bail!("the pinned kill of {id} no longer reproduces; search with `hunt --stale`");
     };
     let ShrunkFailure { script, violation, .. } = *shrunk;
     switch::select(Some(runner.mutant));
@@ -351,7 +352,7 @@ fn draw(bug: &'static KnownBug, html: Option<&Path>) -> anyhow::Result<ExitCode>
     let diagram = Diagram::new(&trace, EventSelection::Ancestors);
     if let Some(path) = html {
         fs::write(path, diagram.html(&caption))
-            .with_context(|| format!("cannot write {}", path.display()))?;
+            .with_context(|| format!("failed to write {}", path.display()))?;
     }
     println!("{}", diagram.text(&caption, TextOptions::default()));
     Ok(ExitCode::SUCCESS)
@@ -369,7 +370,7 @@ fn replay_script(
         print_trace(&script);
     }
     let Some(violation) = runner.run_mutated(&script).violation else {
-        println!("{}: nothing is broken", bug.id);
+        println!("{}: no violation", bug.id);
         return Ok(ExitCode::SUCCESS);
     };
     let path = Some(path.to_path_buf());
@@ -393,10 +394,9 @@ fn print_trace(script: &Script) {
     }
 }
 
-/// Runs scripts with and without one bug.
+/// Runs scripts with one mutant switched on or off.
 struct SwitchRunner {
     mutant: &'static str,
-    /// When the search is to end.
     deadline: Option<Instant>,
 }
 
@@ -423,16 +423,16 @@ impl MutantRunner for SwitchRunner {
 }
 
 fn find_bug(id: &str) -> anyhow::Result<&'static KnownBug> {
-    catalogue::find(id).with_context(|| format!("no bug has the number {id}; see docs/mutants.md"))
+    catalogue::find(id).with_context(|| format!("unknown bug {id}; see docs/mutants.md"))
 }
 
-/// What to select so that the bug is put back.
+/// Returns the id to pass to `switch::select`. Fails if this build cannot inject the bug.
 fn mutant_id(bug: &KnownBug) -> anyhow::Result<&'static str> {
     if let Some(reason) = bug.inapplicable {
-        bail!("{} cannot be put back: {reason}", bug.id);
+        bail!("{} cannot be injected: {reason}", bug.id);
     }
     if !switch::HAS_MUTANTS {
-        bail!("this build holds no bugs: start it as `cargo xtask mutants`");
+        bail!("this build contains no mutants; run `cargo xtask mutants`");
     }
     Ok(bug.id)
 }
@@ -441,12 +441,14 @@ fn load_matrix() -> anyhow::Result<KillMatrix> {
     let path = matrix_path();
     let text = fs::read_to_string(&path);
     let text = text.with_context(|| {
-        format!("{} is missing: start this as `cargo xtask mutants`", path.display())
+        format!("failed to read {}; run this program as `cargo xtask mutants`", path.display())
     })?;
-    KillMatrix::parse(&text).with_context(|| format!("{} is no kill matrix", path.display()))
+    KillMatrix::parse(&text)
+        .with_context(|| format!("{} is not a valid kill matrix", path.display()))
 }
 
-// From the top of the tree, where we are started: what we are built from is a copy of it.
+// These paths are relative to the working directory, the workspace root, because this binary is
+// built from a copy of the tree.
 
 fn matrix_path() -> PathBuf {
     PathBuf::from("crates/sim/lab/testdata/kills.json")

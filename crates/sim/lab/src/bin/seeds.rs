@@ -1,6 +1,8 @@
-//! Runs seeds and says what they break: `cargo run --release -p synod-lab --features command --bin
-//! seeds -- --profile safety --seeds 1..2000`. People use `synod lab run`; this is the same without
-//! the rest of the binary, and with the feature `marks` it says which places no seed has reached.
+//! Runs seeds and reports violations: `cargo run --release -p synod-lab --features command --bin
+//! seeds -- --profile safety --seeds 1..2000`.
+//!
+//! This is `synod lab run` without the rest of the binary. With the `marks` feature, it also lists
+//! the marks that no seed hit.
 
 use std::ops::{ControlFlow, RangeInclusive};
 use std::path::PathBuf;
@@ -17,52 +19,52 @@ use synod_record::{Script, ScriptedMessageFault, Violation};
 use synod_world::RecordingMode;
 
 #[derive(Parser)]
-#[command(about = "Runs seeds and says what they break")]
+#[command(about = "Runs seeds and reports violations")]
 struct SeedsArgs {
-    /// What the seeds are after.
+    /// The profile to generate scripts from.
     #[arg(long, default_value = "safety")]
     profile: Profile,
-    /// The seeds, both ends included.
+    /// Inclusive range of seeds.
     #[arg(long, default_value = "1..1000", value_parser = parse_seeds)]
     seeds: RangeInclusive<u64>,
-    /// Threads.
+    /// Number of threads.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Ends after this many seconds, however many seeds are left.
+    /// Stops after this many seconds, even if seeds remain.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Voters at the beginning; drawn when not given.
+    /// Initial number of voters. Random by default.
     #[arg(long)]
     members: Option<u32>,
-    /// Clients; drawn when not given.
+    /// Number of clients. Random by default.
     #[arg(long)]
     clients: Option<u32>,
-    /// Client calls; drawn when not given.
+    /// Number of client calls. Random by default.
     #[arg(long)]
     operations: Option<u32>,
-    /// Classes of faults that seeds may make use of.
+    /// Fault classes that seeds may enable.
     #[arg(long, default_value = "all")]
     faults: FaultClasses,
-    /// Classes of faults that every seed makes use of.
+    /// Fault classes to enable for every seed.
     #[arg(long, default_value = "none")]
     always: FaultClasses,
-    /// Goes on after a violation.
+    /// Continues after a violation.
     #[arg(long)]
     keep_going: bool,
-    /// Runs each script twice and compares.
+    /// Runs each script twice to check determinism.
     #[arg(long)]
     twice: bool,
-    /// Several profiles in one go instead, such as `safety=1..8000`; what no seed of any has
-    /// reached is told once, at the end.
+    /// Runs a profile over a range, such as `safety=1..8000`. Can be repeated; marks that no seed
+    /// hit are listed once, at the end.
     #[arg(long, value_parser = parse_sweep)]
     sweep: Vec<(Profile, RangeInclusive<u64>)>,
-    /// Does not make the first failing script smaller.
+    /// Does not shrink the first failing script.
     #[arg(long)]
     no_shrink: bool,
     /// Prints the summary as JSON.
     #[arg(long)]
     json: bool,
-    /// Where the first failing script is written.
+    /// Writes the first failing script to this file.
     #[arg(long)]
     save: Option<PathBuf>,
     /// Runs this script instead of seeds.
@@ -84,10 +86,11 @@ fn main() -> anyhow::Result<ExitCode> {
     Ok(code)
 }
 
-/// The first seeds of each profile are run twice: a run must follow from its script alone.
+/// Number of seeds per profile that run twice, to check that a run depends only on its script.
 const DETERMINISM_SEEDS: u64 = 50;
 
-/// In more undecided histories than one in so many, the search is too weak to be relied on.
+/// The sweep fails if more than one in this many histories is undecided, because the checker is
+/// then unreliable.
 const UNDECIDED_ONE_IN: u64 = 100;
 
 fn sweep_all(options: &SeedsArgs) -> anyhow::Result<ExitCode> {
@@ -144,8 +147,8 @@ fn sweep(
     }
     let rate = summary.seeds as f64 / elapsed.as_secs_f64();
     eprintln!(
-        "{} {} seeds, {} broken, {:.1} s, {rate:.0} seeds/s; {} steps, {} messages, {} calls; \
-         {} of {} histories undecided",
+        "{} {} seeds, {} failed, {:.1} s, {rate:.0} seeds/s; {} steps, {} messages, {} calls; {} \
+         of {} histories undecided",
         summary.seeds,
         summary.profile,
         summary.violations.len(),
@@ -158,12 +161,14 @@ fn sweep(
     );
     let stats = &summary.figures;
     if stats.unknown * UNDECIDED_ONE_IN > stats.checked {
-        eprintln!("too many histories are undecided: the checker needs more room or fewer calls");
+        eprintln!(
+            "too many histories are undecided: the checker needs a larger budget or fewer calls"
+        );
         return Ok(ExitCode::FAILURE);
     }
     let Some(report) = first else { return Ok(ExitCode::SUCCESS) };
     let script = swarm.script(report.seed);
-    let violation = report.result.violation.expect("it is the first that has one");
+    let violation = report.result.violation.expect("only a failing report is kept");
     report_failure(options, Some((profile, report.seed)), &script, &violation)?;
     Ok(ExitCode::FAILURE)
 }
@@ -197,7 +202,7 @@ fn report_failure(
     Ok(())
 }
 
-/// The code as it is.
+/// Runs scripts on the unmodified code.
 struct CleanRunner;
 
 impl ScriptRunner for CleanRunner {
@@ -217,12 +222,12 @@ fn parse_sweep(text: &str) -> anyhow::Result<(Profile, RangeInclusive<u64>)> {
 }
 
 fn parse_seeds(text: &str) -> anyhow::Result<RangeInclusive<u64>> {
-    let number = |text: &str| text.parse::<u64>().with_context(|| format!("{text:?} is no seed"));
+    let number = |text: &str| text.parse::<u64>().with_context(|| format!("invalid seed {text:?}"));
     let seeds = match text.split_once("..") {
         Some((first, last)) => number(first)?..=number(last.trim_start_matches('='))?,
         None => number(text)?..=number(text)?,
     };
-    anyhow::ensure!(!seeds.is_empty(), "{text} holds no seed; write the smaller one first");
+    anyhow::ensure!(!seeds.is_empty(), "seed range {text} is empty; put the smaller seed first");
     Ok(seeds)
 }
 

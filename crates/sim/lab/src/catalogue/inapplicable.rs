@@ -2,7 +2,7 @@
 
 use super::{KnownBug, medium, not_applicable};
 
-const NO_LEASE_READS: &str = "no read is answered from a lease";
+const NO_LEASE_READS: &str = "no read is served from a lease";
 
 pub(super) const BUGS: &[KnownBug] = &[
     not_applicable(
@@ -23,10 +23,7 @@ pub(super) const BUGS: &[KnownBug] = &[
         ),
         NO_LEASE_READS,
     ),
-    not_applicable(
-        medium("R29", "L", "a lease knows no bound on the drift of clocks", "tikv #964"),
-        NO_LEASE_READS,
-    ),
+    not_applicable(medium("R29", "L", "a lease ignores clock drift", "tikv #964"), NO_LEASE_READS),
     not_applicable(
         medium(
             "R49",

@@ -1,4 +1,4 @@
-//! Bugs that stand in no source file: `overlays/` has a file for each.
+//! Loads the bugs that are defined by files in `overlays/`.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -7,7 +7,7 @@ use synod_overlay::{Overlay, read_all};
 
 use super::{BugTier, KnownBug};
 
-/// Read once, from the tree that this was built from: the catalogue is for people with a checkout.
+/// Read once from the source tree of this build, so the catalogue needs a checkout.
 static OVERLAYS: LazyLock<Vec<Overlay>> = LazyLock::new(|| {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("overlays");
     read_all(&dir).unwrap_or_else(|error| panic!("{error}"))

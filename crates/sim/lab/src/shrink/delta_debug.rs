@@ -1,7 +1,7 @@
 //! Delta debugging on lists.
 
-/// Takes out what is not needed for `still_fails` to hold: first everything, then halves, quarters,
-/// and so on down to single items.
+/// Removes the items that `still_fails` does not need. Tries the whole list first, then halves,
+/// quarters, and so on down to single items.
 pub(super) fn minimize<T: Clone>(items: &[T], mut still_fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut kept = items.to_vec();
     let mut size = kept.len();

@@ -1,4 +1,4 @@
-//! The ways in which a script is made smaller, each a pass over it.
+//! The shrinker's passes, each of which reduces one aspect of a script.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,9 @@ use super::delta_debug::minimize;
 use super::{ScriptRunner, Shrinker};
 use crate::baseline;
 
-/// Ends the script as early as it still fails.
+/// Binary-searches for the shortest duration at which the script still fails.
 pub(super) fn shorten_duration<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let mut passing_us = 0;
-    // A thousandth of the whole is near enough.
     let precision = (shrinker.best.duration_us / 1000).max(1);
     while shrinker.best.duration_us > passing_us + precision {
         let end = passing_us + (shrinker.best.duration_us - passing_us) / 2;
@@ -30,7 +29,7 @@ fn truncate(script: &mut Script, end_us: u64) {
     script.duration_us = end_us;
 }
 
-/// Leaves out whole clients.
+/// Removes all calls of one client at a time.
 pub(super) fn drop_clients<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let active_clients: BTreeSet<u32> =
         shrinker.best.calls.iter().map(|call| call.item.client).collect();
@@ -51,7 +50,7 @@ pub(super) fn drop_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     minimize(&faults, |kept| shrinker.try_change(|script| script.faults = kept.to_vec()));
 }
 
-/// Starts with fewer members: the last ones go, and the faults that concern them.
+/// Removes the highest-numbered members and their faults.
 pub(super) fn drop_members<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     while shrinker.best.members > members_min(&shrinker.best) {
         let is_smaller = shrinker.try_change(|script| {
@@ -66,13 +65,14 @@ pub(super) fn drop_members<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     }
 }
 
-/// With too few members for its liars, PBFT would fail without any bug.
+/// Returns the smallest usable cluster size. With fewer than 3f + 1 members, PBFT would fail
+/// without any bug.
 fn members_min(script: &Script) -> u32 {
-    let liars = u32::try_from(script.liars().len()).expect("a few members");
+    let liars = u32::try_from(script.liars().len()).expect("member count fits u32");
     if script.protocol == ConsensusProtocol::Pbft { 3 * liars.max(1) + 1 } else { 1 }
 }
 
-/// Whether a fault is about anyone else; groups lose the member that is gone.
+/// Strips member `removed` from `fault`. Returns whether the fault still applies.
 fn strip_member(fault: &mut Fault, removed: u32) -> bool {
     match fault {
         Fault::ClockJump { member, .. }
@@ -120,7 +120,7 @@ fn strip_member(fault: &mut Fault, removed: u32) -> bool {
     }
 }
 
-/// Turns the dials to where nothing happens by chance, one after the other.
+/// Resets parameters to their baseline, first all at once and then one by one.
 pub(super) fn reset_params<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     shrinker.try_change(|script| {
         script.network = baseline::network(script);
@@ -166,12 +166,12 @@ pub(super) fn reset_params<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     });
 }
 
-/// The most fates that are written down: with more, taking them out one by one would eat the
-/// budget, and nobody reads them.
+/// Limit on listed message faults. Removing more would exhaust the replay budget, and the result
+/// would be unreadable.
 const MESSAGE_FAULTS_MAX: usize = 4_000;
 
-/// Writes every message's fate down, turns the network's dials off, and takes out the fates that
-/// do not matter: what is left are the messages that were lost or late to some effect.
+/// Replaces network randomness with an explicit outcome for every message, then keeps only the
+/// losses and delays that the failure needs.
 pub(super) fn minimize_message_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let baseline_params = baseline::network(&shrinker.best);
     if shrinker.best.message_faults.is_empty() {
@@ -193,7 +193,7 @@ pub(super) fn minimize_message_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'
     });
 }
 
-/// Makes each fault shorter and plainer.
+/// Makes each fault shorter and simpler.
 pub(super) fn simplify_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     for index in 0..shrinker.best.faults.len() {
         for simpler in simpler_variants(&shrinker.best.faults[index].item) {
@@ -216,7 +216,7 @@ pub(super) fn simplify_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     for index in 0..shrinker.best.faults.len() {
         if let Fault::Partition { groups, .. } = &shrinker.best.faults[index].item {
             let named: BTreeSet<u32> = groups.iter().flatten().copied().collect();
-            // Those in no group form one of their own: the largest group need not be named.
+            // Unlisted members form an implicit group, so the largest group can be omitted.
             let covers_all = named.is_superset(&members);
             let largest = (0..groups.len()).max_by_key(|group| groups[*group].len());
             if let Some(largest) = largest.filter(|_| covers_all && groups.len() > 1) {
@@ -247,7 +247,6 @@ fn simpler_variants(fault: &Fault) -> Vec<Fault> {
     }
 }
 
-/// How long a fault lasts.
 fn duration_mut(fault: &mut Fault) -> Option<&mut u64> {
     match fault {
         Fault::Crash { down_us: duration, .. }
@@ -279,14 +278,14 @@ fn duration_mut(fault: &mut Fault) -> Option<&mut u64> {
     }
 }
 
-/// Makes calls plainer: no sessions, one key instead of all or two.
+/// Disables retries and replaces complex calls with single-key gets and puts.
 pub(super) fn simplify_calls<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     shrinker.try_change(|script| {
         for call in &mut script.calls {
             call.item.retries = false;
         }
     });
-    // With more calls than this nobody reads them one by one.
+    // Longer scripts are too long to read call by call, so skip them.
     const READABLE_CALLS_MAX: usize = 50;
     if shrinker.best.calls.len() > READABLE_CALLS_MAX {
         return;

@@ -1,4 +1,4 @@
-//! The shrinker against made-up violations.
+//! Tests the shrinker with fake violations.
 
 use synod_record::{Fault, MessageFault, MessageKey, StoreCall};
 
@@ -9,10 +9,10 @@ fn violation(oracle: &'static str) -> Violation {
     Violation { oracle, message: "made up".into(), nodes: Vec::new() }
 }
 
-/// A script of the swarm that has what `is_wanted` looks for.
+/// Returns the first generated script that satisfies `is_wanted`.
 fn script_with(profile: Profile, is_wanted: impl Fn(&Script) -> bool) -> Script {
     let swarm = Swarm::new(profile);
-    (1..1000).map(|seed| swarm.script(seed)).find(is_wanted).expect("some seed has it")
+    (1..1000).map(|seed| swarm.script(seed)).find(is_wanted).expect("a matching seed exists")
 }
 
 fn count_member_2_crashes(script: &Script) -> usize {
@@ -66,14 +66,14 @@ fn respects_replay_budget() {
     let mut replays = 0;
     let mut run = |_: &Script| {
         replays += 1;
-        // What breaks cannot be told in advance.
+        // Fail independently of the script's contents.
         (replays % 3 == 0).then(|| violation("fake"))
     };
     let shrunk = shrink(&script, &violation("fake"), 25, &mut run);
     assert_eq!((replays, shrunk.replays), (25, 25));
 }
 
-/// A world in which one lost message matters, which chance loses until it is written down.
+/// Fails if one particular message is lost, whether by random loss or by an explicit fault.
 struct LostMessageRunner;
 
 impl LostMessageRunner {

@@ -1,6 +1,7 @@
-//! Scripts for PBFT: short runs with tiny sizes, in which up to f members lie.
+//! Generates PBFT scripts: short runs with tiny size limits, in which up to f members are
+//! Byzantine.
 //!
-//! Times are drawn in units of the timeout after which a primary is suspected.
+//! Durations are sampled in units of the view-change timeout.
 
 mod benign_faults;
 mod lies;
@@ -46,7 +47,8 @@ pub(super) fn script(
     }
 }
 
-/// A request has about 130 bytes, and a snapshot about 1,000. What only the store reads is zero.
+/// Samples size limits for requests of about 130 bytes and snapshots of about 1,000. Fields that
+/// only the Raft store uses are zero.
 fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
     let unit = config.unit_us;
     Tuning {
@@ -94,7 +96,8 @@ fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams {
     }
 }
 
-/// Now and then a sync takes about a timeout, to the very end: only timers that grow get through that.
+/// Samples disk latencies. In some seeds every sync takes about one timeout, so progress requires
+/// timeouts that back off.
 fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
     let (unit, has_disk_faults) = (config.unit_us, config.has(FaultClass::Disk));
     let is_very_slow = rng.percent(12) && has_disk_faults;
@@ -121,7 +124,7 @@ fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockParams {
     }
 }
 
-/// Calls come in bursts, so that several batches are under way at once.
+/// Generates calls in bursts, so that several batches are in flight at once.
 fn calls(
     config: &SeedConfig,
     operations: Option<u32>,

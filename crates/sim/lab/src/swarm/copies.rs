@@ -1,4 +1,5 @@
-//! Members that get old copies of their directories back or are cloned, and clusters that begin anew from them.
+//! Generates faults that roll a member back to an old copy of its directory, clone it, or bootstrap
+//! a new cluster from it.
 
 use synod_record::{CrashRetention, Fault};
 
@@ -6,7 +7,7 @@ use super::timeline::FaultTimeline;
 use crate::FaultClass;
 use crate::rng::ScriptRng;
 
-/// Places some, over the whole script and beside everything else.
+/// Schedules these faults across the whole script, independently of the episodes.
 pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     let (unit, end) = (timeline.config.unit_us, timeline.config.duration_us);
     for _ in 0..rng.uniform(2, 6) {
@@ -19,7 +20,8 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
         let (rollback_at, down_us) =
             (at + timeline.sample_duration(5, 1_500, rng), timeline.sample_duration(5, 300, rng));
         timeline.add(rollback_at, Fault::PutBack { member, is_image: rng.percent(40), down_us });
-        // Those who have the writes lose their latest notes, and are away when the copy starts.
+        // Crash peers that have the newer writes, so that they lose their latest record of peer
+        // progress and are down when the copy starts.
         for other in timeline.members.clone() {
             if other != member && timeline.config.has(FaultClass::Crash) && rng.percent(40) {
                 let peer_down_us = timeline.sample_duration(5, 600, rng);
@@ -35,7 +37,7 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
                 (CrashRetention::Nothing, 1),
                 (CrashRetention::Subset, 2),
             ])
-            .expect("some have a weight");
+            .expect("weights are not zero");
         let is_forced = rng.percent(75);
         timeline.add(
             at,

@@ -1,8 +1,8 @@
-//! Episodes: what goes wrong at one time, and how one leads to the next.
+//! Schedules faults as a sequence of episodes, each a group of related faults.
 //!
-//! Scripts are written before anyone knows who will lead. Where an episode means the leader, it
-//! first has leadership handed to the member it is about (`Transfer`): such a nemesis needs tens of
-//! seeds where blind faults need thousands.
+//! The leader is unknown when a script is generated, so an episode that targets the leader first
+//! transfers leadership to its target. Such a nemesis needs tens of seeds where untargeted faults
+//! need thousands.
 
 mod crashes;
 mod disks;
@@ -20,40 +20,40 @@ use crate::{FaultClass, Profile};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EpisodeKind {
-    /// A leader that leads while others do not hear it loses power; several times over.
+    /// Successive leaders are partitioned and then lose power.
     CrashLeaders,
     Crash,
-    /// All lose power at about the same time.
+    /// All members lose power at about the same time.
     CrashAll,
-    /// One member loses power again and again.
+    /// One member loses power repeatedly.
     CrashLoop,
-    /// As many as can be spared, or one more.
+    /// The largest minority loses power, or one member more.
     CrashSome,
     Disk,
-    /// Two members take leadership from each other, while a third hears one of them badly.
+    /// Leadership alternates between two members, while a third has a bad link to the leader.
     FlipFlop,
     /// A leader that is cut off, in one direction or both.
     IsolateLeader,
-    /// Some directions of links change.
+    /// Some one-way links are cut, clogged or slow.
     Links,
     Membership,
-    /// Two halves, of which one or none can decide.
+    /// Members split into groups, of which at most one has a quorum.
     Partition,
     /// A member is not scheduled, or its timers are late.
     Pause,
-    /// Members stop one after the other, each before the last is well.
+    /// Members stop in turn, each before the previous one has recovered.
     RollingOutage,
     /// Members are restarted one after the other.
     RollingRestart,
-    /// Acknowledged bytes are damaged.
+    /// Durable bytes are corrupted.
     Rot,
-    /// Snapshots are cut, and someone who has missed what they cover must get one.
+    /// Members take snapshots, and a lagging member must install one.
     Snapshots,
     /// The links of several members stop one after the other and come back in another order.
     Swizzle,
-    /// Disks are stuck, and then power is lost: nothing of what was said meanwhile is on them.
+    /// Disks hang and then lose power, so that writes since the hang are not durable.
     StuckCrash,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     Transfer,
 }
 
@@ -71,9 +71,10 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
     }
     let kinds = weights(config, rng);
     let unit = config.unit_us;
-    // Of the peace between episodes, and of how many episodes begin before the last is over.
+    // Sample the gap between episodes, and the percentage of episodes that overlap the previous
+    // one.
     let is_paxos = config.profile == Profile::Paxos;
-    // One decision does not take long; what is to disturb it must be quick.
+    // A Paxos decision is quick, so faults must come quickly to affect it.
     let gap_us = *rng.pick(&[unit / 2, unit, unit * 2, unit * 4]) / if is_paxos { 8 } else { 1 };
     let is_early = is_paxos || rng.percent(25);
     let overlap_percent = *rng.pick(if is_paxos { &[20, 60, 80, 90] } else { &[0, 0, 20, 60] });
@@ -95,7 +96,7 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
     timeline.finish()
 }
 
-/// How likely each kind is, in this seed: often not at all.
+/// Samples the weight of each episode kind for this seed. Many are zero.
 fn weights(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<(EpisodeKind, u32)> {
     let has = |class| config.has(class);
     let can_transfer = has(FaultClass::Operator);
@@ -162,7 +163,7 @@ fn weights(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<(EpisodeKind, u32)> 
     kinds
 }
 
-/// Places one episode and says how long it takes.
+/// Schedules one episode at time `at` and returns its duration.
 fn schedule(
     kind: EpisodeKind,
     at: u64,
@@ -206,7 +207,7 @@ fn jump_clocks(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     }
     for _ in 0..rng.uniform(1, 5) {
         let (member, at) = (timeline.pick_member(rng), rng.uniform(0, timeline.config.duration_us));
-        let by = i64::try_from(rng.log_uniform(1_000, 60_000_000)).expect("a minute");
+        let by = i64::try_from(rng.log_uniform(1_000, 60_000_000)).expect("a minute fits i64");
         let by_us = if rng.percent(50) { -by } else { by };
         timeline.add(at, Fault::ClockJump { member, by_us });
     }

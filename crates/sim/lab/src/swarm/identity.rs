@@ -1,11 +1,11 @@
-//! Members that come back as others than they were.
+//! Generates faults in which a member returns after being removed, edited or wiped.
 
 use synod_record::{Fault, OperatorAction};
 
 use super::timeline::FaultTimeline;
 use crate::rng::ScriptRng;
 
-/// Places some, over the whole script and beside everything else.
+/// Schedules these faults across the whole script, independently of the episodes.
 pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     let (unit, end) = (timeline.config.unit_us, timeline.config.duration_us);
     for _ in 0..rng.uniform(1, 6) {
@@ -15,7 +15,7 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
         match rng.pick(&kinds) {
             0 if timeline.members.len() > 2 => {
                 timeline.add_operator_action(at, OperatorAction::Remove { member });
-                // Nobody gets its id again.
+                // The member's id is never reused.
                 timeline.members.retain(|other| *other != member);
                 for _ in 0..rng.uniform(1, 3) {
                     let later = timeline.sample_duration(50, 1_500, rng);

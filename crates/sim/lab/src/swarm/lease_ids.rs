@@ -1,8 +1,9 @@
-//! Two clients that use a few lease ids again and again, and act just when a lease runs out.
+//! Generates calls for two clients that reuse a few lease ids and race with lease expiry.
 //!
-//! The *holder* claims an id and attaches a key. The *breaker* revokes the lease while the holder claims the id
-//! again. If both requests are in the log when the leader's timer fires, the expiry of the old lease is applied
-//! after the grant of the new one. That window is one commit long, so calls at random times would miss it.
+//! The *holder* claims an id and attaches a key. The *breaker* revokes the lease while the holder
+//! claims the id again. If both requests are in the log when the leader's timer fires, the expiry
+//! of the old lease is applied after the grant of the new one. That window is one commit long, so
+//! calls at random times would miss it.
 
 use synod_record::{ClientCall, ClientId, Key, Serial, StoreCall, Timed};
 
@@ -11,10 +12,10 @@ use crate::rng::ScriptRng;
 
 pub(super) const CLIENTS: u32 = 2;
 
-/// Each id has a lock of its own from here on, apart from those that other clients take.
+/// Lease `id` uses the lock key `FIRST_LOCK + id`, which is distinct from other clients' locks.
 const FIRST_LOCK: Key = 100;
 
-/// The calls of the holder and of the client after it, in order of time.
+/// Generates the calls of `holder` and of the breaker, `holder + 1`, sorted by time.
 pub(super) fn calls(
     config: &SeedConfig,
     holder: ClientId,
@@ -46,13 +47,13 @@ struct LeaseWorkload<'a> {
 }
 
 impl LeaseWorkload<'_> {
-    /// One lease from its grant to its end. Returns when the id is claimed again.
+    /// Schedules one lease from grant to end. Returns the time at which to claim the id again.
     fn schedule_lease(&mut self, id: u32, at: u64, rng: &mut ScriptRng) -> u64 {
-        // The store grants no lease of less than a second.
+        // The store's minimum TTL is one second.
         let ttl_ms = rng.uniform(1000, 1500);
         let (holder, ttl_us) = (self.holder, ttl_ms * 1000);
         self.push(at, holder, StoreCall::LeaseClaim { id, ttl_ms });
-        // Now and then the key moves here from another lease.
+        // Occasionally take over another lease's key.
         let key = FIRST_LOCK + if rng.percent(20) { rng.uniform_u32(1, self.ids) } else { id };
         let serial = self.attach(at + rng.uniform(0, ttl_us / 2), key, id);
         if rng.percent(10) {
@@ -82,7 +83,7 @@ impl LeaseWorkload<'_> {
         serial
     }
 
-    /// About as long as a commit may take.
+    /// Samples a delay of about one commit.
     fn commit_delay(&self, rng: &mut ScriptRng) -> u64 {
         rng.log_uniform(100, self.setting.unit_us / 20)
     }

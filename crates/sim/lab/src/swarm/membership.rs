@@ -1,4 +1,4 @@
-//! Episodes about who is a member.
+//! Episodes of membership changes.
 
 use synod_record::{Fault, OperatorAction};
 
@@ -6,13 +6,13 @@ use super::timeline::FaultTimeline;
 use crate::FaultClass;
 use crate::rng::ScriptRng;
 
-/// No script has more members than this at a time.
+/// Maximum cluster size at any point in a script.
 const MEMBERS_MAX: usize = 7;
 
-/// Places something at a time, and says how long it takes.
+/// Schedules faults from the given time and returns their duration.
 type EpisodeFn = fn(u64, &mut FaultTimeline<'_>, &mut ScriptRng) -> u64;
 
-/// Places one episode and says how long it takes.
+/// Schedules a random episode at time `at` and returns its duration.
 pub(super) fn schedule(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let count = timeline.members.len();
     let kinds: [(EpisodeFn, u32); 6] = [
@@ -34,7 +34,7 @@ fn add(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     timeline.sample_duration(20, 400, rng)
 }
 
-/// The one that is removed may be the leader, or not hear that it is removed.
+/// Removes a member, which may be the leader, or be partitioned and miss its own removal.
 fn remove(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let member = timeline.pick_member(rng);
     if timeline.config.has(FaultClass::Operator) && rng.percent(40) {
@@ -50,7 +50,7 @@ fn remove(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64
     for_us
 }
 
-/// Any other voters at once: some stay, some go, some are new.
+/// Replaces a random subset of the voters in one joint change.
 fn replace(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let voters = next_voters(timeline, rng);
     timeline.add_operator_action(at, OperatorAction::Replace { voters: voters.clone() });
@@ -71,7 +71,7 @@ fn replace(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u6
     length
 }
 
-/// While a joint change is under way, those who leave and those who come do not reach each other.
+/// Partitions the outgoing voters from the incoming ones during a joint change.
 fn replace_and_partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let old = timeline.members.clone();
     let voters = next_voters(timeline, rng);
@@ -90,8 +90,8 @@ fn replace_and_partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Sc
     start - at + for_us
 }
 
-/// A joint change on slow links, so that it is under way for long: snapshots are cut in the middle
-/// of it, members restart from them, and halves lose sight of each other.
+/// Prolongs a joint change with slow links, and schedules snapshots, crashes and partitions while
+/// it is in progress.
 fn replace_slowly(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let old = timeline.members.clone();
     let voters = next_voters(timeline, rng);
@@ -115,7 +115,7 @@ fn replace_slowly(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng
     }
     let middle = at + rng.uniform(for_us / 8, for_us);
     if crashes {
-        let count = rng.uniform_u32(1, u32::try_from(all.len()).expect("few members"));
+        let count = rng.uniform_u32(1, u32::try_from(all.len()).expect("member count fits u32"));
         for member in rng.sample(&all, count as usize) {
             let down = timeline.sample_duration(2, 60, rng);
             timeline.crash(middle, member, down, rng);
@@ -140,11 +140,13 @@ fn wipe(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
 }
 
 fn next_voters(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> Vec<u32> {
-    let staying = rng.uniform_u32(0, u32::try_from(timeline.members.len()).expect("few members"));
+    let staying =
+        rng.uniform_u32(0, u32::try_from(timeline.members.len()).expect("member count fits u32"));
     let mut voters = timeline.pick_members(staying as usize, rng);
     let free_slots = MEMBERS_MAX - voters.len();
     let min = u32::from(voters.is_empty());
-    let joining = rng.uniform_u32(min, u32::try_from(free_slots.min(3)).expect("three").max(min));
+    let joining =
+        rng.uniform_u32(min, u32::try_from(free_slots.min(3)).expect("at most three").max(min));
     for _ in 0..joining {
         voters.push(timeline.next_member);
         timeline.next_member += 1;

@@ -1,4 +1,4 @@
-//! Sizes, times and rates of a seed.
+//! Samples a seed's size limits, latencies and fault rates.
 
 use synod_record::{ClockParams, DiskParams, NetworkParams, Tuning};
 
@@ -6,11 +6,11 @@ use super::SeedConfig;
 use crate::rng::ScriptRng;
 use crate::{FaultClass, Profile};
 
-/// The feature level that brings streams.
+/// The feature level that introduces streams.
 const STREAMS_LEVEL: u32 = 4;
 
-/// The members' sizes and times. Each size is tiny in some seeds: what happens once in a gigabyte
-/// in production shall happen many times per run.
+/// Samples the members' size limits and timeouts. Each limit is tiny in some seeds, so that events
+/// that occur once per gigabyte in production occur many times per run.
 pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
     let unit = config.unit_us;
     let snapshot_percent = match config.profile {
@@ -28,23 +28,24 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
     let uncommitted_bytes_max =
         if rng.percent(15) { rng.log_uniform_u32(256, 8 << 10) } else { 1 << 20 };
     let history_revisions = match config.profile {
-        // So short that a snapshot brings less history than a member's watchers have missed.
+        // Short enough that a snapshot holds less history than a member's watchers have missed.
         Profile::Snapshots if rng.percent(60) => rng.log_uniform(4, 32),
         _ if rng.percent(30) => rng.log_uniform(16, 512),
         _ => 100_000,
     };
-    // Who asks again before the queue before it is done makes the queue longer: with one entry
-    // under way at a time, patience is needed.
+    // Retrying before the queue drains only lengthens it, so low throughput needs a longer client
+    // timeout.
     let is_low_throughput = in_flight_max < 8 || append_bytes_max < 1 << 10;
     let client_timeout = if is_low_throughput { rng.uniform(5, 15) } else { rng.uniform(1, 10) };
-    // Clients that lose their sessions may not have anything done twice, nor believe it undone.
+    // Losing a session must not make a request run twice, or be reported as not applied when it
+    // was.
     let sessions_max = if rng.percent(15) { config.clients / 2 + 1 } else { 0 };
     let session_idle_us = if rng.percent(15) { unit * rng.uniform(2, 20) } else { 0 };
     let limits_replay = config.profile == Profile::Storage && rng.percent(50);
     let replay_bytes_max = if limits_replay { rng.log_uniform_u32(1, 8 << 10) } else { 0 };
     let (feature_level, upgraded_us, record_file_bytes) = match config.profile {
         _ if config.has_streams => stream_params(config, rng),
-        // A new cluster has no conditional revokes.
+        // A new cluster's default level lacks conditional revokes.
         Profile::Keyspace => (STREAMS_LEVEL, 0, 0),
         _ => (0, 0, 0),
     };
@@ -76,19 +77,21 @@ pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
     }
 }
 
-/// The feature level, when the last member of the release before is gone, and how long files of records are.
+/// Returns the feature level, the time at which the last member is upgraded, and the record file
+/// size.
 fn stream_params(config: &SeedConfig, rng: &mut ScriptRng) -> (u32, u64, u32) {
     let upgraded_us = if rng.percent(25) { rng.uniform(0, config.duration_us / 2) } else { 0 };
     let record_file_bytes = if rng.percent(80) { rng.log_uniform_u32(256, 8 << 10) } else { 0 };
     (STREAMS_LEVEL, upgraded_us, record_file_bytes)
 }
 
-/// The network. Delays stay well below the election timeout, or nobody is ever elected.
+/// Samples the network parameters. Delays stay well below the election timeout, or no election
+/// would succeed.
 pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams {
     let delay_min_us = rng.log_uniform(20, 1_000).min(config.unit_us / 50);
     let is_paxos = config.profile == Profile::Paxos;
     let delay_mean_us = match rng.uniform(0, 9) {
-        // What belongs to one attempt arrives in the next.
+        // Messages of one ballot arrive during the next.
         0..=3 if is_paxos => rng.log_uniform(config.unit_us / 20, config.unit_us / 8),
         _ if is_paxos => rng.log_uniform(50, config.unit_us / 20),
         0 | 1 => 0,
@@ -144,7 +147,7 @@ pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
     };
     let is_hdd = config.profile == Profile::Storage && rng.percent(40);
     DiskParams {
-        // 10 ms, and with the slow ones a second, but no more than elections bear.
+        // 10 ms, or a second for slow syncs, capped so that elections still succeed.
         sync_min_us: if is_hdd {
             (config.unit_us / 8).min(10_000)
         } else {
@@ -161,25 +164,26 @@ pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
     }
 }
 
-/// The clocks: offsets of seconds, and speeds that differ by up to a twentieth; by up to a half in
-/// some seeds that ask for safety only, since no answer may be wrong whatever clocks do.
+/// Samples clock offsets of seconds and drift of up to 5%. Some safety seeds drift by up to 50%,
+/// since correctness must not depend on clocks.
 pub(super) fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockParams {
     if !config.has(FaultClass::Clock) {
         return ClockParams::default();
     }
     let signed = |rng: &mut ScriptRng, max: u64| {
-        let drawn = i64::try_from(rng.uniform(0, max)).expect("a few seconds");
+        let drawn = i64::try_from(rng.uniform(0, max)).expect("offset fits i64");
         if rng.percent(50) { -drawn } else { drawn }
     };
     let offset_us = (0..config.members).map(|_| signed(rng, 10_000_000)).collect();
     let has_extreme_drift = config.profile == Profile::Safety && rng.percent(25);
     let max = if has_extreme_drift { 500_000 } else { 50_000 };
-    let rate = |rng: &mut ScriptRng| i32::try_from(signed(rng, max)).expect("at most a half");
+    let rate = |rng: &mut ScriptRng| i32::try_from(signed(rng, max)).expect("drift fits i32");
     let rate_ppm = (0..config.members).map(|_| rate(rng)).collect();
     ClockParams { offset_us, rate_ppm }
 }
 
-/// A rate of zero, or of any magnitude up to `most`.
+/// Returns a random rate of up to `max` in `percent` percent of calls if enabled, and zero
+/// otherwise.
 fn rate(is_enabled: bool, percent: u32, max: u32, rng: &mut ScriptRng) -> u32 {
     let drawn =
         if rng.percent(70) { rng.log_uniform_u32(500, max) } else { rng.uniform_u32(max / 2, max) };

@@ -1,4 +1,4 @@
-//! What scripts of the swarm are like.
+//! Tests properties of generated scripts.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;

@@ -1,4 +1,4 @@
-//! Faults as they are placed in time.
+//! Collects a seed's faults with their start times.
 
 use synod_record::{CrashRetention, Fault, LinkState, OperatorAction, Timed};
 
@@ -6,14 +6,14 @@ use super::SeedConfig;
 use crate::Profile;
 use crate::rng::ScriptRng;
 
-/// Collects a seed's faults.
+/// Builds a script's fault list, and tracks the expected membership.
 pub(super) struct FaultTimeline<'a> {
     pub(super) config: &'a SeedConfig,
-    /// Members that are thought to exist: those of the beginning, and those that operators add.
+    /// The expected members, assuming that every scheduled membership change succeeds.
     pub(super) members: Vec<u32>,
-    /// The number of the next member to be.
+    /// The id for the next added member.
     pub(super) next_member: u32,
-    /// How a loss of power treats what is not synced, in this seed; drawn each time when empty.
+    /// The effect of a crash on unsynced writes. Sampled per crash if `None`.
     keep: Option<CrashRetention>,
     faults: Vec<Timed<Fault>>,
 }
@@ -36,7 +36,7 @@ impl<'a> FaultTimeline<'a> {
         }
     }
 
-    /// The faults in the order of their times.
+    /// Returns the faults, sorted by time.
     pub(super) fn finish(mut self) -> Vec<Timed<Fault>> {
         self.faults.sort_by_key(|fault| fault.at_us);
         self.faults
@@ -54,19 +54,20 @@ impl<'a> FaultTimeline<'a> {
         *rng.pick(&self.members)
     }
 
-    /// So many of them, in random order.
+    /// Picks up to `count` distinct members, in random order.
     pub(super) fn pick_members(&self, count: usize, rng: &mut ScriptRng) -> Vec<u32> {
         rng.sample(&self.members, count)
     }
 
-    /// The least number of members that can decide.
     pub(super) fn majority(&self) -> usize {
         self.members.len() / 2 + 1
     }
 
-    /// A time between these two, in hundredths of the election timeout.
+    /// Samples a duration between `low` and `high` percent of the election timeout, in
+    /// microseconds.
     pub(super) fn sample_duration(&self, low: u64, high: u64, rng: &mut ScriptRng) -> u64 {
-        // The unit is that of a whole attempt for Paxos, and of a sign of life for Raft.
+        // For Paxos the timeout covers a whole ballot rather than a missed heartbeat, so use
+        // shorter durations.
         let divisor = if self.config.profile == Profile::Paxos { 400 } else { 100 };
         rng.log_uniform(low, high) * self.config.unit_us / divisor
     }
@@ -82,7 +83,7 @@ impl<'a> FaultTimeline<'a> {
         self.add(at_us, Fault::Crash { member, keep, down_us });
     }
 
-    /// All links among these members get slow, so that what takes a moment takes long.
+    /// Slows all links among `members`, which widens short race windows.
     pub(super) fn slow_down(&mut self, at_us: u64, members: &[u32], by_us: u64, for_us: u64) {
         for from in members {
             for to in members.iter().filter(|to| *to != from) {
@@ -91,7 +92,7 @@ impl<'a> FaultTimeline<'a> {
         }
     }
 
-    /// One direction between two members.
+    /// Adds a fault to the one-way link from `ends.0` to `ends.1`.
     pub(super) fn add_link_fault(
         &mut self,
         at_us: u64,
@@ -103,7 +104,7 @@ impl<'a> FaultTimeline<'a> {
         self.add(at_us, Fault::Link { from, to, state, for_us });
     }
 
-    /// All links of a member in the given directions.
+    /// Adds a fault to all of `member`'s links in the given direction.
     pub(super) fn add_member_link_faults(
         &mut self,
         at_us: u64,
@@ -123,7 +124,6 @@ impl<'a> FaultTimeline<'a> {
     }
 }
 
-/// Which of a member's directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkDirection {
     Both,

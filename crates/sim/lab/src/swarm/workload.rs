@@ -1,7 +1,7 @@
-//! What clients ask.
+//! Generates client calls.
 //!
-//! Keys are few, so that calls meet; values are serials that occur once, so that each read names
-//! the write it saw.
+//! There are few keys, so that calls conflict. Values are unique serial numbers, so that each read
+//! identifies the write it saw.
 
 use synod_record::{ClientCall, ClientId, ExpectedStreamState, KeySpan, StoreCall, Timed};
 
@@ -9,7 +9,6 @@ use super::{SeedConfig, lease_ids};
 use crate::Profile;
 use crate::rng::ScriptRng;
 
-/// What a client may ask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OpKind {
     Append,
@@ -56,7 +55,7 @@ pub(super) fn calls(
     let mut last_serial = 0;
     let (clients, mut calls) = dedicated_clients(config, &mut last_serial, rng);
     calls.truncate(operations as usize / 2);
-    let operations = operations - u32::try_from(calls.len()).expect("half of them at most");
+    let operations = operations - u32::try_from(calls.len()).expect("at most half of `operations`");
     for client in 0..clients {
         let share = operations / clients + u32::from(client < operations % clients);
         let mut workload = ClientWorkload {
@@ -75,7 +74,8 @@ pub(super) fn calls(
     calls
 }
 
-/// In some profiles the last clients have one job. Returns how many others there are, and the calls of that job.
+/// Generates calls for the last clients, which have a dedicated role in some profiles. Returns the
+/// number of remaining clients, and the calls.
 fn dedicated_clients(
     config: &SeedConfig,
     last_serial: &mut u64,
@@ -87,7 +87,8 @@ fn dedicated_clients(
             (others, lease_ids::calls(config, others, last_serial, rng))
         }
         Profile::Snapshots => {
-            // Each keeps one watch, and so is still with a member when that falls behind and gets a snapshot.
+            // Each client keeps one watch open, so it is still connected when its member falls
+            // behind and installs a snapshot.
             let others = config.clients.div_ceil(2);
             let watch = |client| {
                 let call = StoreCall::Watch { credit: rng.uniform_u32(1, 16), span: None };
@@ -99,14 +100,14 @@ fn dedicated_clients(
     }
 }
 
-/// How likely each kind of call is for one client: many do only a few kinds.
+/// Samples one client's weight for each kind of call. Many clients use only a few kinds.
 fn op_weights(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<(OpKind, u32)> {
     let profile = config.profile;
     if profile == Profile::Paxos {
         return vec![(OpKind::Put, 1)];
     }
     if rng.percent(8) {
-        // One that knows nothing but what it watches.
+        // A watch-only client.
         return vec![(OpKind::Watch, 1)];
     }
     let all = [
@@ -139,16 +140,16 @@ fn op_weights(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<(OpKind, u32)> {
     kinds
 }
 
-/// One client's calls as they are written.
+/// Generates one client's calls.
 struct ClientWorkload<'a> {
     config: &'a SeedConfig,
     client: ClientId,
     keys: u32,
     weights: Vec<(OpKind, u32)>,
     retries: bool,
-    /// How many leases the client has asked for.
+    /// Number of leases requested so far.
     leases: u32,
-    /// Whether it thinks that it holds a lock under the newest.
+    /// Whether the client expects to hold a lock under its newest lease.
     holds_lock: bool,
     last_serial: &'a mut u64,
 }
@@ -167,7 +168,7 @@ impl ClientWorkload<'_> {
         let start = rng.uniform(0, start_max);
         let mut mean = (end - start) / u64::from(count + 1);
         if is_paxos {
-            // What is asked after the decision is of no interest.
+            // Calls after the decision test nothing, so issue them early.
             mean /= 8;
         }
         let mut at = start;
@@ -189,7 +190,7 @@ impl ClientWorkload<'_> {
 
     fn call(&mut self, rng: &mut ScriptRng) -> StoreCall {
         let key = rng.uniform_u32(0, self.keys - 1);
-        // Not always: a member's own state may be stale, which only its own oracle judges.
+        // The other reads are serializable: they may be stale, and a separate oracle checks them.
         let linearizable = rng.percent(80);
         match rng.weighted(&self.weights).expect("every client puts") {
             OpKind::Append => self.append(key, rng),
@@ -230,14 +231,14 @@ impl ClientWorkload<'_> {
         }
     }
 
-    /// Most spans end at a key that clients write. Some are empty, or end before they start.
+    /// Samples a key span. Most end at a key that clients write; some are empty or inverted.
     fn span(&self, rng: &mut ScriptRng) -> KeySpan {
         let start = rng.uniform_u32(0, self.keys - 1);
         let end_min = if rng.percent(90) { start + 1 } else { 0 };
         KeySpan { start, end: rng.uniform_u32(end_min, self.keys) }
     }
 
-    /// Earlier revisions reach below those that compaction keeps, and a few lie ahead.
+    /// Generates a range read. Some read at a compacted revision, and a few at a future one.
     fn read_span(&self, linearizable: bool, rng: &mut ScriptRng) -> StoreCall {
         let offset = match rng.uniform(0, 9) {
             0..=3 => None,
@@ -263,9 +264,9 @@ impl ClientWorkload<'_> {
         StoreCall::Append { stream, serial: self.next_serial(), count, expect, is_once }
     }
 
-    /// The next call in the life of a lock: a lease, the lock, renewals, giving it up.
+    /// Generates the next call of a lock's lifecycle: grant, lock, renew, unlock or revoke.
     fn lock(&mut self, rng: &mut ScriptRng) -> StoreCall {
-        // Lease names are the client's own.
+        // Each client has its own range of lease names.
         let lease = self.client * 1000 + self.leases;
         let key = rng.uniform_u32(0, 1);
         match rng.uniform(0, 9) {

@@ -1,4 +1,4 @@
-//! The catalogue says what the code holds.
+//! Checks that the bug catalogue is in sync with the docs and the code.
 
 use std::fs;
 use std::path::Path;
@@ -8,10 +8,10 @@ use synod_lab::KillMatrix;
 #[test]
 fn mutants_page_is_up_to_date() {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let kills = fs::read_to_string(crate_dir.join("testdata/kills.json")).expect("it is committed");
+    let kills = fs::read_to_string(crate_dir.join("testdata/kills.json")).expect("read kills.json");
     let page =
-        fs::read_to_string(crate_dir.join("../../../docs/mutants.md")).expect("so is the page");
-    let matrix = KillMatrix::parse(&kills).expect("it is a kill matrix");
+        fs::read_to_string(crate_dir.join("../../../docs/mutants.md")).expect("read mutants.md");
+    let matrix = KillMatrix::parse(&kills).expect("parse kills.json");
     assert!(
         matrix.to_markdown() == page,
         "docs/mutants.md is not up to date: run `cargo xtask mutants page`"

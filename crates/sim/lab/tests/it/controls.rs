@@ -1,5 +1,5 @@
-//! Two runs that must fail, since their liars are more than the protocol bears. Oracles that let them
-//! pass would prove nothing about the seeds.
+//! Positive controls: runs with more Byzantine members than the protocol tolerates. If the oracles
+//! passed them, passing seeds would prove nothing.
 
 use std::path::Path;
 
@@ -8,11 +8,12 @@ use synod_lab::{check_script, read_script, run_script, trace_with_violation};
 use synod_record::Fault;
 use synod_world::RecordingMode;
 
-/// The script breaks this oracle, but not without its last lie. `--nocapture` shows the diagram.
+/// Asserts that the script violates `oracle`, and passes without its last lie. `--nocapture` shows
+/// the diagram.
 fn assert_violates(name: &str, oracle: &str) {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut script =
-        read_script(&crate_dir.join("testdata/controls").join(name)).expect("it is a script");
+        read_script(&crate_dir.join("testdata/controls").join(name)).expect("read script");
     let (result, run) = run_script(&script, RecordingMode::Trace);
     let violation = result.violation.expect("the control fails");
     assert_eq!(violation.oracle, oracle, "{violation}");
@@ -24,7 +25,7 @@ fn assert_violates(name: &str, oracle: &str) {
     println!("{diagram}");
     assert!(diagram.contains("──o") && diagram.contains("VIOLATION"));
 
-    let last = script.faults.pop().expect("it has faults");
+    let last = script.faults.pop().expect("script has faults");
     assert!(matches!(last.item, Fault::Lie { .. }));
     assert_eq!(check_script(&script).violation, None);
 }

@@ -1,4 +1,4 @@
-//! The lab from outside.
+//! Integration tests of the lab.
 
 mod catalogue;
 mod controls;

@@ -1,4 +1,4 @@
-//! A few seeds of every profile, over the production code.
+//! Runs a few seeds of every profile on the production code.
 
 use std::ops::ControlFlow;
 
@@ -30,7 +30,7 @@ fn byzantine_seeds_exercise_every_defence() {
     for seed in 1..=48 {
         let (result, run) = run_script(&swarm.script(seed), RecordingMode::Trace);
         assert_eq!(result.violation, None, "seed {seed}");
-        for event in run.trace.expect("it was asked for").events {
+        for event in run.trace.expect("trace was recorded").events {
             let TraceEventKind::State { label } = event.kind else { continue };
             unseen.retain(|word| !label.starts_with(word));
         }
@@ -45,7 +45,7 @@ fn rejects_only_stale_copies_and_clones() {
     for seed in 1..=24 {
         let (result, run) = run_script(&swarm.script(seed), RecordingMode::Trace);
         assert_eq!(result.violation, None, "seed {seed}");
-        for event in run.trace.expect("it was asked for").events {
+        for event in run.trace.expect("trace was recorded").events {
             let TraceEventKind::Fault { label } = event.kind else { continue };
             unseen.retain(|words| label != *words);
         }
@@ -59,7 +59,7 @@ fn streams_are_written_and_read_back() {
     let (mut stored, mut read) = (0, 0);
     for seed in 1..=5 {
         let trace = run_script(&swarm.script(seed), RecordingMode::Trace).1.trace;
-        for event in trace.expect("it was asked for").events {
+        for event in trace.expect("trace was recorded").events {
             let TraceEventKind::Returned { label } = event.kind else { continue };
             stored += u32::from(label.starts_with("stored at"));
             read += u32::from(label.starts_with("[1:#"));
@@ -78,16 +78,16 @@ fn tracing_does_not_change_run() {
 
 #[test]
 fn shrinks_real_run() {
-    // Not a bug: a made-up claim about a real run, that some call is answered within the script.
+    // A fake oracle on a real run: it fires if any call completes.
     let script = Swarm { operations: Some(40), ..Swarm::new(Profile::Safety) }.script(3);
     let claim = |script: &Script| {
         (check_script(script).stats.calls > 0).then(|| Violation {
             oracle: "claim",
-            message: "a call was answered".into(),
+            message: "a call completed".into(),
             nodes: Vec::new(),
         })
     };
-    let violation = claim(&script).expect("calls are answered");
+    let violation = claim(&script).expect("calls complete");
     let shrunk = shrink(&script, &violation, 100, &mut { claim });
     assert_eq!((shrunk.script.calls.len(), shrunk.script.faults.len()), (1, 0));
 }

@@ -1,4 +1,4 @@
-//! What goes wrong by accident, and what operators do, while the liars are at work.
+//! Generates the non-Byzantine faults and operator actions of a PBFT script.
 
 use synod_record::{CrashRetention, Fault, LinkState, OperatorAction, Timed};
 
@@ -6,7 +6,7 @@ use crate::FaultClass;
 use crate::rng::ScriptRng;
 use crate::swarm::SeedConfig;
 
-/// Each class that the seed has, and the most episodes of it.
+/// Maximum number of episodes per fault class.
 const EPISODES: [(FaultClass, u32); 7] = [
     (FaultClass::Clock, 2),
     (FaultClass::Crash, 6),
@@ -36,7 +36,8 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
     faults
 }
 
-/// Many short crashes in the wake of another fault, while views, rosters or states change.
+/// Generates many short crashes right after another fault, during view changes, roster changes or
+/// state transfers.
 fn power_cuts(config: &SeedConfig, from_us: u64, rng: &mut ScriptRng) -> Vec<Timed<Fault>> {
     let unit = config.unit_us;
     let (count, for_us) = (rng.log_uniform_u32(4, 32), rng.log_uniform(unit / 4, 4 * unit));

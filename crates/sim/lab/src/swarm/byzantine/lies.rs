@@ -1,4 +1,4 @@
-//! Who lies in a seed, how and when.
+//! Generates the Byzantine behaviour of members and clients.
 
 use synod_record::{ClientAttack, Fault, Lie, Timed};
 
@@ -35,7 +35,8 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
             faults.extend(members.iter().map(|member| Timed { at_us, item: make_fault(*member) }));
         }
     }
-    // Liars that have helped some members ahead leave the honest ones to find each other.
+    // After helping some members advance, the liars go silent, so the honest members must converge
+    // alone.
     if rng.percent(30) {
         let (at_us, lie) = (config.duration_us, Lie::Silent { to: config.initial_members() });
         let make_fault = |member| Fault::Lie { member, lie: lie.clone(), for_us: None };
@@ -49,7 +50,8 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
     faults
 }
 
-/// Mostly f members, and mostly among the first primaries, where they can do the most harm.
+/// Picks the Byzantine members: usually f, and usually among the first primaries, where they do the
+/// most harm.
 fn pick_liars(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<u32> {
     let max = (config.members - 1) / 3;
     let count = if rng.percent(85) { max } else { rng.uniform_u32(1, max) };
@@ -57,7 +59,7 @@ fn pick_liars(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<u32> {
     rng.sample(&(1..=candidates).collect::<Vec<_>>(), count as usize)
 }
 
-/// A lie, or a few that need each other.
+/// Picks one lie, or several that only work together.
 fn pick_lies(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
     let unit = config.unit_us;
     let initial_members = config.initial_members();

@@ -1,4 +1,5 @@
-//! Members that lose power, are restarted, or are not scheduled.
+//! Episodes that crash, restart or pause members. Each starts at time `at` and returns its
+//! duration.
 
 use synod_record::{Fault, OperatorAction};
 
@@ -6,7 +7,7 @@ use super::FaultTimeline;
 use crate::FaultClass;
 use crate::rng::ScriptRng;
 
-/// Members lose power while they make their first files, some of them again and again.
+/// Crashes members, some repeatedly, while they create their initial files.
 pub(super) fn crash_during_first_start(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     for member in timeline.members.clone() {
         let mut now = 0;

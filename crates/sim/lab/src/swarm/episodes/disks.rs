@@ -1,4 +1,4 @@
-//! Disks, and what is kept on them.
+//! Episodes of disk faults and snapshots. Each starts at time `at` and returns its duration.
 
 use synod_record::{CrashRetention, Fault, OperatorAction};
 
@@ -12,7 +12,7 @@ pub(super) fn disk(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRn
     }
     let member = timeline.pick_member(rng);
     let for_us = timeline.sample_duration(10, 600, rng);
-    // The Paxos guest's disk does not say whose it is.
+    // A Paxos node's disk does not record its owner, so exclude disk swaps.
     let kinds = if timeline.config.profile == Profile::Paxos { 6 } else { 7 };
     match rng.uniform(0, kinds) {
         0..=2 => timeline.add(at, Fault::DiskStuck { member, for_us }),
@@ -32,7 +32,7 @@ pub(super) fn disk(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRn
     for_us
 }
 
-/// Disks as kernels and machines really have them.
+/// Schedules one of the realistic disk faults of [`Profile::Storage`].
 fn storage(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let member = timeline.pick_member(rng);
     match rng.uniform(0, 9) {
@@ -48,7 +48,8 @@ fn storage(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u6
             for_us
         }
         _ => {
-            // One member after the other believes its cache; then the power goes everywhere.
+            // Syncs fail on one member after another but leave their bytes cached. Then all members
+            // lose power.
             let count = if rng.percent(50) { 1 } else { timeline.majority() };
             let (mut now, has_crash) = (at, timeline.config.has(FaultClass::Crash));
             for member in timeline.pick_members(count, rng) {
@@ -93,7 +94,7 @@ pub(super) fn rot(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng
     );
     let mut now = at + down_us;
     if timeline.config.has(FaultClass::Crash) && rng.percent(40) {
-        // In the middle of the repair.
+        // Crash during the repair.
         for _ in 0..rng.uniform(1, 3) {
             now += timeline.sample_duration(1, 60, rng);
             let down = timeline.sample_duration(1, 60, rng);
@@ -122,7 +123,7 @@ pub(super) fn stuck_crash(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut S
     for_us
 }
 
-/// Someone is away while others cut snapshots, and comes back.
+/// Takes one member offline while the others take snapshots.
 pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let lagging = timeline.pick_member(rng);
     let for_us = timeline.sample_duration(100, 1000, rng);
@@ -140,14 +141,14 @@ pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
         }
     }
     if timeline.config.has(FaultClass::Rot) {
-        // Whoever is to send what it has cut finds that it can't.
+        // Corrupt a snapshot just before it may have to be sent.
         let member = timeline.pick_member(rng);
         let position = rng.uniform(0, u64::from(u32::MAX));
         timeline.add(at + for_us - 1, Fault::SnapshotRot { member, place: position });
     }
     let mut now = at + for_us;
     if rng.percent(40) {
-        // Another leader goes on with what the first began.
+        // A new leader takes over the snapshot transfer.
         for _ in 0..rng.uniform(1, 4) {
             now += timeline.sample_duration(1, 40, rng);
             timeline.add_operator_action(now, OperatorAction::Transfer { to: None });
@@ -156,7 +157,7 @@ pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
         }
     }
     if timeline.config.has(FaultClass::Crash) && rng.percent(50) {
-        // The one that is being sent a snapshot loses power at any point of installing it.
+        // The receiver loses power at a random point of the installation.
         for _ in 0..rng.uniform(1, 4) {
             now += timeline.sample_duration(1, 40, rng);
             let down = timeline.sample_duration(1, 20, rng);
@@ -167,7 +168,7 @@ pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
     now - at
 }
 
-/// Everybody cuts a snapshot when nothing more is to come, while one member is away.
+/// Makes all members take a snapshot after the workload ends, while one member is offline.
 pub(super) fn snapshot_after_workload(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     let (workload_end, end) = (timeline.config.workload_end_us, timeline.config.duration_us);
     let lagging = timeline.pick_member(rng);

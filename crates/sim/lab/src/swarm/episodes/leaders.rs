@@ -1,5 +1,5 @@
-//! What happens to leaders. Scripts are written before anyone knows who will lead: leadership is
-//! handed to the member that an episode is about.
+//! Episodes that target the leader. The leader is unknown when a script is generated, so each
+//! episode first transfers leadership to its target.
 
 use synod_record::{Fault, OperatorAction};
 
@@ -8,7 +8,8 @@ use crate::FaultClass;
 use crate::rng::ScriptRng;
 use crate::swarm::timeline::{FaultTimeline, LinkDirection};
 
-/// As in the paper's figure 8: each leader writes something that too few have seen, and falls.
+/// Reproduces Figure 8 of the Raft paper: each leader replicates entries to a minority and then
+/// crashes.
 pub(super) fn crash_leaders(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let mut now = at;
     for _ in 0..rng.uniform(2, 5) {
@@ -27,7 +28,8 @@ pub(super) fn crash_leaders(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut
     now - at
 }
 
-/// Messages to and from the third arrive when their sender leads again, in another term.
+/// Alternates leadership between two members, so that delayed messages to and from a third arrive
+/// when the same member leads in a later term.
 pub(super) fn flip_flop(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let chosen = timeline.pick_members(3, rng);
     let (&first, rest) = chosen.split_first().expect("there are members");
@@ -67,8 +69,8 @@ pub(super) fn isolate_leader(
     timeline.add_operator_action(at, OperatorAction::Transfer { to: Some(leader) });
     let start = at + timeline.sample_duration(20, 200, rng);
     let for_us = timeline.sample_duration(50, 600, rng);
-    // Whose timers stand still does not notice that the others have moved on: only the round that
-    // confirms a read can tell.
+    // A leader with stalled timers does not notice that it was deposed. Only the quorum round that
+    // confirms a read detects it.
     if timeline.config.has(FaultClass::Clock) && rng.percent(50) {
         timeline.add(start, Fault::TimerStarvation { member: leader, late_us: for_us, for_us });
     }

@@ -1,4 +1,4 @@
-//! Messages that do not arrive.
+//! Episodes of link faults and partitions. Each starts at time `at` and returns its duration.
 
 use synod_record::{Fault, LinkState};
 
@@ -14,14 +14,14 @@ pub(super) fn links(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptR
             let (member, direction) = (timeline.pick_member(rng), *rng.pick(&LinkDirection::ALL));
             timeline.add_member_link_faults(at, member, direction, state, for_us);
         }
-        // A bridge: two that do not reach each other, while others reach both.
+        // Bridge: two members cannot reach each other, while the others reach both.
         1 => {
             if let [first, second] = *timeline.pick_members(2, rng) {
                 timeline.add_link_fault(at, (first, second), state, for_us);
                 timeline.add_link_fault(at, (second, first), state, for_us);
             }
         }
-        // One hub: everybody reaches only one member.
+        // Star: every member reaches only the hub.
         2 => {
             let hub = timeline.pick_member(rng);
             let members = timeline.members.clone();
@@ -56,23 +56,23 @@ pub(super) fn partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
     let mut members = timeline.members.clone();
     rng.shuffle(&mut members);
     let groups = match rng.uniform(0, 5) {
-        // One alone.
+        // One isolated member.
         0 | 1 => vec![members.split_off(1), members],
         // A majority and the rest.
         2 | 3 => {
             let rest = members.split_off(timeline.majority().min(members.len()));
             vec![members, rest]
         }
-        // Each to any of two or three groups.
+        // Two or three random groups.
         4 => {
             let mut groups = vec![Vec::new(); rng.uniform_u32(2, 3) as usize];
             for member in members {
                 let group = rng.uniform(0, groups.len() as u64 - 1);
-                groups[usize::try_from(group).expect("two or three")].push(member);
+                groups[usize::try_from(group).expect("index fits usize")].push(member);
             }
             groups
         }
-        // Nobody reaches anybody.
+        // Every member is isolated.
         _ => members.into_iter().map(|member| vec![member]).collect(),
     };
     let groups = groups.into_iter().filter(|group| !group.is_empty()).collect();
@@ -81,7 +81,8 @@ pub(super) fn partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
 }
 
 pub(super) fn swizzle(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
-    let count = rng.uniform_u32(1, u32::try_from(timeline.members.len()).expect("few members"));
+    let count =
+        rng.uniform_u32(1, u32::try_from(timeline.members.len()).expect("member count fits u32"));
     let chosen = timeline.pick_members(count as usize, rng);
     let step = timeline.sample_duration(10, 150, rng);
     let state = if rng.percent(60) { LinkState::Clogged } else { LinkState::Cut };
@@ -96,7 +97,7 @@ pub(super) fn swizzle(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scrip
     stopped + step * u64::from(count)
 }
 
-/// Faults that hold when the script ends, which in the liveness mode is for ever.
+/// Adds faults that are still active when the script ends. In liveness mode they never heal.
 pub(super) fn add_permanent_faults(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     let duration = timeline.config.duration_us;
     let at = duration - timeline.config.unit_us;
