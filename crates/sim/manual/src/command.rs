@@ -1,20 +1,21 @@
-//! A command that a page shows.
+//! Checks shell commands from the docs against a clap parser.
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Error, Parser};
 
 #[derive(Clone, Debug)]
 pub struct DocCommand {
-    /// File and line of its block.
+    /// The `file:line` of the code block.
     pub location: String,
     /// The program and its arguments.
     pub words: Vec<String>,
-    /// It stands within a sentence, where it may lack arguments.
+    /// Whether the command is inline code, which may omit arguments.
     pub is_inline: bool,
 }
 
 impl DocCommand {
-    /// The command with `program`, such as `cargo xtask`, as its first word, if it runs that.
+    /// If this command runs `program`, such as `cargo xtask`, returns a copy with `program` as a
+    /// single first word.
     #[must_use]
     pub fn for_program(&self, program: &str) -> Option<Self> {
         let start: Vec<&str> = program.split(' ').collect();
@@ -23,7 +24,8 @@ impl DocCommand {
         (prefix == start).then(|| Self { words, ..self.clone() })
     }
 
-    /// Why the parser does not take it. Words in capitals and variables stand for any value.
+    /// Returns the error if `P` rejects the command. Upper-case words and variables are
+    /// placeholders for any value.
     #[must_use]
     pub fn parse_error<P: Parser>(&self) -> Option<String> {
         let mut words = self.words.clone();
@@ -31,7 +33,7 @@ impl DocCommand {
         let mut may_be_incomplete = self.is_inline;
         loop {
             let error = P::try_parse_from(&words).err()?;
-            // The parser stops at the first value that it refuses, so the rest is tried without that.
+            // The parser stops at the first invalid value, so remove the placeholder and retry.
             if let Some(index) = placeholder_index(&error, &words) {
                 let start = if words[index - 1].starts_with('-') && !words[index].starts_with('-') {
                     index - 1
@@ -53,7 +55,7 @@ impl DocCommand {
     }
 }
 
-/// The position of the word that was refused, if it only stands for a value.
+/// Returns the index of the rejected word if it is a placeholder.
 fn placeholder_index(error: &Error, words: &[String]) -> Option<usize> {
     let value =
         error.get(ContextKind::InvalidValue).or(error.get(ContextKind::InvalidSubcommand))?;

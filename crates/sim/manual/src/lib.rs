@@ -1,7 +1,7 @@
-//! The repository's Markdown pages, for the tests that keep them true.
+//! Loads the repository's Markdown pages, so that tests can check them against the code.
 //!
-//! This crate's own tests check links, paths, manifests, routes and cargo's commands. The binary and
-//! `xtask` each check their commands with [`commands_of`], since only they have their parsers.
+//! This crate's tests check links, paths, manifests, routes and cargo commands. The binary and
+//! `xtask` check their own commands with [`commands_of`], since only they have the parsers.
 
 mod command;
 mod page;
@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 pub use command::DocCommand;
 pub use page::{CodeSnippet, DocPage};
 
-/// The top of the repository that this crate was built in.
+/// Returns the root of the repository that this crate was built in.
 #[must_use]
 pub fn repository() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.ancestors().nth(3).expect("the crate lies three folders below the top")
+    package.ancestors().nth(3).expect("the crate is three directories below the root")
 }
 
-/// The files with this extension that git does not ignore, as seen from the top, sorted.
+/// Returns the sorted, root-relative paths of all files with `extension` that git does not ignore.
 #[must_use]
 pub fn files(extension: &str) -> Vec<PathBuf> {
     let walk = ignore::WalkBuilder::new(repository()).parents(false).require_git(false).build();
@@ -37,10 +37,10 @@ pub fn pages() -> Vec<DocPage> {
     files("md").iter().map(DocPage::read).collect()
 }
 
-/// The commands of all pages that begin with these words.
+/// Returns every command in the docs that starts with `program`.
 ///
 /// # Panics
-/// When there is none: a check of them would prove nothing.
+/// Panics if there is none, since the caller's check would pass vacuously.
 #[must_use]
 pub fn commands_of(program: &str) -> Vec<DocCommand> {
     let all = pages().into_iter().flat_map(|page| page.commands());

@@ -1,4 +1,4 @@
-//! One Markdown page.
+//! Extracts links, anchors and code from a Markdown page.
 
 use std::fs;
 use std::ops::Range;
@@ -8,21 +8,20 @@ use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 use crate::{DocCommand, repository, shell};
 
-/// A page, as GitHub shows it.
+/// A page of GitHub-flavoured Markdown.
 #[derive(Clone, Debug)]
 pub struct DocPage {
-    /// As seen from the repository's top.
+    /// Relative to the repository root.
     pub path: PathBuf,
-    /// Its Markdown.
     pub text: String,
 }
 
-/// A code block, or code within a line.
+/// A code block or an inline code span.
 #[derive(Clone, Debug)]
 pub struct CodeSnippet {
-    /// File and line.
+    /// `file:line`.
     pub location: String,
-    /// What follows a block's opening fence; `None` within a line.
+    /// The block's info string; `None` for inline code.
     pub language: Option<String>,
     /// Without its fences or backticks.
     pub text: String,
@@ -30,14 +29,14 @@ pub struct CodeSnippet {
 
 impl DocPage {
     /// # Panics
-    /// When there is no such page.
+    /// Panics if the page cannot be read.
     pub fn read(path: impl AsRef<Path>) -> Self {
         let path = path.as_ref().to_owned();
         let text = fs::read_to_string(repository().join(&path));
         Self { text: text.unwrap_or_else(|error| panic!("{}: {error}", path.display())), path }
     }
 
-    /// The place and target of each link and image.
+    /// Returns the location and target of each link and image.
     #[must_use]
     pub fn links(&self) -> Vec<(String, String)> {
         let link = |(event, range): (Event, Range<usize>)| match event {
@@ -49,7 +48,7 @@ impl DocPage {
         self.events().filter_map(link).collect()
     }
 
-    /// What may follow `#` in a link to it.
+    /// Returns the anchors of all headings.
     #[must_use]
     pub fn anchors(&self) -> Vec<String> {
         let (mut anchors, mut heading) = (Vec::new(), String::new());
@@ -64,7 +63,7 @@ impl DocPage {
         anchors
     }
 
-    /// All its code, in order.
+    /// Returns all fenced blocks and inline code, in order.
     #[must_use]
     pub fn code(&self) -> Vec<CodeSnippet> {
         let (mut all, mut block) = (Vec::new(), None::<CodeSnippet>);
@@ -84,7 +83,7 @@ impl DocPage {
         all
     }
 
-    /// The commands of its scripts, and those that it mentions within a line.
+    /// Returns the commands in shell blocks and inline code.
     #[must_use]
     pub fn commands(&self) -> Vec<DocCommand> {
         let commands = |code: CodeSnippet| {
@@ -107,7 +106,8 @@ impl DocPage {
 }
 
 impl CodeSnippet {
-    /// What a reader types of it: all of an `sh` block, and what follows the prompts of a `console` block.
+    /// Returns the shell input: all of an `sh` block, or the text after the prompts of a `console`
+    /// block.
     #[must_use]
     pub fn script(&self) -> Option<String> {
         match self.language.as_deref()? {
@@ -118,7 +118,8 @@ impl CodeSnippet {
     }
 }
 
-/// A command goes on after a backslash, and within quotes.
+/// Extracts the commands from a console transcript. A command continues after a backslash and
+/// inside quotes.
 fn console_input(session: &str) -> String {
     let (mut script, mut command) = (String::new(), String::new());
     for line in session.lines() {
@@ -132,14 +133,14 @@ fn console_input(session: &str) -> String {
     script + &command
 }
 
-/// A heading's anchor by GitHub's rule. A repeated one gets a number.
+/// Returns a heading's anchor by GitHub's rules. Duplicates get a numeric suffix.
 fn anchor(heading: &str, existing: &[String]) -> String {
     let is_allowed = |c: &char| c.is_alphanumeric() || [' ', '-', '_'].contains(c);
     let name =
         heading.to_lowercase().chars().filter(is_allowed).collect::<String>().replace(' ', "-");
     let numbered = (1..).map(|number| format!("{name}-{number}"));
     let mut names = std::iter::once(name.clone()).chain(numbered);
-    names.find(|name| !existing.contains(name)).expect("numbers don't end")
+    names.find(|name| !existing.contains(name)).expect("the iterator is infinite")
 }
 
 #[cfg(test)]

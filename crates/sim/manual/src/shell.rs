@@ -1,4 +1,5 @@
-//! The simple commands of a shell script, as far as pages write them. Variables stay as they are.
+//! Splits a shell script into simple commands. Supports only the syntax that the docs use, and does
+//! not expand variables.
 
 use synod_shell::{Dialect, Lexer, ShellToken};
 
@@ -10,11 +11,10 @@ const DIALECT: Dialect = Dialect {
     has_substitutions: false,
 };
 
-/// Words after which a command begins.
 const COMMAND_PREFIXES: [&str; 9] =
     ["!", "do", "else", "exec", "if", "sudo", "then", "until", "while"];
 
-/// The words of each command, without assignments before it and redirections.
+/// Returns each command's words, without leading assignments or redirections.
 pub(crate) fn commands(script: &str) -> Vec<Vec<String>> {
     let tidy = |words: Vec<String>| {
         let is_prefix = |word: &String| {
@@ -29,12 +29,12 @@ pub(crate) fn commands(script: &str) -> Vec<Vec<String>> {
     all.filter(|words: &Vec<String>| !words.is_empty()).collect()
 }
 
-/// Whether all its quotes are closed.
+/// Returns whether all quotes in `script` are closed.
 pub(crate) fn is_complete(script: &str) -> bool {
     split(script).1.is_none()
 }
 
-/// The commands, and the quote that is left open.
+/// Returns the commands and the unterminated quote, if any.
 fn split(script: &str) -> (Vec<Vec<String>>, Option<char>) {
     let (mut commands, mut words) = (Vec::new(), Vec::new());
     let script = format!("{script}\n");

@@ -1,4 +1,4 @@
-//! What the pages name exists, and what they show is well-formed.
+//! Checks that references in the docs resolve and that code blocks are valid.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -31,7 +31,7 @@ fn links_resolve() {
             DocPage::read(&path).anchors().iter().any(|candidate| candidate == anchor)
         };
         let exists = repository().join(&path).exists() && anchor.is_none_or(has);
-        (!exists && !target.contains("://")).then(|| format!("{location}: nothing at {target}"))
+        (!exists && !target.contains("://")).then(|| format!("{location}: broken link to {target}"))
     };
     for page in pages() {
         assert_no_errors(page.links().into_iter().filter_map(|link| check(&page, link)));
@@ -54,7 +54,7 @@ fn mentioned_paths_exist() {
         let is_missing =
             |word: &String| is_ours.is_match(word) && !repository().join(word).exists();
         let word = command.words.into_iter().find(is_missing)?;
-        Some(format!("{}: there is no {word}", command.location))
+        Some(format!("{}: {word} not found", command.location))
     };
     assert_no_errors(pages().iter().flat_map(DocPage::commands).filter_map(missing));
 }
@@ -63,7 +63,7 @@ fn mentioned_paths_exist() {
 fn code_blocks_are_valid() {
     let check = |code: CodeSnippet| {
         let error = match code.language.as_deref()? {
-            "" => Some("the block names no language".to_owned()),
+            "" => Some("the block has no language".to_owned()),
             "toml" if code.text.lines().any(|line| line.starts_with("app =")) => {
                 let parsed =
                     synod_manifest::parse(&code.text, Path::new("/app.toml"), &Default::default());
@@ -110,7 +110,7 @@ fn cargo_packages_and_targets_exist() {
         let missing = values("-p").filter(is_ours).find(|name| package(name).is_none());
         let missing = missing
             .or_else(|| values("--bench").chain(values("--test")).find(|name| !has_target(name)));
-        Some(format!("{}: cargo knows no {}", command.location, missing?))
+        Some(format!("{}: unknown package or target {}", command.location, missing?))
     };
     assert_no_errors(commands_of("cargo").into_iter().filter_map(check));
 }
@@ -126,5 +126,5 @@ fn cli_page_lists_every_env_var() {
     let known: BTreeSet<String> = sources.flat_map(|path| in_file(&path)).collect();
     let listed = names(&DocPage::read("docs/cli.md").text);
     assert_no_errors(known.difference(&listed).map(|name| format!("docs/cli.md lacks {name}")));
-    assert_no_errors(listed.difference(&known).map(|name| format!("no code knows {name}")));
+    assert_no_errors(listed.difference(&known).map(|name| format!("no code uses {name}")));
 }
