@@ -1,10 +1,9 @@
-//! What a member has acknowledged or made durable, it still has when it comes back (Raft figure 2,
+//! Checks that a restarted member still has every acknowledged or durable entry (Raft figure 2,
 //! "persistent state").
 //!
-//! An undamaged disk loses nothing that was durable. A damaged one may have lost entries that the
-//! member had acknowledged; then the member must know so, and claim them as unknown: it may not
-//! speak as if it had never had them (Alagappan et al., "Protocol-aware recovery for consensus-based
-//! storage", 2018).
+//! An undamaged disk loses no durable data. A damaged one may lose acknowledged entries. The member
+//! must then mark them as unknown, and must not act as if it never had them (Alagappan et al.,
+//! "Protocol-aware recovery for consensus-based storage", 2018).
 
 use synod_base::{LogIndex, LogPosition};
 
@@ -12,7 +11,6 @@ use crate::cluster::MemberView;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 use crate::shadow::ShadowDisk;
 
-/// Compares what a restarted member holds with what it held.
 #[derive(Debug, Default)]
 pub(crate) struct AcknowledgedOracle;
 
@@ -48,7 +46,9 @@ fn check_undamaged(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String>
     let unknown = shadow.durable.unknown;
     let is_resolved = state.last >= unknown || shadow.may_clear_unknown();
     if state.unknown < unknown && !is_resolved {
-        return Some(format!("without the doubt about entries up to {unknown} that was durable"));
+        return Some(format!(
+            "without its durable marker that entries up to {unknown} may be lost"
+        ));
     }
     if is_contradicted(shadow, state.snapshot) {
         return None;
@@ -62,14 +62,14 @@ fn check_undamaged(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String>
     first_mismatch(shadow, view, min_last.index)
 }
 
-/// Whether the durable log has another entry where the snapshot ends. Power was lost when the
-/// snapshot had its name and the log was not told yet. What a snapshot covers is committed, so
-/// nothing of the log from there on ever was: it has to give way.
+/// Returns whether the durable log has a different entry at the snapshot's index. This happens if
+/// power fails after the snapshot's rename and before the log is updated. The snapshot is
+/// committed, so the log from that index on never was, and must be discarded.
 fn is_contradicted(shadow: &ShadowDisk, snapshot: LogPosition) -> bool {
     shadow.durable.term_at(snapshot.index).is_some_and(|term| term != snapshot.term)
 }
 
-/// The first entry that is not what was durable there.
+/// Describes the first entry that differs from the durable one at its index.
 fn first_mismatch(shadow: &ShadowDisk, view: &MemberView<'_>, until: LogIndex) -> Option<String> {
     let mut index = LogIndex::new(view.state.first_kept.get().saturating_sub(1));
     while index < until {

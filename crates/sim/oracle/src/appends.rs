@@ -1,5 +1,5 @@
-//! Appends: what was acknowledged stands once where the answer said, what a condition forbade never stands there,
-//! and whatever stands was asked for.
+//! Checks stream appends. An acknowledged append is stored exactly once at the reported positions,
+//! conditions are honoured, and every record comes from a client's call.
 
 use synod_base::{Position, Revision};
 use synod_record::{
@@ -10,7 +10,6 @@ use crate::calls::{CallEnd, TrackedCall};
 use crate::oracle::{Oracle, OracleContext, OracleError};
 use crate::records::RecordFrameWrite;
 
-/// Judges each record by the append that it comes from, and each answer by the records.
 #[derive(Debug, Default)]
 pub(crate) struct AppendOracle;
 
@@ -30,7 +29,7 @@ impl Oracle for AppendOracle {
                 check_response(cx, op, (serial, count), *revision, positions)
             }
             CallOutcome::Failed(reason) if cx.records.first_of_append(serial).is_some() => {
-                fail(op, &format!("was told of #{serial} that it failed ({reason}), and it stands"))
+                fail(op, &format!("got a failure for #{serial} ({reason}), but it is stored"))
             }
             _ => Ok(()),
         }
@@ -48,7 +47,7 @@ impl Oracle for AppendOracle {
         let (serial, nth, position) = (record.serial, record.nth, record.position);
         let Some((_, op)) = cx.calls.writer(serial) else {
             return Err(OracleError::global(format!(
-                "nobody wrote #{serial} at position {position}"
+                "no client wrote #{serial} at position {position}"
             )));
         };
         let StoreCall::Append { stream, count, expect, .. } = op.call else {
@@ -63,10 +62,10 @@ impl Oracle for AppendOracle {
             );
         }
         if op.end == Some(CallEnd::Failed) {
-            return fail(op, &format!("was told of #{serial} that it failed, and it came true"));
+            return fail(op, &format!("got a failure for #{serial}, but it was stored later"));
         }
         if record.stream != stream || nth >= count {
-            return fail(op, &format!("did not write #{serial} as it stands at {position}"));
+            return fail(op, &format!("did not write #{serial} as stored at {position}"));
         }
         if nth == 0 { check_condition(cx, op, expect, &record) } else { Ok(()) }
     }
@@ -80,25 +79,28 @@ fn check_response(
     positions: &[Position],
 ) -> Result<(), OracleError> {
     if positions.len() != count as usize {
-        return fail(op, &format!("was told {} positions for {count} records", positions.len()));
+        return fail(op, &format!("got {} positions for {count} records", positions.len()));
     }
     for (nth, position) in (0..).zip(positions) {
         let found = cx.records.get(*position).map(|record| (record.serial, record.nth));
         if found != Some((serial, nth)) {
-            return fail(op, &format!("was told that #{serial} stands at {position}: it does not"));
+            return fail(
+                op,
+                &format!("got position {position} for #{serial}, but it is not stored there"),
+            );
         }
     }
     let last = positions.last().and_then(|last| cx.records.get(*last));
     let Some(last) = last else { return Ok(()) };
-    // Who asks again for what has a name is told how far the stream has come meanwhile.
+    // A deduplicated retry returns the stream's current revision.
     let newest = cx.records.revision(last.stream);
     if (last.revision..=newest).contains(&revision) {
         return Ok(());
     }
-    fail(op, &format!("was told revision {revision}, and #{serial} ends at {}", last.revision))
+    fail(op, &format!("got revision {revision}, but #{serial} ends at {}", last.revision))
 }
 
-/// What the append needed to hold did, just before its first record.
+/// Checks that the append's condition held just before its first record.
 fn check_condition(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
@@ -108,7 +110,7 @@ fn check_condition(
     let known = &op.streams;
     let (serial, newest) = (record.serial, cx.records.newest());
     match expect {
-        // That nothing stands twice was looked at before.
+        // The caller has already checked for duplicates.
         ExpectedStreamState::Anything | ExpectedStreamState::New => Ok(()),
         ExpectedStreamState::NoneLike => {
             let mut unread = cx.records.between(known.read_position, newest).iter();

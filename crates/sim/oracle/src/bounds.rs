@@ -1,14 +1,13 @@
-//! A step does a bounded amount: a member that wants ever more done at once is caught in a loop.
+//! Checks that a step's outputs are bounded. Excessive output indicates a loop.
 
 use synod_record::Observation;
 
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Far above what any step of a run wants: applying a whole window of proposals answers each, wakes
-/// each watcher, and speaks to each member.
+/// Far above any legitimate step, which at most applies a window of proposals, responds to each,
+/// and notifies every watcher and member.
 pub(crate) const OUTPUTS_MAX: usize = 20_000;
 
-/// Counts outputs.
 #[derive(Debug, Default)]
 pub(crate) struct BoundsOracle;
 
@@ -23,7 +22,7 @@ impl Oracle for BoundsOracle {
         match *observation {
             Observation::Stepped { member, outputs, .. } if outputs.len() > OUTPUTS_MAX => {
                 let (name, len) = (member_name(member), outputs.len());
-                let message = format!("one step of {name} wants {len} things done");
+                let message = format!("one step of {name} produced {len} outputs");
                 Err(OracleError::member(member, message))
             }
             _ => Ok(()),

@@ -1,4 +1,4 @@
-//! The calls of a run: who asked what, when, and knowing what.
+//! Tracks every call of a run, with the clients' knowledge at its invocation.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +13,26 @@ pub(crate) struct TrackedCall {
     pub(crate) client: ClientId,
     pub(crate) call: StoreCall,
     pub(crate) invoked_at: Time,
-    /// The newest revision that anybody had seen by then: what the call sees or writes is not older.
+    /// The newest revision that any client had seen at the invocation. The call must not read or
+    /// write an older one.
     pub(crate) floor: Revision,
     /// The newest revision that the caller had seen.
     pub(crate) known: Revision,
-    /// What the caller believed of the key that a `CompareAndPut` is about.
+    /// For `CompareAndPut`, the version of the key that the caller expected.
     pub(crate) expected: Option<KeyRead>,
-    /// The newest record that anybody had seen by then.
+    /// The newest record that any client had seen at the invocation.
     pub(crate) position: Position,
-    /// What the caller knew of the streams.
+    /// The caller's stream cursors.
     pub(crate) streams: StreamCursors,
-    /// How it ended, if it has.
+    /// `None` while the call is in flight.
     pub(crate) end: Option<CallEnd>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallEnd {
-    /// It was answered, at this revision.
+    /// The call completed at this revision.
     Completed(Revision),
-    /// It certainly did nothing.
+    /// The call definitely had no effect.
     Failed,
     Unknown,
 }
@@ -44,7 +45,7 @@ pub(crate) struct CallHistory {
     clients: BTreeMap<ClientId, ClientKnowledge>,
     floor: Revision,
     position: Position,
-    /// Deletes of a key that may have had an effect, by key.
+    /// For each key, the number of deletes that may have taken effect.
     deletes: BTreeMap<Key, u64>,
 }
 
@@ -107,7 +108,7 @@ impl CallHistory {
             }
         }
         self.clients.entry(op.client).or_default().record(&op.call, outcome);
-        // A watch is answered with a revision that may lie ahead.
+        // A watch's response may carry a future revision.
         if let (CallEnd::Completed(revision), false) =
             (end, matches!(op.call, StoreCall::Watch { .. }))
         {
@@ -115,12 +116,12 @@ impl CallHistory {
         }
     }
 
-    /// The newest revision that anybody has seen.
+    /// Returns the newest revision that any client has seen.
     pub(crate) fn floor(&self) -> Revision {
         self.floor
     }
 
-    /// Somebody has seen this revision.
+    /// Records that a client has seen this revision.
     pub(crate) fn on_seen(&mut self, revision: Revision) {
         self.floor = self.floor.max(revision);
     }
@@ -129,19 +130,18 @@ impl CallHistory {
         self.ops.get(&id)
     }
 
-    /// The call that writes this serial, if it was made yet.
+    /// Returns the call that writes this serial, if it has been invoked.
     pub(crate) fn writer(&self, serial: Serial) -> Option<(OpId, &TrackedCall)> {
         let id = *self.by_serial.get(&serial)?;
         self.ops.get(&id).map(|op| (id, op))
     }
 
-    /// How many deletes of the key may have had an effect so far.
+    /// Returns the number of deletes of the key that may have taken effect.
     pub(crate) fn deletes(&self, key: Key) -> u64 {
         self.deletes.get(&key).copied().unwrap_or_default()
     }
 }
 
-/// The serial that a call writes.
 pub(crate) fn written_serial(call: &StoreCall) -> Option<Serial> {
     match call {
         StoreCall::Append { serial, .. }
@@ -155,7 +155,7 @@ pub(crate) fn written_serial(call: &StoreCall) -> Option<Serial> {
     }
 }
 
-/// The keys that a call deletes, if they are there. Locks are not among them.
+/// Returns the keys that a call deletes if they exist, excluding locks.
 pub(crate) fn deleted_by(call: &StoreCall) -> std::ops::Range<Key> {
     match *call {
         StoreCall::Delete { key } => key..key + 1,
@@ -164,7 +164,7 @@ pub(crate) fn deleted_by(call: &StoreCall) -> std::ops::Range<Key> {
     }
 }
 
-/// The keys that a call writes its serial to, each once.
+/// Returns the distinct keys that a call writes.
 pub(crate) fn written_keys(call: &StoreCall) -> Vec<Key> {
     match *call {
         StoreCall::CompareAndPut { key, .. }

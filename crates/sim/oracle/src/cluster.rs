@@ -1,7 +1,8 @@
-//! The members as they were last seen: what Raft's invariants look at.
+//! Tracks the members' last observed states, for checking Raft's invariants.
 //!
-//! After each step that moved a member, the oracles get a [`MemberView`]: its state now and before. The
-//! cluster also keeps what no member keeps: who committed which entry first, for good.
+//! After each step that changes a member, the oracles get a [`MemberView`] with its previous and
+//! current state. This module also remembers the first commit of every entry, which members do not
+//! retain.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use synod_replica::{DiskJob, DiskLane, Replica};
 
 use crate::shadow::{EntryBeforeTermError, ShadowDisk, StartupState, content_hash};
 
-/// What a member is, in short.
+/// A summary of a member's Raft state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RaftSummary {
     pub(crate) role: RaftRole,
@@ -27,19 +28,18 @@ pub(crate) struct RaftSummary {
     pub(crate) unknown: LogPosition,
 }
 
-/// A member after a step that moved it.
+/// A member just after its start or a state change.
 pub(crate) struct MemberView<'a> {
     pub(crate) member: MemberId,
     pub(crate) state: &'a RaftSummary,
-    /// What it was before; `None` when it has just started.
+    /// The previous state; `None` if the member has just started.
     pub(crate) before: Option<&'a RaftSummary>,
-    /// It has started from a disk that was damaged on purpose.
+    /// Whether it has started from a deliberately damaged disk.
     pub(crate) is_damaged: bool,
     pub(crate) log: &'a dyn LogView,
 }
 
 impl MemberView<'_> {
-    /// Whether it has just become the leader.
     pub(crate) fn became_leader(&self) -> bool {
         let led = |before: &RaftSummary| {
             before.role == RaftRole::Leader && before.term == self.state.term
@@ -48,25 +48,24 @@ impl MemberView<'_> {
     }
 }
 
-/// What can be asked of a member's log and state.
+/// Read access to a member's log and applied state.
 pub(crate) trait LogView {
-    /// The entry at an index, if it is in memory.
+    /// Returns the entry at `index`, if it is in memory.
     fn entry(&self, index: LogIndex) -> Option<EntrySummary>;
-    /// Its position, if it is in memory or just before what is.
+    /// Returns the entry's position, if it is in memory or directly precedes the first such entry.
     fn position_of(&self, index: LogIndex) -> Option<LogPosition>;
-    /// The membership that an entry sets, if it is in memory and sets one.
+    /// Returns the membership that an entry sets, if it is in memory and sets one.
     fn membership_change(&self, index: LogIndex) -> Option<&Membership>;
-    /// Who belongs to the cluster.
+    /// Returns the current membership.
     fn membership(&self) -> &Membership;
-    /// The digest of the applied state.
+    /// Returns the digest of the applied state.
     fn digest(&self) -> Digest;
 }
 
-/// An entry, for comparing.
+/// A log entry, reduced for comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntrySummary {
     pub(crate) position: LogPosition,
-    /// A hash of what it says.
     pub(crate) content_hash: u64,
     pub(crate) is_membership: bool,
 }
@@ -104,7 +103,7 @@ impl LogView for Replica {
     }
 }
 
-/// A committed place in the log.
+/// The first observed commit of a log index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CommittedSlot {
     /// The term of its entry.
@@ -116,9 +115,9 @@ pub(crate) struct CommittedSlot {
 
 #[derive(Debug, Default)]
 pub(crate) struct TrackedMember {
-    /// As it was last seen in this life; `None` while it is down.
+    /// The last observed state; `None` while the member is down.
     pub(crate) state: Option<RaftSummary>,
-    /// As it was last seen, in whatever life.
+    /// The last observed membership, retained across restarts.
     pub(crate) membership: Membership,
     pub(crate) shadow: ShadowDisk,
     is_damaged: bool,
@@ -126,7 +125,7 @@ pub(crate) struct TrackedMember {
     copied: Option<ShadowDisk>,
 }
 
-/// All members, and what they have agreed on.
+/// All members and the committed log.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterTracker {
     members: BTreeMap<MemberId, TrackedMember>,
@@ -137,22 +136,21 @@ pub(crate) struct ClusterTracker {
 }
 
 impl ClusterTracker {
-    /// A member that was seen.
     pub(crate) fn get(&self, member: MemberId) -> Option<&TrackedMember> {
         self.members.get(&member)
     }
 
-    /// What is committed at a place.
+    /// Returns the commit at `index`, if one was observed.
     pub(crate) fn slot(&self, index: LogIndex) -> Option<CommittedSlot> {
         self.slots.get(slot_offset(index)?).copied().flatten()
     }
 
-    /// Whether its disk was damaged since it last started.
+    /// Returns whether the member's disk was damaged since its last start.
     pub(crate) fn is_damaged(&self, member: MemberId) -> bool {
         self.members.get(&member).is_some_and(|member| member.is_damaged)
     }
 
-    /// A member has started. What was known of its disk is settled.
+    /// Reconciles a started member's shadow disk with its recovered state.
     pub(crate) fn start(
         &mut self,
         id: MemberId,
@@ -180,7 +178,7 @@ impl ClusterTracker {
         }
     }
 
-    /// Keeps what a glimpse showed.
+    /// Records a member's new state and commits.
     pub(crate) fn update(&mut self, view: &MemberView<'_>) {
         let state = *view.state;
         let member = self.members.entry(view.member).or_default();
@@ -216,7 +214,7 @@ impl ClusterTracker {
         }
     }
 
-    /// A member holds only what it held when it was copied.
+    /// Resets a member's shadow disk to its last copy.
     pub(crate) fn roll_back(&mut self, id: MemberId) {
         if let Some(member) = self.members.get_mut(&id)
             && let Some(copied) = member.copied.take()
@@ -225,12 +223,11 @@ impl ClusterTracker {
         }
     }
 
-    /// A member begins anew: nothing that it held counts any more.
+    /// Discards all state of a member whose disk was wiped.
     pub(crate) fn wipe(&mut self, id: MemberId) {
         self.members.remove(&id);
     }
 
-    /// A disk job was issued.
     pub(crate) fn on_job_issued(&mut self, id: MemberId, job: &DiskJob) {
         let member = self.members.entry(id).or_default();
         match job.lane {
@@ -239,7 +236,6 @@ impl ClusterTracker {
         }
     }
 
-    /// A disk job is done.
     pub(crate) fn on_job_done(
         &mut self,
         id: MemberId,
@@ -256,12 +252,11 @@ impl ClusterTracker {
         }
     }
 
-    /// A job on the snapshots' lane failed.
     pub(crate) fn on_snapshot_job_failed(&mut self, id: MemberId, ticket: synod_base::Ticket) {
         self.members.entry(id).or_default().shadow.fail_snapshot(ticket);
     }
 
-    /// A message left a member: what it promises by it is kept in mind.
+    /// Records the entries that an outgoing message acknowledges.
     pub(crate) fn on_message_sent(&mut self, from: MemberId, message: &RaftMessage) {
         let MessageBody::AppendResponse { outcome: AppendOutcome::Matched { last }, .. } =
             message.body
@@ -278,7 +273,6 @@ impl ClusterTracker {
     }
 }
 
-/// What a replica is, in short.
 pub(crate) fn summarize(replica: &Replica) -> RaftSummary {
     let status = replica.status();
     RaftSummary {

@@ -1,11 +1,11 @@
-//! What is committed is durable on a quorum: on a majority of the voters, and while the membership
-//! is joint on a majority of each half (Raft §5.3, §6).
+//! Checks that committed entries are durable on a majority of the voters, or of both halves of a
+//! joint membership (Raft §5.3, §6).
 //!
-//! A leader counts copies of entries of its own term only: a later leader may still overwrite others,
-//! on however many members they are (§5.4.2, figure 8).
+//! A leader may count replicas only for entries of its own term. A later leader can still overwrite
+//! older entries, however widely they are replicated (§5.4.2, figure 8).
 //!
-//! The shadows of the disks tell what is durable where. Only leaders commit; others learn it. What a
-//! member holds whose log may have lost entries counts as long as it does not deny them.
+//! The shadow disks determine durability. Only leaders may advance the commit index. An entry that
+//! a damaged member marks as unknown still counts as a replica.
 
 use synod_base::{LogIndex, LogPosition, MemberId};
 use synod_raft::{Membership, RaftRole};
@@ -13,7 +13,6 @@ use synod_raft::{Membership, RaftRole};
 use crate::cluster::{MemberView, RaftSummary};
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Counts the copies of what is newly committed.
 #[derive(Debug, Default)]
 pub(crate) struct CommitQuorumOracle;
 
@@ -28,14 +27,14 @@ impl Oracle for CommitQuorumOracle {
         let (state, member) = (view.state, view.member);
         let membership = view.log.membership();
         let is_sole = membership.voters() == [member] && !membership.is_joint();
-        // What a sole voter takes for committed when it starts, the oracle of durability judges.
+        // The durability oracle checks a sole voter's commit index on startup.
         if state.commit <= cx.cluster.committed || is_sole && view.before.is_none() {
             return Ok(());
         }
         let leads = |state: &RaftSummary| state.role == RaftRole::Leader;
         if !leads(state) && !view.before.is_some_and(leads) {
             let message = format!(
-                "{} takes {} for committed, but no leader has committed more than {}",
+                "{} considers {} committed, but no leader has committed more than {}",
                 member_name(member),
                 state.commit,
                 cx.cluster.committed
@@ -47,7 +46,7 @@ impl Oracle for CommitQuorumOracle {
         if leads(state) && view.before.is_some_and(has_led) && entry.term < state.term {
             let (name, term) = (member_name(member), state.term);
             let message =
-                format!("{name} committed entry {entry} in term {term} by its copies alone");
+                format!("{name} committed entry {entry} in term {term} only by counting replicas");
             return Err(OracleError::member(member, message));
         }
         // A change of membership may have been appended after the commit, in the same step.
@@ -75,7 +74,7 @@ impl Oracle for CommitQuorumOracle {
 }
 
 fn position(view: &MemberView<'_>, index: LogIndex) -> LogPosition {
-    // A sole voter forgets an entry as soon as it is applied.
+    // A sole voter drops an entry from memory as soon as it is applied.
     let applied = view.state.applied;
     let position = view.log.position_of(index);
     let known = position.or_else(|| (applied.index == index).then_some(applied));

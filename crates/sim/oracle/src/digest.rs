@@ -1,8 +1,8 @@
-//! Members that have applied the same entries are in the same state (the state machine approach:
-//! Schneider, 1990; Raft §2).
+//! Checks that members with the same applied entries have the same state (the state machine
+//! approach: Schneider, 1990; Raft §2).
 //!
 //! The digest covers keys, leases, sessions and counters. It is compared whenever two members are
-//! seen with the same applied index, across restarts and installed snapshots too.
+//! observed at the same applied index, also across restarts and snapshot installs.
 
 use synod_base::{Digest, LogIndex, LogPosition, MemberId};
 
@@ -29,7 +29,7 @@ impl Oracle for DigestOracle {
         if applied.index == LogIndex::ZERO || before == Some(applied) {
             return Ok(());
         }
-        let index = usize::try_from(applied.index.get()).expect("a run's log is short");
+        let index = usize::try_from(applied.index.get()).expect("log index fits in usize");
         if self.seen.len() <= index {
             self.seen.resize(index + 1, None);
         }

@@ -1,5 +1,5 @@
-//! Disk jobs are completed in the order in which they were issued, lane by lane, each once. That is
-//! the world's promise to the members, kept here so that no oracle rests on a broken one.
+//! Checks that each lane's disk jobs complete exactly once, in the order of issue. This tests the
+//! simulator itself, because members and other oracles rely on that order.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,7 @@ use synod_replica::DiskLane;
 
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// The jobs on their way.
+/// Tracks the jobs in flight.
 #[derive(Debug, Default)]
 pub(crate) struct DiskOrderOracle {
     log: BTreeMap<MemberId, VecDeque<Ticket>>,
@@ -39,7 +39,7 @@ impl Oracle for DiskOrderOracle {
                 let first = self.jobs(member, lane).pop_front();
                 if first != Some(ticket) {
                     let name = member_name(member);
-                    let message = format!("{lane:?} job {ticket} of {name} was ended out of order");
+                    let message = format!("{lane:?} job {ticket} of {name} completed out of order");
                     return Err(OracleError::member(member, message));
                 }
             }

@@ -1,8 +1,8 @@
-//! Durability before send: no message leaves before what it promises is durable (Raft figure 2:
+//! Checks that no message is sent before the state that it promises is durable (Raft figure 2:
 //! "updated on stable storage before responding to RPCs").
 //!
-//! Most ways to lose acknowledged data break this rule, and the rule can be checked at each message
-//! without any crash: a message that left too early is wrong even when nothing bad comes of it.
+//! Most bugs that lose acknowledged data break this rule. The check needs no crash: a message sent
+//! too early is a violation even if no data is lost.
 
 use synod_base::{LogPosition, MemberId};
 use synod_raft::{AppendOutcome, MessageBody, RaftMessage};
@@ -11,7 +11,7 @@ use synod_record::Observation;
 use crate::cluster::MemberView;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Holds each message against the disk of its sender.
+/// Checks each message against its sender's shadow disk.
 #[derive(Debug, Default)]
 pub(crate) struct DurabilityOracle;
 
@@ -33,7 +33,8 @@ impl Oracle for DurabilityOracle {
         }
     }
 
-    /// A sole voter sends nobody anything: its clients are whom it promises to.
+    /// Checks the commits of a sole voter, which sends no Raft messages but makes promises to
+    /// clients.
     fn check_member(
         &mut self,
         cx: &OracleContext<'_>,
@@ -47,7 +48,8 @@ impl Oracle for DurabilityOracle {
             return Ok(());
         }
         let Some(known) = cx.cluster.get(member) else { return Ok(()) };
-        // A cluster that has just shrunk to one may still learn of what others have.
+        // A cluster that has just shrunk to one voter may still commit entries that are durable on
+        // the others.
         let was_sole = known.membership.voters() == [member] && !known.membership.is_joint();
         let durable = match view.before {
             Some(_) => known.shadow.durable.last(),
@@ -86,7 +88,7 @@ fn check_message(
         MessageBody::VoteResponse { granted: true } if !shadow.has_voted(term, to) => {
             Some(format!("its vote in term {term} to {} before it was durable", member_name(to)))
         }
-        // In a newer term the log may have been cut since; the older leader has no use for it.
+        // A newer term may have truncated the log since, and the old leader cannot use the reply.
         MessageBody::AppendResponse { outcome: AppendOutcome::Matched { last }, .. }
             if term == durable.term && !shadow.is_durable_through(*last) =>
         {

@@ -7,7 +7,7 @@ use synod_base::{MemberId, Term};
 use crate::cluster::MemberView;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Remembers who led each term.
+/// Tracks the leader of each term.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionSafetyOracle {
     leaders: BTreeMap<Term, MemberId>,

@@ -1,4 +1,4 @@
-//! The final scan: when all is healed, every member holds everything that was ever promised.
+//! Checks that after healing, every member has every acknowledged write.
 
 use synod_base::Revision;
 use synod_record::{CallOutcome, EndState, KeyRead, MemberEndState, Observation, StoreCall};
@@ -6,10 +6,10 @@ use synod_record::{CallOutcome, EndState, KeyRead, MemberEndState, Observation, 
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 use crate::serial::{describe_read, first_difference};
 
-/// Compares the members' last states with each other and with the truth.
+/// Compares the members' final states with each other and with the ground truth.
 #[derive(Debug, Default)]
 pub(crate) struct FinalScanOracle {
-    /// The newest revision that a client was told of.
+    /// The newest revision that any client has seen.
     promised: Revision,
 }
 
@@ -27,7 +27,7 @@ impl Oracle for FinalScanOracle {
                 outcome: CallOutcome::Seen { revision, .. } | CallOutcome::Written { revision, .. },
                 ..
             } => {
-                // A watch is answered with where it begins, which may lie ahead.
+                // A watch's response carries its start revision, which may be in the future.
                 let is_watch =
                     cx.calls.get(*op).is_some_and(|op| matches!(op.call, StoreCall::Watch { .. }));
                 if !is_watch {
@@ -58,7 +58,7 @@ impl Oracle for FinalScanOracle {
                 return Err(OracleError::member(
                     member.member,
                     format!(
-                        "{} ends at revision {}, but clients were told of {}",
+                        "{} ends at revision {}, but clients have seen {}",
                         member_name(member.member),
                         member.revision,
                         self.promised
@@ -70,7 +70,7 @@ impl Oracle for FinalScanOracle {
     }
 }
 
-/// A member's keys are the truth of its revision.
+/// Checks a member's keys against the ground truth at its revision.
 fn check_keys(cx: &OracleContext<'_>, member: &MemberEndState) -> Result<(), OracleError> {
     if !cx.truth.knows(member.revision) {
         return Ok(());
@@ -83,7 +83,7 @@ fn check_keys(cx: &OracleContext<'_>, member: &MemberEndState) -> Result<(), Ora
         Some((actual, expected)) => Err(OracleError::member(
             member.member,
             format!(
-                "{} ends at revision {} with {}, the truth is {}",
+                "{} ends at revision {} with {}, expected {}",
                 member_name(member.member),
                 member.revision,
                 describe_read(actual),
@@ -93,7 +93,7 @@ fn check_keys(cx: &OracleContext<'_>, member: &MemberEndState) -> Result<(), Ora
     }
 }
 
-/// Two members that applied the same entry are the same.
+/// Checks that two members with the same applied index are identical.
 fn compare(first: &MemberEndState, other: &MemberEndState) -> Result<(), OracleError> {
     let is_same = first.applied == other.applied
         && first.digest == other.digest

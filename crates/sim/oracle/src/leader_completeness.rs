@@ -6,7 +6,7 @@ use synod_base::LogIndex;
 use crate::cluster::MemberView;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Compares each new leader's log with what is committed.
+/// Compares each new leader's log with the committed entries.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderCompletenessOracle;
 
@@ -22,7 +22,7 @@ impl Oracle for LeaderCompletenessOracle {
             return Ok(());
         }
         let (state, log) = (view.state, view.log);
-        // What a snapshot covers was applied, and compared then.
+        // Entries covered by a snapshot were compared when they were applied.
         let mut index = LogIndex::new(state.first_kept.get().saturating_sub(1));
         while index < cx.cluster.committed {
             index = index.next();

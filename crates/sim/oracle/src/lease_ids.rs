@@ -1,8 +1,9 @@
-//! The oracle of leases whose ids clients choose, so that one id names many leases in turn.
+//! Checks leases with client-chosen ids, where successive leases share one id.
 //!
-//! A lease is [surely alive](crate::leases) for its time to live, whatever was under way for an earlier lease with
-//! the same id. During that time calls find it, its keys stay, and its id is not granted again. Only a
-//! `LeaseBreak` may end it sooner, and only one that names a value written after the lease was asked for.
+//! A lease is [guaranteed to live](crate::leases) for its TTL, regardless of operations in flight
+//! for an earlier lease with that id. During that time calls must find it, its keys must stay, and
+//! its id must not be granted again. Only a `LeaseBreak` that names a value written after the lease
+//! was requested may end it sooner.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +18,9 @@ use crate::truth::RevisionChange;
 
 #[derive(Debug, Default)]
 pub(crate) struct LeaseIdOracle {
-    /// The newest lease with each id that a client was told of.
+    /// The newest acknowledged lease for each id.
     claims: BTreeMap<LeaseId, ClaimedLease>,
-    /// The values that calls to break a lease have named.
+    /// The serials named by `LeaseBreak` calls.
     breaks: BTreeMap<LeaseId, Vec<Serial>>,
 }
 
@@ -27,7 +28,7 @@ pub(crate) struct LeaseIdOracle {
 struct ClaimedLease {
     /// Its keys are written after this revision.
     floor: Revision,
-    /// When the grant or the newest renewal was answered.
+    /// The time of the response to the grant or latest renewal.
     confirmed_at: Time,
     alive_until: Time,
 }
@@ -107,14 +108,14 @@ impl LeaseIdOracle {
                 &StoreCall::Attach { id, .. } | &StoreCall::LeaseBreak { id, .. },
                 CallOutcome::Failed(NO_LEASE),
             ) => {
-                self.check_ended(cx, op, LeaseId::new(id.into()), "is not there")?;
+                self.check_ended(cx, op, LeaseId::new(id.into()), "was not found")?;
             }
             _ => (),
         }
         Ok(())
     }
 
-    /// The answer to the call implies that the lease had ended.
+    /// Checks a response which implies that the lease has ended.
     fn check_ended(
         &self,
         cx: &OracleContext<'_>,
@@ -125,11 +126,13 @@ impl LeaseIdOracle {
         let Some(until) = self.alive_until(cx, id, op.invoked_at) else { return Ok(()) };
         let (id, now) = (id.get(), cx.now);
         Err(format!(
-            "is told at {now} that lease {id} {reported}, but it lives until {until} at least"
+            "got a response at {now} that lease {id} {reported}, but it lives until {until} at \
+             least"
         ))
     }
 
-    /// Until when the lease lives, if it surely has lived from `since` until now.
+    /// Returns the lease's earliest expiry, if it is guaranteed to have lived from `since` until
+    /// now.
     fn alive_until(&self, cx: &OracleContext<'_>, id: LeaseId, since: Time) -> Option<Time> {
         let claim = self.claims.get(&id)?;
         let is_guaranteed = claim.confirmed_at <= since

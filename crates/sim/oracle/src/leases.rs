@@ -1,13 +1,12 @@
-//! The lease and lock oracle: whoever holds a lock holds it alone, in true time, as long as its
-//! lease is surely alive.
+//! Checks that a lock has only one holder, in true time, while its lease is guaranteed to live.
 //!
-//! A client can't know when a member received its keep-alive, only when it sent it: the lease is
-//! *surely* alive for its time to live from then on, less what the fastest clock of the cluster runs
-//! ahead (Gray and Cheriton, "Leases", 1989). Within that time the lock's key must stay, unless the
-//! client itself gave it up. Beyond it the client must expect to have lost the lock, and what
-//! protects the locked thing is the *fencing token*, the lock's creating revision: tokens rise.
+//! A client knows only when it sent a keep-alive, not when it arrived. The lease is therefore
+//! guaranteed for its TTL from the send time, reduced by the drift of the fastest clock (Gray and
+//! Cheriton, "Leases", 1989). During that time the lock's key must stay, unless the client releases
+//! it. Afterward, only the *fencing token* protects the resource. The token is the lock's create
+//! revision, and must increase.
 //!
-//! At the end, when all is healed, the keys of leases that nobody renews any more must be gone.
+//! After healing, the keys of leases that are no longer renewed must be deleted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,23 +21,23 @@ use crate::calls::TrackedCall;
 use crate::oracle::{Oracle, OracleContext, OracleError};
 use crate::truth::RevisionChange;
 
-/// What the end of a lease may take beyond its time: the expiry is proposed, agreed on, applied.
+/// The extra time allowed for proposing, committing and applying an expiry.
 const EXPIRY_SLACK: Duration = Duration::from_secs(10);
 
-/// Follows leases and the locks under them.
+/// Tracks leases and their locks.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseOracle {
     leases: BTreeMap<LeaseId, TrackedLease>,
     names: BTreeMap<(ClientId, LeaseName), LeaseId>,
-    /// Who believes to hold each lock.
+    /// The clients that believe they hold each lock.
     holders: BTreeMap<Key, Vec<LockHolder>>,
-    /// The largest token that anybody was given, by lock.
+    /// The highest token issued for each lock.
     tokens: BTreeMap<Key, Revision>,
-    /// What [`tokens`](Self::tokens) and the lease were when a lock was asked for.
+    /// For each `Lock` call, the highest token at its invocation and its lease.
     lock_calls: BTreeMap<OpId, (Revision, Option<LeaseId>)>,
-    /// Locks that the client has tried to give up: it makes no claim on them any more.
+    /// For each client and lock, the highest token that the client may have released.
     released: BTreeMap<(ClientId, Key), Revision>,
-    /// The last time that a member took over, from when every lease starts anew.
+    /// The time of the last leader change, which restarts every lease's TTL.
     leader_changed_at: Time,
 }
 
@@ -46,12 +45,12 @@ pub(crate) struct LeaseOracle {
 #[derive(Clone, Copy, Debug)]
 struct TrackedLease {
     client: ClientId,
-    /// Surely alive before this.
+    /// The lease is guaranteed to live until this time.
     alive_until: Time,
     /// The last time that a renewal may have reached a member.
     renewed: Time,
     ttl: Duration,
-    /// Its client has asked for its end.
+    /// Whether its client has requested the revocation.
     is_revoked: bool,
 }
 
@@ -94,7 +93,7 @@ impl Oracle for LeaseOracle {
         Ok(())
     }
 
-    /// A lock's key must not go while its lease is surely alive.
+    /// Checks that a lock's key is not deleted while its lease is guaranteed to live.
     fn check_revision(
         &mut self,
         cx: &OracleContext<'_>,
@@ -126,7 +125,7 @@ impl Oracle for LeaseOracle {
         Ok(())
     }
 
-    /// Locks that nobody keeps alive are gone at the end.
+    /// Checks that the locks of expired leases are gone.
     fn finish(&mut self, cx: &OracleContext<'_>, end: &EndState) -> Result<(), OracleError> {
         if !end.converged {
             return Ok(());
@@ -141,7 +140,7 @@ impl Oracle for LeaseOracle {
                 return Err(OracleError::client(
                     lease.client,
                     format!(
-                        "{} is still there at {}, but its lease was last renewed at {}",
+                        "{} still exists at {}, but its lease was last renewed at {}",
                         key_name(read.key),
                         cx.now,
                         lease.renewed
@@ -170,8 +169,8 @@ impl LeaseOracle {
                 if let Some(holders) = self.holders.get_mut(&key) {
                     holders.retain(|holder| holder.client != client);
                 }
-                // Which lock it ends is not known: any that the client had been given by now, or a
-                // later one, if the call comes late. So much is certain only of an answered one.
+                // A delayed unlock may also release a later acquisition, so assume that it covers
+                // every token until its response arrives.
                 self.released.insert((client, LOCK_KEYS + key), Revision::new(u64::MAX));
             }
             StoreCall::LeaseKeepAlive { lease } => {
@@ -252,7 +251,7 @@ impl LeaseOracle {
         if token <= before {
             return Err(OracleError::client(
                 client,
-                format!("c{client} got {name} with token {token}, but {before} was given before"),
+                format!("c{client} got {name} with token {token}, but {before} was already issued"),
             ));
         }
         let newest = self.tokens.entry(key).or_default();
@@ -290,7 +289,7 @@ impl LeaseOracle {
     }
 }
 
-/// Until when a lease surely lives whose renewal was sent at `sent`.
+/// Returns the earliest time at which a lease may expire if its renewal was sent at `sent`.
 pub(crate) fn earliest_expiry(cx: &OracleContext<'_>, sent: Time, ttl: Duration) -> Time {
     let fastest = cx.script.clock.rate_ppm.iter().copied().max().unwrap_or(0).max(0);
     let rate = 1_000_000 + u64::from(fastest.unsigned_abs());

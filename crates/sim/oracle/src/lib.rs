@@ -1,21 +1,20 @@
-//! Oracles: what must never happen in a run, each with its paper section.
+//! Oracles: checks of the invariants that every simulated run must satisfy.
 //!
-//! An oracle watches a run and says when something is wrong. It never helps: it changes nothing,
-//! and the code under test does not know of it. [`Oracles`] runs all of them:
+//! An oracle only observes. It changes nothing, and the code under test is unaware of it.
+//! [`Oracles`] runs all of them:
 //!
-//! - **What clients saw.** A serial in each value tells every write from every other, so one pass
-//!   over the run can check each answer against the truth (`serial`). A search for an order of
-//!   the calls that explains the answers trusts nothing but the answers (`linearizability`).
-//!   Watches, spans, leases and locks, sessions and the final state have oracles of their own.
-//! - **What streams hold.** Each record is compared with the append that it comes from (`appends`), with those
-//!   before it (`stream_order`), with what other members' files have at its place (`record_files`), and with
-//!   what readers get (`record_reads`).
-//! - **What members are.** Raft's invariants (Raft figure 3), one file each, checked whenever a
-//!   member has moved.
-//! - **What members say.** No message may leave before what it promises is durable. A shadow of
-//!   each disk knows what is; the rule is checked at each message, whether or not power is lost.
+//! - **Client responses.** A unique serial in each value identifies its write, so one pass checks
+//!   each response against the ground truth (`serial`). A search for a valid order of the calls
+//!   relies only on the responses (`linearizability`). Watches, spans, leases and locks, sessions
+//!   and the final state have their own oracles.
+//! - **Streams.** Each record is compared with its append (`appends`), its predecessors
+//!   (`stream_order`), other members' files (`record_files`) and read results (`record_reads`).
+//! - **Member state.** Raft's invariants (Raft figure 3), one per file, are checked after every
+//!   state change.
+//! - **Messages.** No message may be sent before the state that it promises is durable. A shadow of
+//!   each disk tracks durability, so every message is checked even without a crash.
 //!
-//! Everything is incremental: a step costs what it changed, not what there is.
+//! All checks are incremental: their cost depends on the size of a change, not of the state.
 
 mod acknowledged;
 mod appends;

@@ -1,16 +1,16 @@
-//! The linearizability checker: is there an order of the calls that explains all answers?
+//! The linearizability checker.
 //!
-//! A history is linearizable when its calls can be put in one order that keeps the order of calls
-//! that did not overlap, and in which each answer is what a single register would have answered
-//! (Herlihy and Wing, 1990). Finding the order is NP-complete. The search is Wing and Gong's (1993)
-//! with Lowe's cache of visited configurations (2017), on the history of each key alone: a history
-//! is linearizable only if every key's is (Horn and Kroening's P-compositionality, 2015). Calls on
-//! several keys are projected to each of them; that their keys are seen *together* is what the
-//! [serial](crate::serial) oracle checks.
+//! A history is linearizable if its calls have a total order that preserves the order of
+//! non-overlapping calls, and in which each response matches that of a single register (Herlihy and
+//! Wing, 1990). Finding the order is NP-complete. The search is Wing and Gong's (1993) with Lowe's
+//! cache of visited configurations (2017). It checks each key separately, because a history is
+//! linearizable only if every key's is (Horn and Kroening's P-compositionality, 2015). Multi-key
+//! calls are projected onto each key, and the [serial](crate::serial) oracle checks their
+//! atomicity.
 //!
-//! It looks at answers only, never at revisions, members or the truth. A call whose outcome nobody
-//! knows may take effect at any time after it was asked, or never; a write that nobody ever saw is
-//! left out, since leaving it out never hurts.
+//! The checker uses only responses, never revisions, member state or the ground truth. A call with
+//! an unknown outcome may take effect at any time after its invocation, or never. Such a write can
+//! safely be omitted if no call observed it.
 
 mod search;
 
@@ -24,39 +24,38 @@ use crate::calls::deleted_by;
 use crate::linearizability::search::{SearchOutcome, search};
 use crate::oracle::{Oracle, OracleContext, OracleError};
 
-/// A call on one key as the search sees it.
+/// A call projected onto one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RegisterStep {
     pub client: ClientId,
     pub op: OpId,
     pub effect: RegisterEffect,
-    /// Place of the invocation among all events.
+    /// The index of the invocation among all events.
     pub invoked: u64,
-    /// Place of the answer; `u64::MAX` when nobody knows the outcome.
+    /// The index of the response; `u64::MAX` if the outcome is unknown.
     pub returned: u64,
 }
 
-/// What a call does to a register that holds the serial of its last write, or nothing.
+/// A call's effect on a register, which is empty or holds the serial of its last write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegisterEffect {
-    /// Writes `to` where `from` was found, whether or not it was.
+    /// A compare-and-swap with an unknown outcome.
     MaybeSwap { from: Option<Serial>, to: Serial },
-    /// Saw this.
+    /// Read this value.
     Read(Option<Serial>),
-    /// Saw something else than this, without telling what.
+    /// Read an unknown value that differs from this one.
     ReadOther(Option<Serial>),
-    /// Wrote `to` where `from` was found.
+    /// A successful compare-and-swap.
     Swap { from: Option<Serial>, to: Serial },
-    /// Wrote this, or deleted.
+    /// Wrote this value; `None` is a delete.
     Write(Option<Serial>),
 }
 
-/// Looks for an order of the calls on one key that explains their answers, for histories that do not
-/// come from the simulator. Each serial must be written at most once. Says whether one was found before
-/// `visits_max` configurations were looked at.
+/// Checks one key's history from outside the simulator. Each serial must be written at most once.
+/// Returns `false` if the search is inconclusive after `visits_max` configurations.
 ///
 /// # Errors
-/// When there is none: the call whose answer stopped the search that came furthest.
+/// Fails if the history is not linearizable, with the call that blocked the longest partial order.
 pub fn check_linearizable(steps: &[RegisterStep], visits_max: u64) -> Result<bool, RegisterStep> {
     let steps = relevant_steps(steps);
     match search(&steps, visits_max) {
@@ -66,7 +65,7 @@ pub fn check_linearizable(steps: &[RegisterStep], visits_max: u64) -> Result<boo
     }
 }
 
-/// Collects the calls on each key, and judges them at the end.
+/// Collects the calls on each key and checks them at the end of the run.
 #[derive(Debug)]
 pub(crate) struct LinearizabilityOracle {
     /// Configurations that the search may visit per key before it gives up; zero for no check.
@@ -74,7 +73,7 @@ pub(crate) struct LinearizabilityOracle {
     keys: BTreeMap<Key, Vec<RegisterStep>>,
     open: BTreeMap<OpId, u64>,
     events: u64,
-    /// Keys that were judged, and those among them that took too long.
+    /// The number of keys checked. `unknown` counts the inconclusive ones.
     pub(crate) checked: u64,
     pub(crate) unknown: u64,
 }
@@ -138,7 +137,8 @@ impl LinearizabilityOracle {
             (StoreCall::CompareAndPut { key, .. }, CallOutcome::Written { found, .. }) => {
                 match found {
                     Some(read) => push(*key, RegisterEffect::Read(Some(read.serial))),
-                    // Absent is what it was, unless absent was expected: then the answer is silent.
+                    // The key was absent, unless absence was expected. In that case the response does
+                    // not reveal the value.
                     None if expected.is_some() => push(*key, RegisterEffect::Read(None)),
                     None => push(*key, RegisterEffect::ReadOther(None)),
                 }
@@ -147,7 +147,7 @@ impl LinearizabilityOracle {
         }
     }
 
-    /// A read of everything is a read of each key that it could have seen.
+    /// Records a `GetAll` as a read of every key that it could have seen.
     fn add_read_of_all(
         &mut self,
         cx: &OracleContext<'_>,
@@ -172,7 +172,7 @@ impl LinearizabilityOracle {
         }
     }
 
-    /// Judges every key. Calls that never ended are unknown.
+    /// Checks every key. Unfinished calls count as unknown.
     fn check_keys(&mut self, cx: &OracleContext<'_>) -> Result<(), OracleError> {
         for id in self.open.keys().copied().collect::<Vec<_>>() {
             self.add(cx, id, &CallOutcome::Unknown);
@@ -188,8 +188,8 @@ impl LinearizabilityOracle {
                     return Err(OracleError::client(
                         step.client,
                         format!(
-                            "no order of the {} calls on {} explains the answers; the search gets \
-                             past all but call {} of c{} ({})",
+                            "no order of the {} calls on {} explains the responses; the search \
+                             gets past all but call {} of c{} ({})",
                             steps.len(),
                             key_name(*key),
                             step.op.0,
@@ -245,8 +245,7 @@ fn is_read_of_all(cx: &OracleContext<'_>, id: OpId) -> bool {
     matches!(call, Some(StoreCall::GetAll { linearizable: true }))
 }
 
-/// Without the writes of unknown outcome that nobody saw, and without unknown swaps that can't have
-/// happened because what they expect was never there.
+/// Drops unobserved writes and swaps with an unknown outcome, and sorts the rest by invocation.
 fn relevant_steps(steps: &[RegisterStep]) -> Vec<RegisterStep> {
     let observed: BTreeSet<Serial> =
         steps.iter().filter_map(|step| step.effect.observed_serial()).collect();
@@ -263,7 +262,7 @@ fn relevant_steps(steps: &[RegisterStep]) -> Vec<RegisterStep> {
 }
 
 impl RegisterEffect {
-    /// The serial that must have been there.
+    /// Returns the serial that the call read or expected.
     fn observed_serial(self) -> Option<Serial> {
         match self {
             Self::MaybeSwap { from, .. } | Self::Swap { from, .. } => from,
@@ -272,7 +271,8 @@ impl RegisterEffect {
         }
     }
 
-    /// The register after the call, or `None` if the call can't have been answered so.
+    /// Returns the register's value after the call, or `None` if the response is impossible in this
+    /// state.
     fn apply(self, register: Option<Serial>) -> Option<Option<Serial>> {
         match self {
             Self::MaybeSwap { from, to } => {

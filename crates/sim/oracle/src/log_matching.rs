@@ -1,8 +1,8 @@
 //! Log matching: if two logs contain an entry with the same index and term, then the logs are
 //! identical in all entries up through it (Raft §5.3, figure 3).
 //!
-//! By induction it is enough that entries with the same index and term say the same and follow an
-//! entry of the same term.
+//! By induction it is enough that entries with the same index and term have the same payload and
+//! follow an entry of the same term.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 pub(crate) struct LogMatchingOracle {
     /// By index: usually one entry.
     seen: Vec<Vec<ObservedEntry>>,
-    /// How often each member has started.
+    /// The number of times that each member has started.
     generations: BTreeMap<MemberId, u32>,
 }
 
@@ -27,9 +27,9 @@ struct ObservedEntry {
     /// The term of the entry before; `None` when it was not in memory.
     previous: Option<Term>,
     by: MemberId,
-    /// Which of the lives of the member it was.
+    /// The generation in which member `by` had the entry.
     generation: u32,
-    /// Others have had the entry too.
+    /// Whether another member has had the entry too.
     is_shared: bool,
 }
 
@@ -48,7 +48,8 @@ impl Oracle for LogMatchingOracle {
         if view.before.is_none() {
             *self.generations.entry(view.member).or_default() += 1;
         }
-        // Behind the old end everything is new; if the old end is gone, so may be all uncommitted.
+        // Entries after the previous last one are new. If that one is gone, any uncommitted entry
+        // may have been replaced.
         let mut index = match view.before {
             Some(before) if log.position_of(before.last.index) == Some(before.last) => {
                 before.last.index
@@ -74,7 +75,7 @@ impl LogMatchingOracle {
         previous: Option<Term>,
     ) -> Result<(), OracleError> {
         let EntrySummary { position, content_hash: content, .. } = entry;
-        let index = usize::try_from(position.index.get()).expect("a run's log is short");
+        let index = usize::try_from(position.index.get()).expect("log index fits in usize");
         if self.seen.len() <= index {
             self.seen.resize(index + 1, Vec::new());
         }
@@ -88,8 +89,8 @@ impl LogMatchingOracle {
             return Ok(());
         };
         if known.by == member && known.generation != generation && !known.is_shared {
-            // A sole voter that lost power may come to lead the same term again, if neither term
-            // nor entry had become durable: then it has told nobody.
+            // A sole voter may lead the same term again if it crashed before the term and entry
+            // were durable. No other node has seen the old entry then.
             *known = new;
             return Ok(());
         }

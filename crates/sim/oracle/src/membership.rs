@@ -1,5 +1,5 @@
-//! Memberships change one after the other: at most one entry that changes the membership is in a
-//! leader's log and not committed (Raft §6; Ongaro's correction of 2015 for leaders that are new).
+//! Checks that a leader's log has at most one uncommitted membership change (Raft §6; Ongaro's 2015
+//! correction for new leaders).
 
 use synod_base::{LogIndex, LogPosition};
 use synod_raft::RaftRole;
@@ -7,10 +7,9 @@ use synod_raft::RaftRole;
 use crate::cluster::MemberView;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Follows the changes that leaders append.
 #[derive(Debug, Default)]
 pub(crate) struct MembershipChangeOracle {
-    /// Of each leader: its term, and the changes in its log that were not committed when appended.
+    /// For each leader, the position scanned so far and the uncommitted changes in its log.
     pending: std::collections::BTreeMap<synod_base::MemberId, (LogPosition, Vec<LogIndex>)>,
 }
 

@@ -1,11 +1,10 @@
-//! A member goes by the newest membership in its log, committed or not, and by nothing else
-//! (Ongaro, "Consensus: bridging theory and practice", §4.1). Where its log begins behind a
-//! snapshot, that is the membership which was in force at the snapshot, with both halves if it was
-//! joint.
+//! Checks that a member uses the newest membership in its log, committed or not (Ongaro,
+//! "Consensus: bridging theory and practice", §4.1). If the log has none, the membership at the
+//! snapshot applies, with both halves if it was joint.
 //!
-//! Wrong memberships seldom show in wrong data, so this is looked at directly: when a member starts,
-//! gets a snapshot, or goes by another membership than before. A snapshot that is sent must bring
-//! the membership as of its last entry, whatever its sender goes by in the meantime (Raft §7).
+//! A wrong membership rarely corrupts data, so it is checked directly whenever a member starts,
+//! gets a snapshot or changes its membership. A sent snapshot must carry the membership as of its
+//! last entry, not the sender's current one (Raft §7).
 
 use std::collections::BTreeMap;
 
@@ -19,9 +18,8 @@ use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 /// Remembers every change of the membership that any log has held.
 #[derive(Debug, Default)]
 pub(crate) struct MembershipInForceOracle {
-    /// What the cluster began with.
     initial: Option<Membership>,
-    /// By the place and the term of their entries.
+    /// Keyed by the entry's index and term.
     changes: BTreeMap<(LogIndex, Term), Membership>,
 }
 
@@ -57,7 +55,7 @@ impl Oracle for MembershipInForceOracle {
         let found = log.membership();
         self.record_changes(view);
         if self.initial.is_none() && self.changes.is_empty() {
-            // The founders start before anyone else.
+            // The initial voters start first.
             self.initial = Some(found.clone());
         }
         let tracked = cx.cluster.get(member);
@@ -71,7 +69,7 @@ impl Oracle for MembershipInForceOracle {
         }
         let (name, found, expected) =
             (member_name(member), describe_membership(found), describe_membership(expected));
-        let message = format!("{name} goes by {found}, but its log says {expected}");
+        let message = format!("{name} uses membership {found}, but its log has {expected}");
         Err(OracleError::member(member, message))
     }
 }
@@ -98,7 +96,7 @@ impl MembershipInForceOracle {
         }
     }
 
-    /// What the member is to go by; `None` where that is not known.
+    /// Returns the membership that the member must use, if known.
     fn expected<'a>(
         &'a self,
         cx: &OracleContext<'_>,
@@ -112,15 +110,15 @@ impl MembershipInForceOracle {
             }
             index = LogIndex::new(index.get() - 1);
         }
-        // Who was added later begins without any.
+        // A member that was added later starts without a membership.
         if index == LogIndex::ZERO && !self.initial.as_ref()?.voters().contains(&view.member) {
             return None;
         }
-        // The rest is gone from memory, so it is committed.
+        // Earlier entries are no longer in memory, so they are committed.
         self.committed(cx, index)
     }
 
-    /// What the committed entries up to `index` come to; `None` where that is not known.
+    /// Returns the committed membership as of `index`, if known.
     fn committed(&self, cx: &OracleContext<'_>, index: LogIndex) -> Option<&Membership> {
         for ((at, term), change) in self.changes.range(..=(index, Term::new(u64::MAX))).rev() {
             if cx.cluster.slot(*at)?.term == *term {
@@ -137,7 +135,7 @@ fn describe_membership(membership: &Membership) -> String {
     };
     let mut text = format!("[{}]", list(membership.voters()));
     if membership.is_joint() {
-        text.push_str(&format!(" with [{}] going", list(membership.outgoing())));
+        text.push_str(&format!(" with [{}] outgoing", list(membership.outgoing())));
     }
     text
 }

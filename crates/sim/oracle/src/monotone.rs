@@ -1,9 +1,9 @@
-//! What never goes back (Raft §5.1 and figure 2): terms, the vote within a term, what is committed
-//! and applied.
+//! Checks that the term, commit index and applied index never decrease, and that a vote never
+//! changes within a term (Raft §5.1 and figure 2).
 //!
-//! While a member runs, none of these goes back. Across a restart, what was not durable may be
-//! forgotten, and nothing else: the term does not fall below the durable one, a durable vote stays,
-//! and the applied state does not fall below the newest snapshot that the log says is durable.
+//! A restart may lose only state that was not durable. The term must not fall below the durable
+//! one, a durable vote must stay, and the applied state must not fall below the newest snapshot
+//! that the log marks as durable.
 
 use synod_base::HardState;
 
@@ -11,7 +11,6 @@ use crate::cluster::{MemberView, RaftSummary};
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 use crate::shadow::ShadowDisk;
 
-/// Compares each member with what it was.
 #[derive(Debug, Default)]
 pub(crate) struct MonotoneOracle;
 

@@ -1,4 +1,4 @@
-//! What every oracle is: something that sees a run and objects.
+//! The [`Oracle`] trait, its context and its error type.
 
 use synod_base::{MemberId, Time};
 use synod_record::{ClientId, EndState, NodeId, Observation, Script};
@@ -8,19 +8,18 @@ use crate::cluster::{ClusterTracker, MemberView};
 use crate::records::{RecordFrameWrite, RecordHistory};
 use crate::truth::{GroundTruth, RevisionChange};
 
-/// One concern. Everything has a body that does nothing, so that each oracle says only what it
-/// looks at.
+/// Checks one invariant. Every hook defaults to a no-op.
 pub(crate) trait Oracle {
-    /// Its fixed name.
+    /// The stable id that violations carry.
     const NAME: &'static str;
 
-    /// Something happened. A call is in [`CallHistory`] when its `Invoked` comes, and its end only after
-    /// its `Returned`.
+    /// Checks an observation. [`CallHistory`] already has a call during its `Invoked`, but has its
+    /// end only after its `Returned`.
     fn observe(&mut self, _: &OracleContext<'_>, _: &Observation<'_>) -> Result<(), OracleError> {
         Ok(())
     }
 
-    /// A member started, or moved in a step.
+    /// Checks a member that has started or changed state.
     fn check_member(
         &mut self,
         _: &OracleContext<'_>,
@@ -29,7 +28,7 @@ pub(crate) trait Oracle {
         Ok(())
     }
 
-    /// The store reached a new revision somewhere for the first time.
+    /// Checks a revision when the first member reaches it.
     fn check_revision(
         &mut self,
         _: &OracleContext<'_>,
@@ -38,8 +37,8 @@ pub(crate) trait Oracle {
         Ok(())
     }
 
-    /// A member writes a record of a stream: its own, or one that another member sent. One that nobody had is
-    /// not in [`OracleContext::records`] yet.
+    /// Checks a stream record that a member writes, either applied locally or received from a peer.
+    /// On its first write, the record is not yet in [`OracleContext::records`].
     fn check_record(
         &mut self,
         _: &OracleContext<'_>,
@@ -48,69 +47,66 @@ pub(crate) trait Oracle {
         Ok(())
     }
 
-    /// The run is over.
+    /// Checks the state at the end of the run.
     fn finish(&mut self, _: &OracleContext<'_>, _: &EndState) -> Result<(), OracleError> {
         Ok(())
     }
 }
 
-/// What oracles share.
+/// State shared by all oracles.
 pub(crate) struct OracleContext<'a> {
-    /// Now, in true time.
+    /// The current true time.
     pub(crate) now: Time,
     pub(crate) script: &'a Script,
     /// All calls so far.
     pub(crate) calls: &'a CallHistory,
-    /// What happened to the store's keys.
+    /// The actual history of the store's keys.
     pub(crate) truth: &'a GroundTruth,
-    /// What stands in its streams.
+    /// The actual contents of the streams.
     pub(crate) records: &'a RecordHistory,
-    /// The members, as they were before what is being looked at.
+    /// The members' states before the current event.
     pub(crate) cluster: &'a ClusterTracker,
 }
 
-/// Why an oracle is not content.
+/// A failed check. Adding the oracle's name turns it into a `Violation`.
 #[derive(Debug)]
 pub(crate) struct OracleError {
-    /// One line for people.
+    /// A one-line description.
     pub(crate) message: String,
-    /// Whom it concerns.
+    /// The nodes involved.
     pub(crate) nodes: Vec<NodeId>,
 }
 
 impl OracleError {
-    /// An objection that concerns a member.
     pub(crate) fn member(member: MemberId, message: String) -> Self {
         Self { message, nodes: vec![member_node(member)] }
     }
 
-    /// An objection that concerns two members.
     pub(crate) fn members(one: MemberId, other: MemberId, message: String) -> Self {
         Self { message, nodes: vec![member_node(one), member_node(other)] }
     }
 
-    /// An objection that concerns a client.
     pub(crate) fn client(client: ClientId, message: String) -> Self {
         Self { message, nodes: vec![client_node(client)] }
     }
 
-    /// An objection that concerns the whole.
+    /// Creates an error that involves no particular node.
     pub(crate) fn global(message: String) -> Self {
         Self { message, nodes: Vec::new() }
     }
 }
 
-/// A member as people read it: `n1`.
+/// Returns a member's display name, such as `n1`.
 pub(crate) fn member_name(member: MemberId) -> String {
     format!("n{}", member.get())
 }
 
-/// A member's column.
+/// Returns a member's diagram column.
 pub(crate) fn member_node(member: MemberId) -> NodeId {
     NodeId::try_from(member.get()).unwrap_or(NodeId::MAX)
 }
 
-/// A client's column.
+/// Returns a client's diagram column.
 pub(crate) fn client_node(client: ClientId) -> NodeId {
     1000 + client
 }

@@ -1,4 +1,4 @@
-//! All oracles together: the observer that a run is given.
+//! Combines all oracles into one observer.
 
 use synod_base::{ClusterId, KeyspaceId, MemberId, Time};
 use synod_keyspace::{KeyRange, RangeRequest};
@@ -45,12 +45,10 @@ use crate::watches::WatchOracle;
 /// The keyspace that clients use.
 const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
-/// What is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OracleOptions {
-    /// Configurations that the linearizability checker may visit per key before it says that it
-    /// does not know; zero to leave it out, as for all but a sample of runs. The other oracles are
-    /// always on.
+    /// The number of configurations per key after which the linearizability search gives up. Zero
+    /// disables it, as in all but a sample of runs. The other oracles always run.
     pub linearizability_visits_max: u64,
 }
 
@@ -60,7 +58,7 @@ impl Default for OracleOptions {
     }
 }
 
-/// What kind of thing an oracle checks, as the kill matrix abbreviates it.
+/// An oracle's category, as abbreviated in the mutant kill matrix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OracleCategory {
     /// State digests.
@@ -71,29 +69,27 @@ pub enum OracleCategory {
     I,
     /// Linearizability by search.
     L,
-    /// What clients were told, by serials: reads, writes, sessions, locks, the final scan.
+    /// Client responses, checked by serial: reads, writes, sessions, locks and the final scan.
     S,
-    /// Liveness and safety nets, which the world itself raises.
+    /// Liveness and sanity checks, including the simulator's own.
     V,
     /// Watches.
     W,
 }
 
-/// What all oracles came to.
+/// The result of the end-of-run checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OracleVerdict {
-    /// What was wrong at the end, if anything.
     pub violation: Option<Violation>,
-    /// Keys that the linearizability checker has judged.
+    /// The number of keys checked for linearizability.
     pub checked_partitions: u64,
-    /// Keys among them for which it does not know.
+    /// The number of keys for which the check was inconclusive.
     pub unknown_partitions: u64,
 }
 
 macro_rules! oracles {
     ($($field:ident: $oracle:ty, $letter:ident;)*) => {
-        /// One of each. Calls are resolved when this is compiled: an oracle that does not look at
-        /// something costs nothing.
+        /// One instance of each oracle. Dispatch is static, so unused hooks cost nothing.
         #[derive(Debug)]
         struct All {
             $($field: $oracle,)*
@@ -130,7 +126,7 @@ macro_rules! oracles {
     };
 }
 
-// Those that say most precisely what is wrong come first.
+// Oracles with the most specific messages come first.
 oracles! {
     disk_order: DiskOrderOracle, V;
     durability: DurabilityOracle, E;
@@ -167,7 +163,7 @@ fn violation<O: Oracle>(error: OracleError) -> Violation {
     Violation { oracle: O::NAME, message, nodes }
 }
 
-/// All oracles. Give it to a run as its observer, and ask for the verdict when the run is over.
+/// Runs all oracles. Pass it to a run as the observer, then call [`finish`](Self::finish).
 #[derive(Debug)]
 pub struct Oracles {
     script: Script,
@@ -180,7 +176,7 @@ pub struct Oracles {
 }
 
 impl Oracles {
-    /// All oracles, for a run of this script.
+    /// Creates the oracles with default options.
     #[must_use]
     pub fn new(script: &Script) -> Self {
         Self::with_options(script, OracleOptions::default())
@@ -218,7 +214,7 @@ impl Oracles {
             bounds: BoundsOracle,
             linearizability: LinearizabilityOracle::new(options.linearizability_visits_max),
         };
-        // Calls and fates are not looked at, and are most of a script.
+        // Drop the calls and message faults, which are large and unused here.
         let script = Script { calls: Vec::new(), message_faults: Vec::new(), ..script.clone() };
         Self {
             script,
@@ -231,13 +227,13 @@ impl Oracles {
         }
     }
 
-    /// The fixed names of all oracles, as violations carry them, with their letters.
+    /// Returns the id and category of every oracle.
     #[must_use]
     pub fn names() -> &'static [(&'static str, OracleCategory)] {
         NAMES
     }
 
-    /// The letter of the oracle with this name. What the world raises by itself is `V`.
+    /// Returns an oracle's category. The simulator's own checks are `V`.
     #[must_use]
     pub fn category(oracle: &str) -> OracleCategory {
         NAMES
@@ -246,7 +242,7 @@ impl Oracles {
             .map_or(OracleCategory::V, |(_, category)| *category)
     }
 
-    /// The run is over without a violation so far, and this is how it stands.
+    /// Runs the final checks, after a run that had no violation.
     pub fn finish(&mut self, end: &EndState) -> OracleVerdict {
         let (cx, all) = self.parts();
         let violation = all.finish(&cx, end).err();
@@ -317,7 +313,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// Learns of revisions that no member had reached before.
+    /// Records the revisions that this replica is the first to reach.
     fn record_new_revisions(&mut self, replica: &Replica) -> Result<(), Violation> {
         let keyspaces = replica.keyspaces();
         let newest = keyspaces.revision(KEYSPACE).unwrap_or_default();
@@ -349,7 +345,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// Without members to look at, watchers teach what happened.
+    /// Derives the ground truth from watch events, when no members are observed.
     fn record_watch_events(
         &mut self,
         events: &[std::sync::Arc<synod_keyspace::Event>],
@@ -363,7 +359,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// What follows from an observation for what all oracles share.
+    /// Applies an observation to the oracles' shared state.
     fn update_shared_state(&mut self, observation: &Observation<'_>) -> Result<(), Violation> {
         match *observation {
             Observation::Copied { member } => self.cluster.copy(member),
@@ -412,9 +408,9 @@ impl Observer for Oracles {
     fn observe(&mut self, at: Time, observation: &Observation<'_>) -> Result<(), Violation> {
         self.now = at;
         match *observation {
-            // Single-decree Paxos keeps no store; the world itself checks agreement.
+            // Single-decree Paxos has no store, and the simulator itself checks agreement.
             _ if self.script.protocol == ConsensusProtocol::Paxos => return Ok(()),
-            // Most of what happens, and only one's concern.
+            // Fast path: this is the most frequent observation, and only one oracle needs it.
             Observation::InputReceived { .. } => {
                 let (cx, all) = self.parts();
                 return all.roles.observe(&cx, observation).map_err(violation::<RoleOracle>);
@@ -430,7 +426,7 @@ impl Observer for Oracles {
     }
 }
 
-/// All of the clients' keys as the replica has them.
+/// Returns the replica's current version of every client key.
 fn live_keys(replica: &Replica) -> Vec<KeyRead> {
     let request = RangeRequest::new(KEYSPACE, KeyRange::all());
     let response = replica.keyspaces().range(&request).unwrap_or_default();

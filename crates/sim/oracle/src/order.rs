@@ -1,14 +1,14 @@
-//! What lies before what in every member: what is gone from memory was applied; a snapshot covers
-//! what was applied; what was applied was committed; what is committed is in the log (Raft §5.3,
-//! §7). And what a member has applied from its log is durable on it, or was there when it started:
-//! a restart does not go back behind what it has shown, unless the power goes before the first sync.
+//! Checks the order of each member's log indices (Raft §5.3, §7): entries that are compacted or in
+//! a snapshot are applied, applied entries are committed, and committed entries are in the log.
+//!
+//! An applied entry must also be durable on the member, or have been recovered at its start. A
+//! restart then never reverts visible state, unless power fails before the first sync.
 
 use synod_base::LogIndex;
 
 use crate::cluster::MemberView;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Checks the order of each member's places in its log.
 #[derive(Debug, Default)]
 pub(crate) struct IndexOrderOracle;
 

@@ -1,6 +1,7 @@
-//! The files of streams' records are the same on all members, up to where the shorter one ends.
+//! Checks that record files are identical on all members, up to the end of the shorter file.
 //!
-//! Snapshots rely on it: they name files and lengths, and a member that is sent one keeps the files that it has.
+//! Snapshots rely on this: they list files and lengths, and a member that receives one keeps its
+//! existing files.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,10 @@ use synod_wal::FileName;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 use crate::records::RecordFrameWrite;
 
-/// Remembers what was first written at each place.
+/// Tracks the first frame written at each file offset.
 #[derive(Debug, Default)]
 pub(crate) struct RecordFileOracle {
-    /// The length and hash of the record there.
+    /// The frame's length and hash.
     frames: BTreeMap<(FileName, u64), (usize, u64)>,
 }
 
@@ -34,7 +35,7 @@ impl Oracle for RecordFileOracle {
         }
         let name = member_name(*member);
         let message =
-            format!("{name} wrote to byte {offset} of {file} what others do not have there");
+            format!("{name} wrote data at byte {offset} of {file} that differs from other members");
         Err(OracleError::member(*member, message))
     }
 
@@ -46,26 +47,27 @@ impl Oracle for RecordFileOracle {
             }
         }
         let problem = match &end.restored {
-            Some(Err(reason)) => Some(format!("can't begin: {reason}")),
+            Some(Err(reason)) => Some(format!("failed to start: {reason}")),
             Some(Ok(files)) => files
                 .iter()
                 .find_map(|file| self.check_file(file))
                 .map(|problem| format!("has {problem}")),
             None => None,
         };
-        let fail =
-            |problem| Err(OracleError::global(format!("a cluster made of a backup {problem}")));
+        let fail = |problem| {
+            Err(OracleError::global(format!("a cluster restored from a backup {problem}")))
+        };
         problem.map_or(Ok(()), fail)
     }
 }
 
 impl RecordFileOracle {
-    /// What there is of a file is what was written to it by whoever came first.
+    /// Compares a file's contents with the first frame written at each offset.
     fn check_file(&self, file: &FileEndState) -> Option<String> {
         let (name, mut offset) = (file.name, 0);
         while offset < file.len {
             let Some((len, hash)) = self.frames.get(&(name, offset)) else {
-                return Some(format!("{name}, of which nobody has written byte {offset}"));
+                return Some(format!("{name}, of which no member has written byte {offset}"));
             };
             let from = usize::try_from(offset).unwrap_or(usize::MAX);
             let Some(frame) = file.bytes.get(from..from + len) else {
@@ -73,7 +75,7 @@ impl RecordFileOracle {
                 return file.is_written.then(missing);
             };
             if checksum(0, frame) != *hash {
-                return Some(format!("{name}, which has another record at byte {offset}"));
+                return Some(format!("{name}, which has a different record at byte {offset}"));
             }
             offset += *len as u64;
         }

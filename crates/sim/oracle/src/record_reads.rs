@@ -1,5 +1,5 @@
-//! Reading records back: whoever reads gets what stands there, in order and without gap, from any member, and a
-//! linearizable read misses nothing that anybody had been told of before.
+//! Checks record reads. Every member must return the stored records in order and without gaps. A
+//! linearizable read must not miss a record that any client has already seen.
 
 use synod_base::Position;
 use synod_record::{CallOutcome, Key, Observation, ObservedRecord, StoreCall};
@@ -7,7 +7,6 @@ use synod_record::{CallOutcome, Key, Observation, ObservedRecord, StoreCall};
 use crate::calls::TrackedCall;
 use crate::oracle::{Oracle, OracleContext, OracleError};
 
-/// Judges each answer by what stands in the streams.
 #[derive(Debug, Default)]
 pub(crate) struct RecordReadOracle;
 
@@ -47,7 +46,7 @@ impl Oracle for RecordReadOracle {
     }
 }
 
-/// All records after where the client had read.
+/// Checks a forward read of all streams.
 fn check_forward(
     op: &TrackedCall,
     linearizable: bool,
@@ -62,13 +61,14 @@ fn check_forward(
         last = record.position;
     }
     if next != last {
-        return Some(format!("read up to {last}, and is to go on after {next}"));
+        return Some(format!("read up to {last}, but its cursor is {next}"));
     }
     let is_short = records.is_empty() && linearizable && last < op.position;
-    is_short.then(|| format!("read nothing after {last}, and {} was known", op.position))
+    is_short.then(|| format!("read nothing after {last}, but {} had been seen", op.position))
 }
 
-/// A stream onwards. What is between its records and `next`, or was known before, is none of it.
+/// Checks a forward read of one stream. It must not skip a record up to `next`, or be empty if the
+/// stream has unread records up to `floor`.
 fn check_stream(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
@@ -86,10 +86,14 @@ fn check_stream(
     let until = if records.is_empty() { next.max(floor) } else { next };
     let missed = cx.records.last(stream, until).filter(|record| record.revision > last)?;
     let (revision, position) = (missed.revision, missed.position);
-    Some(format!("read up to {last}, {next}, and not revision {revision} at position {position}"))
+    Some(format!(
+        "read up to {last} with cursor {next}, but missed revision {revision} at position \
+         {position}"
+    ))
 }
 
-/// A stream from its last record, or from where the last read ended, back. `least` is the last that was known.
+/// Checks a backward read of one stream. `newest_seen` is the stream's last record that the read
+/// must not miss.
 fn check_backward(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
@@ -100,11 +104,13 @@ fn check_backward(
     let start = op.streams.backward;
     let first = records.first().map(|record| record.position);
     if start > Position::ZERO && first != Some(start) {
-        return Some(format!("read {first:?}, and asked for {start}"));
+        return Some(format!("read {first:?}, but requested {start}"));
     }
     let newest_seen = newest_seen.map(|record| record.position);
     if start == Position::ZERO && first < newest_seen {
-        return Some(format!("took {first:?} for the last of a stream that has {newest_seen:?}"));
+        return Some(format!(
+            "got {first:?} as the last record of a stream that has {newest_seen:?}"
+        ));
     }
     let is_in_stream = |record: &ObservedRecord| match op.call {
         StoreCall::ReadBack { stream, .. } => record.stream == stream,

@@ -1,7 +1,7 @@
-//! What truly stands in the streams: each record as the first member wrote it that applied its entry.
+//! The ground truth of the streams: each record as written by the first member that applied it.
 //!
-//! Members write records to files when they apply them, and the simulator sees what is written. From then on
-//! everything that anybody says of that position is compared with this.
+//! Members write records to files on apply, and the oracles observe those writes. Every later read
+//! or write of a position is compared with the first.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use synod_record::{Key, ObservedRecord, Serial};
 use synod_replica::{DiskJob, DiskLane, ReplicaOutput};
 use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind};
 
-/// A member writes a record to a file, or a part of the index that ends one.
+/// A frame written to a record file: a record, or part of the file's trailing index.
 pub(crate) struct RecordFrameWrite<'a> {
     pub(crate) member: MemberId,
     pub(crate) file: FileName,
     pub(crate) offset: u64,
-    /// All its bytes there.
+    /// The encoded frame.
     pub(crate) frame: &'a [u8],
-    /// None for a part of the index.
+    /// `None` for an index frame.
     pub(crate) record: Option<ObservedRecord>,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct RecordFrameWrite<'a> {
 pub(crate) struct RecordHistory {
     all: Vec<ObservedRecord>,
     streams: BTreeMap<Key, Vec<Position>>,
-    /// Where the records of each append begin.
+    /// The position of each append's first record.
     appends: BTreeMap<Serial, Position>,
 }
 
@@ -40,24 +40,23 @@ impl RecordHistory {
         self.all.get(usize::try_from(position.get()).ok()?.checked_sub(1)?)
     }
 
-    /// The first record that an append stored.
     pub(crate) fn first_of_append(&self, serial: Serial) -> Option<&ObservedRecord> {
         self.get(*self.appends.get(&serial)?)
     }
 
-    /// The last record of a stream at or before a position.
+    /// Returns the stream's last record at or before `until`.
     pub(crate) fn last(&self, stream: Key, until: Position) -> Option<&ObservedRecord> {
         let positions = self.streams.get(&stream)?;
         let count = positions.partition_point(|position| *position <= until);
         self.get(*positions.get(count.checked_sub(1)?)?)
     }
 
-    /// How many records a stream has.
+    /// Returns the number of records in a stream.
     pub(crate) fn revision(&self, stream: Key) -> Revision {
         Revision::new(self.streams.get(&stream).map_or(0, |positions| positions.len() as u64))
     }
 
-    /// The records after a position, up to another.
+    /// Returns the records after `after`, up to and including `until`.
     pub(crate) fn between(&self, after: Position, until: Position) -> &[ObservedRecord] {
         let to_index = |position: Position| {
             usize::try_from(position.get())
@@ -67,7 +66,7 @@ impl RecordHistory {
         &self.all[to_index(after).min(until)..until]
     }
 
-    /// Keeps the record after the newest.
+    /// Adds the record if it directly follows the newest one.
     pub(crate) fn push(&mut self, record: ObservedRecord) {
         if record.position == self.newest().next() {
             self.streams.entry(record.stream).or_default().push(record.position);
@@ -77,7 +76,8 @@ impl RecordHistory {
     }
 }
 
-/// The records that a step has written, whole ones only: what another member sends may begin and end within one.
+/// Visits the complete frames that a step writes to record files. Data received from a peer may
+/// start or end within a frame.
 pub(crate) fn for_each_written_frame(
     member: MemberId,
     outputs: &[ReplicaOutput],

@@ -1,10 +1,11 @@
-//! Roles change as in the paper's figure 4, with pre-vote between (Raft §5.2; Ongaro's thesis §9.6):
-//! a follower asks for pre-votes before it campaigns, a leader gives up before it does anything
-//! else. Only who is handed leadership (thesis §3.10) or is the only voter campaigns at once; and
-//! nobody who has no vote, neither by the newest membership in its log nor by the last that it knows
-//! to be committed (thesis §4.2.2).
+//! Checks role transitions against Raft's figure 4, extended with pre-vote (Raft §5.2; Ongaro's
+//! thesis §9.6).
 //!
-//! Looked at before each input: within one batch a member may go through several roles.
+//! A follower must collect pre-votes before it campaigns, unless it is the target of a leadership
+//! transfer (thesis §3.10) or the only voter. A leader can only become a follower. A member may
+//! campaign only if it is a voter in its newest or its last committed membership (thesis §4.2.2).
+//!
+//! The check runs before each input, because one batch may cause several transitions.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ pub(crate) struct RoleOracle {
 #[derive(Clone, Copy, Debug)]
 struct TrackedRole {
     role: RaftRole,
-    /// It was handed leadership since it last became a follower.
+    /// Whether it received a leadership transfer since it last became a follower.
     is_transfer_target: bool,
 }
 
@@ -91,26 +92,24 @@ impl RoleOracle {
         };
         let name = member_name(member);
         if !is_valid {
-            let message = format!("{name} went from {before:?} to {role:?} at once");
+            let message = format!("{name} went from {before:?} to {role:?} directly");
             return Err(OracleError::member(member, message));
         }
         if !has_vote && role != RaftRole::Leader {
-            let message = format!("{name} asks for votes, but has none itself");
+            let message = format!("{name} requests votes, but is not a voter");
             return Err(OracleError::member(member, message));
         }
         Ok(())
     }
 }
 
-/// What a member is to its group.
 #[derive(Clone, Copy, Debug)]
 struct VoterStatus {
-    /// It decides alone, so that it need not ask anyone.
     is_sole_voter: bool,
     has_vote: bool,
 }
 
-/// Looked at only when a role changes.
+/// Computes the status lazily, because it is only needed when a role changes.
 fn voter_status(member: MemberId, replica: &Replica) -> impl FnOnce() -> VoterStatus {
     move || {
         let membership = replica.raft().membership();
@@ -131,7 +130,7 @@ mod tests {
     fn accepts_roles(roles: &[RaftRole], is_transfer_target: bool, is_sole_voter: bool) -> bool {
         let mut oracle = RoleOracle::default();
         let voter_status = || VoterStatus { is_sole_voter, has_vote: true };
-        oracle.on_role(ONE, RaftRole::Follower, voter_status).expect("everyone begins so");
+        oracle.on_role(ONE, RaftRole::Follower, voter_status).expect("members start as followers");
         if is_transfer_target {
             oracle.on_transfer(ONE);
         }
@@ -156,7 +155,9 @@ mod tests {
         let check = |has_vote: bool| {
             let mut oracle = RoleOracle::default();
             let voter_status = || VoterStatus { is_sole_voter: false, has_vote };
-            oracle.on_role(ONE, RaftRole::Follower, voter_status).expect("everyone begins so");
+            oracle
+                .on_role(ONE, RaftRole::Follower, voter_status)
+                .expect("members start as followers");
             oracle.on_role(ONE, RaftRole::PreCandidate, voter_status)
         };
         assert!(check(true).is_ok());

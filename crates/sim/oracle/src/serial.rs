@@ -1,12 +1,15 @@
-//! The serial oracle: every answer against the truth, in one pass.
+//! Checks every response against the ground truth, in one pass.
 //!
-//! Each write carries a number of its own, and each answer a revision. So each answer can be judged
-//! alone: a read must show exactly the state of its revision; a linearizable one must not be older
-//! than anything that anybody had seen when it was asked (Herlihy and Wing, "Linearizability",
-//! 1990: the order of calls that do not overlap is kept); a write must have happened where its
-//! answer says, once, and not before it was asked; a call that failed must not have happened.
+//! Each write has a unique serial and each response a revision, so responses can be checked
+//! independently:
 //!
-//! It trusts revisions to be what they claim. The [linearizability](crate::linearizability) checker
+//! - A read must return exactly the state at its revision.
+//! - A linearizable read must not be older than any revision seen before its invocation (Herlihy
+//!   and Wing, "Linearizability", 1990).
+//! - A write must take effect once, at the reported revision and after its invocation.
+//! - A failed call must have no effect.
+//!
+//! This oracle trusts the reported revisions. The [linearizability](crate::linearizability) checker
 //! does not.
 
 use std::collections::BTreeMap;
@@ -20,7 +23,6 @@ use crate::calls::{CallEnd, TrackedCall, written_keys, written_serial};
 use crate::oracle::{Oracle, OracleContext, OracleError};
 use crate::truth::{KeyChange, RevisionChange};
 
-/// Judges each answer by serials and revisions.
 #[derive(Debug, Default)]
 pub(crate) struct SerialOracle {
     deleted: BTreeMap<Key, u64>,
@@ -65,8 +67,8 @@ impl Oracle for SerialOracle {
 }
 
 impl SerialOracle {
-    /// A delete deletes one key at most once, so there are never more deletions than deletes.
-    /// Locks also go with their leases.
+    /// Checks that a key is not deleted more often than clients requested. Locks are exempt,
+    /// because they also expire with their leases.
     fn check_delete(
         &mut self,
         cx: &OracleContext<'_>,
@@ -80,8 +82,8 @@ impl SerialOracle {
         *deleted += 1;
         if *deleted > cx.calls.deletes(event.key) {
             return Err(OracleError::global(format!(
-                "{} was deleted at revision {}, its deletion number {deleted}, with only {} deletes \
-                 asked for",
+                "{} was deleted at revision {}, its deletion number {deleted}, with only {} \
+                 deletes requested",
                 key_name(event.key),
                 change.revision,
                 cx.calls.deletes(event.key),
@@ -91,7 +93,7 @@ impl SerialOracle {
     }
 }
 
-/// A revision holds a client's write: was it asked for, and is it whole?
+/// Checks that an applied write was requested and is atomic.
 fn check_put(
     cx: &OracleContext<'_>,
     change: &RevisionChange,
@@ -101,7 +103,7 @@ fn check_put(
     let (key, revision) = (key_name(event.key), change.revision);
     let Some((_, op)) = cx.calls.writer(serial) else {
         return Err(OracleError::global(format!(
-            "phantom: {key} holds #{serial} at revision {revision}, which nobody has written"
+            "phantom: {key} holds #{serial} at revision {revision}, which no client has written"
         )));
     };
     let fail = |message: &str| {
@@ -117,18 +119,18 @@ fn check_put(
         return fail(&format!("the revision changes {len} keys, the call {keys}"));
     }
     match op.end {
-        Some(CallEnd::Failed) => fail("it happened although the client was told that it failed"),
+        Some(CallEnd::Failed) => fail("applied although the client got a failure"),
         Some(CallEnd::Completed(reported)) if reported != revision => {
-            fail(&format!("the client was told that it happened at revision {reported}"))
+            fail(&format!("the response reported revision {reported}"))
         }
         _ if revision <= op.floor => {
-            fail(&format!("it was asked for only after revision {} had been seen", op.floor))
+            fail(&format!("invoked only after revision {} had been seen", op.floor))
         }
         _ => Ok(()),
     }
 }
 
-/// A call that failed must not have had an effect.
+/// Checks that a failed call had no effect.
 fn check_failed(cx: &OracleContext<'_>, op: &TrackedCall) -> Result<(), OracleError> {
     let Some(serial) = written_serial(&op.call) else { return Ok(()) };
     if let Some(revision) = cx.truth.written_at(serial) {
@@ -136,7 +138,7 @@ fn check_failed(cx: &OracleContext<'_>, op: &TrackedCall) -> Result<(), OracleEr
         return Err(OracleError::client(
             client,
             format!(
-                "c{client} was told that its write #{serial} failed, but it happened at revision \
+                "c{client} got a failure for write #{serial}, but it was applied at revision \
                  {revision}"
             ),
         ));
@@ -159,13 +161,13 @@ fn check_read(
         StoreCall::GetAll { linearizable } | StoreCall::GetSpan { linearizable, .. } => {
             (None, linearizable)
         }
-        _ => return fail(String::from("the call is no read")),
+        _ => return fail(String::from("the call is not a read")),
     };
     if linearizable && revision < op.floor {
         let floor = op.floor;
-        return fail(format!("stale, revision {floor} had been seen when it was asked"));
+        return fail(format!("stale, revision {floor} had been seen before the call"));
     }
-    // What a read of a span saw is for the span oracle.
+    // The span oracle checks the results of span reads.
     if !is_checkable(cx, op, revision)? || matches!(op.call, StoreCall::GetSpan { .. }) {
         return Ok(());
     }
@@ -177,15 +179,13 @@ fn check_read(
     reads.sort_unstable_by_key(|read| read.key);
     match first_difference(&reads, &truth) {
         None => Ok(()),
-        Some((reported, actual)) => fail(format!(
-            "it saw {}, the truth is {}",
-            describe_read(reported),
-            describe_read(actual)
-        )),
+        Some((reported, actual)) => {
+            fail(format!("it saw {}, expected {}", describe_read(reported), describe_read(actual)))
+        }
     }
 }
 
-/// Whether the revision can be judged. One that no member has reached is wrong in itself.
+/// Returns whether the ground truth covers the revision. Fails if no member has reached it.
 fn is_checkable(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
@@ -198,7 +198,7 @@ fn is_checkable(
         return Err(OracleError::client(
             op.client,
             format!(
-                "c{} was answered at revision {revision}, but no member is past {}",
+                "c{} got a response at revision {revision}, but no member is past {}",
                 op.client,
                 cx.truth.newest()
             ),
@@ -218,7 +218,7 @@ fn check_write(
     let (client, number) = (op.client, id.0);
     let fail = |message: String| {
         let message =
-            format!("call {number} of c{client}, answered at revision {revision}: {message}");
+            format!("call {number} of c{client}, completed at revision {revision}: {message}");
         Err(OracleError::client(client, message))
     };
     if matches!(op.call, StoreCall::Compact { .. } | StoreCall::Watch { .. }) {
@@ -226,7 +226,7 @@ fn check_write(
     }
     if revision < op.floor {
         let floor = op.floor;
-        return fail(format!("stale, revision {floor} had been seen when it was asked"));
+        return fail(format!("stale, revision {floor} had been seen before the call"));
     }
     if !is_checkable(cx, op, revision)? {
         return Ok(());
@@ -243,7 +243,7 @@ fn check_write(
             };
             if let Some(key) = written_keys(call).into_iter().find(|key| !holds(*key)) {
                 let (key, serial) = (key_name(key), serial.unwrap_or_default());
-                return fail(format!("its write #{serial} of {key} is not there"));
+                return fail(format!("its write #{serial} of {key} is missing"));
             }
             check_condition(cx, op, before).or_else(fail)
         }
@@ -266,7 +266,7 @@ fn check_write(
             if truth != found {
                 let (reported, actual) =
                     (describe_read(found.as_ref()), describe_read(truth.as_ref()));
-                return fail(format!("it found {reported}, the truth is {actual}"));
+                return fail(format!("it found {reported}, expected {actual}"));
             }
             let expected = op.expected.map(|read| read.mod_revision);
             if !is_lock && truth.map(|read| read.mod_revision) == expected {
@@ -278,7 +278,7 @@ fn check_write(
     }
 }
 
-/// A conditional write that happened: did its condition hold just before?
+/// Checks that the condition of an applied write held at the preceding revision.
 fn check_condition(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
@@ -299,10 +299,10 @@ fn check_condition(
     let actual = describe_read(truth.as_ref());
     let expected =
         expected.map_or_else(|| String::from("absent"), |at| format!("of revision {at}"));
-    Err(format!("{} was expected to be {expected}, the truth is {actual}", key_name(key)))
+    Err(format!("{} was expected to be {expected}, but was {actual}", key_name(key)))
 }
 
-/// The first place where two ascending lists of reads differ.
+/// Returns the first difference between two lists of reads sorted by key.
 pub(crate) fn first_difference<'a>(
     left: &'a [KeyRead],
     right: &'a [KeyRead],
@@ -316,7 +316,6 @@ pub(crate) fn first_difference<'a>(
     }
 }
 
-/// A read for people.
 pub(crate) fn describe_read(read: Option<&KeyRead>) -> String {
     match read {
         None => String::from("nothing"),

@@ -1,16 +1,14 @@
-//! The session oracle: a call that is sent again takes effect once (Raft thesis §6.3).
+//! Checks that a retried call takes effect only once (Raft thesis §6.3).
 //!
-//! Each write has a serial of its own, so a second effect shows as the same serial at a second
-//! revision. That the answer to the retry is the first one's shows too: the
-//! [serial](crate::serial) oracle compares the revision that the client was told with where the
-//! write truly is.
+//! Each write has a unique serial, so a duplicate appears as the same serial at a second revision.
+//! The [serial](crate::serial) oracle checks that the retry's response reports the original
+//! revision.
 
 use synod_record::key_name;
 
 use crate::oracle::{Oracle, OracleContext, OracleError};
 use crate::truth::RevisionChange;
 
-/// Looks for writes that happened twice.
 #[derive(Debug, Default)]
 pub(crate) struct SessionOracle;
 

@@ -1,13 +1,13 @@
-//! A shadow of a member's disk: what its log is known to hold, whatever happens.
+//! A shadow disk: an independent model of the durable contents of a member's log.
 //!
-//! The shadow reads the frames out of the disk jobs as they are issued, and believes them when the
-//! job is done *and* the file was synced behind them. It shares nothing with the member but the
-//! frame format, so it also sees a batch that forgets its sync.
+//! The shadow decodes frames from disk jobs as they are issued. It counts them as durable once the
+//! job is done *and* the file was synced after them. It shares only the frame format with the
+//! member, so it also catches a batch that omits its sync.
 //!
-//! After a loss of power the disk may hold more than was synced, up to everything that was issued.
-//! How much, the member's own recovery tells; that it is not less than the shadow knows is what the
-//! oracles check then. What it found is still not durable: a process that was killed leaves it in
-//! the page cache only. The first sync after the start makes it so.
+//! After a crash, the disk may hold anything between the synced and the issued writes. The member's
+//! recovery shows how much, and the oracles check that it includes all durable data. Recovered data
+//! is not durable until the first sync after the start, because a killed process may have left it
+//! in the page cache.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,12 +17,12 @@ use synod_base::{
 use synod_replica::DiskJob;
 use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind};
 
-/// What the log says, read from frames.
+/// A decoded log frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ShadowRecord {
     Entry(LogPosition),
     HardState(HardState),
-    /// The log ends here, or goes on from here.
+    /// The log is truncated or reset to this position.
     Last(LogPosition),
     /// A snapshot up to here is durable.
     Marker(LogPosition),
@@ -30,57 +30,56 @@ pub(crate) enum ShadowRecord {
     Unknown(LogPosition),
 }
 
-/// What a log holds.
+/// The state that results from a sequence of records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ShadowLog {
     pub(crate) hard_state: HardState,
     /// The entry before the first one held; a snapshot covers it.
     pub(crate) base: LogPosition,
-    /// Terms of the entries behind the base.
+    /// The terms of the entries after `base`.
     terms: Vec<Term>,
     pub(crate) marker: LogPosition,
     pub(crate) unknown: LogPosition,
 }
 
-/// A step of a disk job, as far as it matters here.
+/// A disk operation that affects durability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ShadowStep {
     /// A record was written to this segment.
     Write(u64, ShadowRecord),
     /// The segment was synced.
     Sync(u64),
-    /// A snapshot got its name.
+    /// A snapshot was renamed into place.
     RenameSnapshot(LogIndex),
     SyncDirectory,
 }
 
-/// A job on its way.
+/// A disk job in flight.
 #[derive(Clone, Debug)]
 struct ShadowJob {
     ticket: Ticket,
     steps: Vec<ShadowStep>,
 }
 
-/// A member's disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShadowDisk {
     cluster: Option<ClusterId>,
     pub(crate) durable: ShadowLog,
-    /// Whom the member voted for, durably, by term.
+    /// The member's durable vote in each term.
     votes: BTreeMap<Term, MemberId>,
     log_jobs: VecDeque<ShadowJob>,
     snapshot_jobs: VecDeque<ShadowJob>,
     unsynced: Vec<(u64, ShadowRecord)>,
-    /// Found at the start, and not synced since.
+    /// Records recovered on startup and not synced since.
     recovered: Vec<(u64, ShadowRecord)>,
     unsynced_renames: Vec<LogIndex>,
     /// Durable snapshots.
     snapshots: BTreeSet<LogIndex>,
-    /// The last entry that the member has told a leader it holds.
+    /// The last entry that the member has acknowledged to a leader.
     pub(crate) acked: LogPosition,
 }
 
-/// The log could not be what it is.
+/// An entry became durable before its term did.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct EntryBeforeTermError {
     pub(crate) entry: LogPosition,
@@ -99,7 +98,7 @@ impl ShadowLog {
         LogIndex::new(self.base.index.get() + self.terms.len() as u64)
     }
 
-    /// The term of an entry that is held, or of the base; `None` where it is not known.
+    /// Returns the term of a stored entry or of the base, if known.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.base.index {
             let is_known = self.base.term > Term::ZERO || index == LogIndex::ZERO;
@@ -109,8 +108,7 @@ impl ShadowLog {
         self.terms.get(usize::try_from(offset).ok()?).copied()
     }
 
-    /// Whether the entry is held, or covered by what the log goes on from, or may be and is never
-    /// denied.
+    /// Returns whether the entry is stored, covered by the base, or marked as unknown.
     pub(crate) fn holds(&self, entry: LogPosition) -> bool {
         entry.index < self.base.index
             || entry.index == self.base.index && self.term_at(entry.index).is_none()
@@ -121,12 +119,12 @@ impl ShadowLog {
     /// Applies a record.
     ///
     /// # Errors
-    /// When it is an entry of a term that the log has not heard of: the entry is still applied.
+    /// Fails if an entry's term exceeds the hard state's term. The entry is still applied.
     fn apply(&mut self, record: ShadowRecord) -> Result<(), EntryBeforeTermError> {
         match record {
             ShadowRecord::Entry(entry) => {
                 if entry.index != self.last_index().next() {
-                    // After damage not everything is known of what the log goes on from.
+                    // After damage, the preceding entry's term may be unknown.
                     self.truncate(LogPosition::new(
                         self.term_at(previous_index(entry.index)).unwrap_or_default(),
                         previous_index(entry.index),
@@ -149,7 +147,7 @@ impl ShadowLog {
     fn truncate(&mut self, last: LogPosition) {
         if self.term_at(last.index) == Some(last.term) {
             let kept = last.index.get() - self.base.index.get();
-            self.terms.truncate(usize::try_from(kept).expect("a run's log is short"));
+            self.terms.truncate(usize::try_from(kept).expect("log length fits in usize"));
         } else {
             (self.base, self.terms) = (last, Vec::new());
         }
@@ -157,17 +155,17 @@ impl ShadowLog {
 }
 
 impl ShadowDisk {
-    /// The member whose frames these are belongs to this cluster.
+    /// Sets the cluster id, which is needed to decode frames.
     pub(crate) fn set_cluster(&mut self, cluster: ClusterId) {
         self.cluster = Some(cluster);
     }
 
-    /// A job on the log's lane was issued.
+    /// Records a job issued on the log lane.
     pub(crate) fn issue_log(&mut self, job: &DiskJob) {
         let steps = self.decode_job(job);
         for step in &steps {
             if let ShadowStep::Write(_, ShadowRecord::Last(last)) = step {
-                // What lies behind was given up on purpose.
+                // Later entries were truncated on purpose.
                 if self.acked.index > last.index {
                     self.acked = *last;
                 }
@@ -176,46 +174,46 @@ impl ShadowDisk {
         self.log_jobs.push_back(ShadowJob { ticket: job.ticket, steps });
     }
 
-    /// A job on the snapshots' lane was issued.
+    /// Records a job issued on the snapshot lane.
     pub(crate) fn issue_snapshot(&mut self, job: &DiskJob) {
         let steps = self.decode_job(job);
         self.snapshot_jobs.push_back(ShadowJob { ticket: job.ticket, steps });
     }
 
-    /// A job on the log's lane is done.
+    /// Completes the log jobs up to `ticket`.
     ///
     /// # Errors
     /// See [`ShadowLog::apply`].
     pub(crate) fn complete_log(&mut self, ticket: Ticket) -> Result<(), EntryBeforeTermError> {
         let mut result = Ok(());
         while self.log_jobs.front().is_some_and(|job| job.ticket <= ticket) {
-            let job = self.log_jobs.pop_front().expect("it is there");
+            let job = self.log_jobs.pop_front().expect("queue is not empty");
             result = result.and(self.apply_steps(&job.steps));
         }
         result
     }
 
-    /// A job on the snapshots' lane is done.
+    /// Completes the snapshot jobs up to `ticket`.
     pub(crate) fn complete_snapshot(&mut self, ticket: Ticket) {
         while self.snapshot_jobs.front().is_some_and(|job| job.ticket <= ticket) {
-            let job = self.snapshot_jobs.pop_front().expect("it is there");
-            // Nothing of the log is written on this lane.
+            let job = self.snapshot_jobs.pop_front().expect("queue is not empty");
+            // Cannot fail, because this lane writes no log records.
             let _: Result<(), EntryBeforeTermError> = self.apply_steps(&job.steps);
         }
     }
 
-    /// A job on the snapshots' lane failed: nothing rests on what was done of it.
+    /// Discards a failed snapshot job, including any partial effects.
     pub(crate) fn fail_snapshot(&mut self, ticket: Ticket) {
         self.snapshot_jobs.retain(|job| job.ticket != ticket);
     }
 
-    /// Whether the member has durably voted for `candidate`, or can't vote in that term any more.
+    /// Returns whether the member has durably voted for `candidate`, or can no longer vote in that
+    /// term.
     pub(crate) fn has_voted(&self, term: Term, candidate: MemberId) -> bool {
         self.durable.hard_state.term > term || self.votes.get(&term) == Some(&candidate)
     }
 
-    /// Whether everything up to `index` is durable, in the log or in the snapshot that it goes on
-    /// from.
+    /// Returns whether all entries up to `index` are durable, in the log or in its base snapshot.
     pub(crate) fn is_durable_through(&self, index: LogIndex) -> bool {
         let base = self.durable.base.index;
         let has_base_snapshot =
@@ -223,14 +221,14 @@ impl ShadowDisk {
         self.durable.last().index >= index && has_base_snapshot
     }
 
-    /// Whether the entry is durable, or was found at the start.
     pub(crate) fn is_durable_or_recovered(&self, entry: LogPosition) -> bool {
         self.durable.holds(entry)
             || self.recovered.iter().any(|(_, found)| *found == ShadowRecord::Entry(entry))
     }
 
-    /// The last entry that a start may count on: it is durable, or has a later segment behind it. A segment
-    /// is begun when the one before it was synced, also if the job that does both is never done.
+    /// Returns the last entry that a starting member may rely on: it is durable or followed by a
+    /// later segment. A segment is created only after its predecessor is synced, even if that job
+    /// never completes.
     pub(crate) fn sealed_last(&self) -> LogPosition {
         let mut image = self.durable.clone();
         let mut sealed = image.last();
@@ -241,13 +239,14 @@ impl ShadowDisk {
                 sealed = image.last();
             }
             newest = newest.max(Some(segment));
-            // The order of records is another oracle's concern, when they become durable.
+            // The order of records is checked when they become durable.
             let _: Result<(), EntryBeforeTermError> = image.apply(record);
         }
         sealed
     }
 
-    /// The least end of the log that a restart may find: cuts on their way may have happened.
+    /// Returns the earliest log end that a restart may recover, since in-flight truncations may
+    /// have reached the disk.
     pub(crate) fn min_recoverable_last(&self) -> LogPosition {
         let mut least = self.durable.last();
         for (_, record) in self.in_flight_records() {
@@ -260,14 +259,14 @@ impl ShadowDisk {
         least
     }
 
-    /// Whether an end of the doubt about lost entries is on its way.
+    /// Returns whether a record that clears the unknown marker is in flight.
     pub(crate) fn may_clear_unknown(&self) -> bool {
         self.in_flight_records()
             .any(|(_, record)| record == ShadowRecord::Unknown(LogPosition::ZERO))
     }
 
-    /// The member has restarted undamaged: of what was on its way, as much is there as agrees with
-    /// what it found. The first sync makes that durable.
+    /// Handles an undamaged restart. Keeps the prefix of in-flight records that matches the
+    /// recovered state, which the first sync makes durable.
     pub(crate) fn recover(
         &mut self,
         position_at: &dyn Fn(LogIndex) -> Option<LogPosition>,
@@ -287,9 +286,9 @@ impl ShadowDisk {
             end = image.last_index();
         }
         for (count, (_, record)) in (1..).zip(&records) {
-            // The order of records is another oracle's concern, when they become durable.
+            // The order of records is checked when they become durable.
             let _: Result<(), EntryBeforeTermError> = image.apply(*record);
-            // What agrees and ends earlier is a cut that did not reach the disk.
+            // A matching but shorter log means that a truncation did not reach the disk.
             if agrees(&image) && image.last_index() >= end {
                 (best, end) = (count, image.last_index());
             }
@@ -297,7 +296,7 @@ impl ShadowDisk {
         self.recovered = records;
         self.recovered.truncate(best);
         if state.base.index > end {
-            // A snapshot whose name was on its way is there, ahead of the log.
+            // An in-flight snapshot rename took effect, and the snapshot is ahead of the log.
             let newest = self.recovered.last().map_or(0, |(segment, _)| *segment);
             self.recovered.push((newest, ShadowRecord::Last(state.base)));
         }
@@ -306,7 +305,7 @@ impl ShadowDisk {
         }
     }
 
-    /// The member has restarted from a damaged disk: durable is what it found.
+    /// Handles a restart from a damaged disk, by treating the recovered state as durable.
     pub(crate) fn rebuild(
         &mut self,
         position_at: &dyn Fn(LogIndex) -> Option<LogPosition>,
@@ -314,7 +313,7 @@ impl ShadowDisk {
     ) {
         self.clear_jobs();
         self.recovered.clear();
-        // Of a damaged disk more is believed to be durable than may be.
+        // This may overestimate the durable data of a damaged disk.
         self.snapshots.extend(self.unsynced_renames.drain(..));
         let mut index = state.base.index;
         self.durable.base = state.base;
@@ -326,13 +325,13 @@ impl ShadowDisk {
         }
         self.durable.hard_state = state.hard_state;
         self.durable.unknown = state.unknown;
-        // A newer snapshot may have been what was damaged.
+        // A newer snapshot may have been damaged.
         self.durable.marker = state.base;
         self.snapshots.insert(state.base.index);
         self.record_vote();
     }
 
-    /// Records that may be on disk, with their segments.
+    /// Returns the unsynced records that may be on disk, with their segments.
     fn in_flight_records(&self) -> impl Iterator<Item = (u64, ShadowRecord)> {
         let written = self.recovered.iter().chain(&self.unsynced).copied();
         let steps = self.log_jobs.iter().flat_map(|job| &job.steps);
@@ -346,7 +345,8 @@ impl ShadowDisk {
         self.log_jobs.clear();
         self.snapshot_jobs.clear();
         self.unsynced.clear();
-        // A name that was on its way may be there, and is durable with the next sync of names.
+        // Keep unsynced renames: they may have taken effect, and the next directory sync makes them
+        // durable.
     }
 
     fn apply_steps(&mut self, steps: &[ShadowStep]) -> Result<(), EntryBeforeTermError> {
@@ -411,7 +411,7 @@ impl ShadowDisk {
     }
 }
 
-/// What a member says of itself when it has started.
+/// The state that a member reports after startup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StartupState {
     pub(crate) hard_state: HardState,
@@ -429,7 +429,8 @@ fn segment_of(file: FileName) -> Option<u64> {
     }
 }
 
-/// Whether a segment is copied: a new one begins with its header alone. What a copy says was said before.
+/// Returns whether the write copies an existing segment, whose records are already known. A new
+/// segment starts with only its header.
 fn is_copy(stream: &FrameCodec, file: FileName, bytes: &[u8]) -> bool {
     matches!(file, FileName::SegmentDraft { .. })
         && stream.decode(bytes, 0).is_ok_and(|header| header.end < bytes.len())
@@ -451,7 +452,7 @@ fn read_frames(
                     .into_iter()
                     .for_each(|value| visit(ShadowRecord::HardState(value)));
             }
-            // A segment begins where the log is: that may be behind a cut.
+            // A segment header records the log's end, which may reflect a truncation.
             FrameKind::Last | FrameKind::SegmentHeader => visit(ShadowRecord::Last(position)),
             FrameKind::SnapshotMarker => {
                 decode_all(frame.payload)
@@ -472,12 +473,12 @@ fn read_frames(
     }
 }
 
-/// The seed under which contents of entries are compared.
+/// Hashes an entry's payload, seeded with its kind.
 pub(crate) fn content_hash(kind: u64, bytes: &[u8]) -> u64 {
     checksum(kind, bytes)
 }
 
-/// Whether a member with this term and vote can have come to that one.
+/// Returns whether `new` is a valid successor of `old`.
 fn may_become(old: HardState, new: HardState) -> bool {
     old.term < new.term || old.term == new.term && (old.vote.is_none() || old.vote == new.vote)
 }

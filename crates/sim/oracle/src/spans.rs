@@ -1,8 +1,8 @@
-//! The span oracle: a read, a delete or a compare of a span concerns the keys from its start up to, but not
-//! including, its end (etcd v3 API, Range). A read of an earlier revision shows the state of that revision.
+//! Checks that a read, delete or compare of a span covers exactly the keys `start..end` (etcd v3
+//! API, Range), and that a read at an earlier revision returns that revision's state.
 //!
-//! The [serial](crate::serial) oracle checks that the answers are not stale, and the [watch](crate::watches)
-//! oracle follows watches of spans.
+//! The [serial](crate::serial) oracle checks for stale responses, and the [watch](crate::watches)
+//! oracle checks span watches.
 
 use synod_base::Revision;
 use synod_record::{
@@ -69,7 +69,7 @@ fn check_read(
     live.truncate(limit.unwrap_or(usize::MAX));
     let Some((reported, actual)) = first_difference(reads, &live) else { return Ok(()) };
     Err(format!(
-        "read {span} at revision {at}: it saw {}, the truth is {}",
+        "read {span} at revision {at}: it saw {}, expected {}",
         describe_read(reported),
         describe_read(actual)
     ))
@@ -122,12 +122,13 @@ fn check_compare(
     }
 }
 
-/// The state that a write found. One that changed nothing made no revision.
+/// Returns the revision that a write was evaluated against. An unsuccessful write creates no
+/// revision.
 fn evaluated_at(revision: Revision, succeeded: bool) -> Revision {
     Revision::new(revision.get().saturating_sub(u64::from(succeeded)))
 }
 
-/// The keys of the span at a revision, if that revision is known.
+/// Returns the span's keys at a revision, if that revision is known.
 fn live_keys(truth: &GroundTruth, span: KeySpan, at: Revision) -> Option<Vec<KeyRead>> {
     truth.knows(at).then(|| truth.state(at).filter(|read| span.contains(read.key)).collect())
 }

@@ -1,10 +1,10 @@
 //! State machine safety: no two members apply different entries at the same index (Raft §5.4.3,
-//! figure 3). So a committed place never changes, over all members and all restarts.
+//! figure 3). So a committed entry never changes, over all members and all restarts.
 
 use crate::cluster::MemberView;
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
-/// Compares what each member takes for committed with what was committed first.
+/// Compares each member's committed entries with the first commit at each index.
 #[derive(Debug, Default)]
 pub(crate) struct StateMachineSafetyOracle;
 
@@ -31,8 +31,8 @@ impl Oracle for StateMachineSafetyOracle {
                     view.member,
                     slot.by,
                     format!(
-                        "{first} takes entry {index}@{term} for committed, {second} has {index}@{} \
-                         committed in term {}",
+                        "{first} considers entry {index}@{term} committed, {second} has \
+                         {index}@{} committed in term {}",
                         slot.term, slot.committed_in
                     ),
                 ));

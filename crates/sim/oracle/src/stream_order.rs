@@ -1,10 +1,9 @@
-//! The order of records: each has the next position of its keyspace and the next revision of its stream, knows
-//! the one before it, and is the same wherever it is written.
+//! Checks that each record has the next position in its keyspace and the next revision in its
+//! stream, links to its predecessor, and is identical on all members.
 
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 use crate::records::RecordFrameWrite;
 
-/// Checks each record against those before it.
 #[derive(Debug, Default)]
 pub(crate) struct StreamOrderOracle;
 
@@ -26,12 +25,12 @@ impl Oracle for StreamOrderOracle {
                 return Ok(());
             }
             return fail(format!(
-                "wrote #{} at position {position}, where #{} stands",
+                "wrote #{} at position {position}, where #{} is stored",
                 record.serial, known.serial
             ));
         }
         if position != newest.next() {
-            return fail(format!("wrote position {position}, and the newest was {newest}"));
+            return fail(format!("wrote position {position}, but the newest was {newest}"));
         }
         let before = cx.records.last(record.stream, newest).map(|last| last.position);
         let expected = (cx.records.revision(record.stream).next(), before.unwrap_or_default());
@@ -39,7 +38,7 @@ impl Oracle for StreamOrderOracle {
             return Ok(());
         }
         fail(format!(
-            "wrote position {position} as revision {} after {}, and it is revision {} after {}",
+            "wrote position {position} as revision {} after {}, expected revision {} after {}",
             record.revision, record.previous, expected.0, expected.1
         ))
     }

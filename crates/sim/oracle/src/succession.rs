@@ -1,4 +1,5 @@
-//! A cluster that is forced or restored from another has what it says it has, and says what it may lack.
+//! Checks that a forced or restored cluster has the data that it claims, and reports the entries
+//! that are uncertain.
 
 use synod_base::{LogIndex, MemberId, Revision};
 use synod_record::{KeyRead, Observation, Successor};
@@ -6,7 +7,7 @@ use synod_record::{KeyRead, Observation, Successor};
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 use crate::serial::{describe_read, first_difference};
 
-/// Compares a new cluster with what the old one had committed.
+/// Compares a new cluster with the old one's committed entries.
 #[derive(Debug, Default)]
 pub(crate) struct SuccessionOracle;
 
@@ -25,7 +26,7 @@ impl Oracle for SuccessionOracle {
             Ok(successor) => check_position(cx, *member, successor)
                 .or_else(|| check_revisions(cx, (*member, *revision), successor))
                 .or_else(|| check_keys(cx, successor)),
-            Err(reason) => Some(format!("does not begin: {reason}")),
+            Err(reason) => Some(format!("failed to start: {reason}")),
         };
         let Some(problem) = problem else { return Ok(()) };
         Err(OracleError::member(
@@ -43,14 +44,14 @@ fn check_position(
     let Successor { last, uncertain, .. } = successor;
     let certain = LogIndex::new(last.index.get() - uncertain.unwrap_or(0));
     if certain > cx.cluster.committed {
-        return Some(format!("takes entry {certain} for committed, which it is not"));
+        return Some(format!("wrongly considers entry {certain} committed"));
     }
     let durable = &cx.cluster.get(member)?.shadow.durable;
     let is_committed = |index: &LogIndex| {
         cx.cluster.slot(*index).is_some_and(|slot| durable.term_at(*index) == Some(slot.term))
     };
     let later = last.index.get() + 1..=durable.last().index.get();
-    // A backup is as old as its snapshot.
+    // A restored cluster is exempt, because a backup ends at its snapshot.
     let missing = uncertain.and(later.map(LogIndex::new).find(is_committed))?;
     Some(format!("ends at {last}, but the disk had the committed entry {missing}"))
 }
@@ -69,7 +70,7 @@ fn check_revisions(
     is_reused.then(|| format!("begins at revision {revision}, which clients may have seen"))
 }
 
-/// What is uncertain has no truth yet.
+/// Compares the keys with the ground truth, which exists only for committed entries.
 fn check_keys(cx: &OracleContext<'_>, successor: &Successor) -> Option<String> {
     let Successor { last, inherited, reads, .. } = successor;
     if cx.cluster.slot(last.index)?.term != last.term || !cx.truth.knows(*inherited) {
@@ -80,7 +81,7 @@ fn check_keys(cx: &OracleContext<'_>, successor: &Successor) -> Option<String> {
     reads.sort_unstable_by_key(|read| read.key);
     let (reported, actual) = first_difference(&reads, &truth)?;
     Some(format!(
-        "has {} at revision {inherited}, the truth is {}",
+        "has {} at revision {inherited}, expected {}",
         describe_read(reported),
         describe_read(actual)
     ))

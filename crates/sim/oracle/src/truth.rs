@@ -1,9 +1,8 @@
-//! What truly happened to the clients' keys: each revision, as the first member applied it.
+//! The ground truth of the clients' keys: each revision as applied by the first member to reach it.
 //!
-//! The simulator may look where clients cannot. When a member's state reaches a revision that none
-//! had reached, its events are written down here; from then on everything that anybody says of that
-//! revision is compared with this. A watcher's batches teach the same, which is how the oracles are
-//! tested without a cluster.
+//! The oracles read these events directly from the members, and compare every later report of a
+//! revision with them. Watch batches can supply the same events, which lets tests run the oracles
+//! without a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,15 +11,15 @@ use synod_base::{LeaseId, Revision};
 use synod_keyspace::Event;
 use synod_record::{Key, KeyRead, Serial, decode_serial, parse_key};
 
-/// One revision.
+/// The key changes of one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RevisionChange {
     pub(crate) revision: Revision,
-    /// In order of key.
+    /// Sorted by key.
     pub(crate) events: Vec<KeyChange>,
 }
 
-/// What a revision did to one key.
+/// One revision's change to one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyChange {
     pub(crate) key: Key,
@@ -33,7 +32,7 @@ pub(crate) struct KeyChange {
 }
 
 impl RevisionChange {
-    /// From the events of one revision. Keys and values that no client writes are passed over.
+    /// Decodes the events of one revision, skipping keys that clients do not use.
     pub(crate) fn from_events(revision: Revision, events: &[Arc<Event>]) -> Self {
         let mut events: Vec<KeyChange> =
             events.iter().filter_map(|event| decode_event(event)).collect();
@@ -47,7 +46,7 @@ fn decode_event(event: &Event) -> Option<KeyChange> {
     if event.kv.is_tombstone() {
         return Some(KeyChange { key, serial: None, created: Revision::ZERO, lease: None });
     }
-    // A value that nobody wrote gets a serial that nobody has: the serial oracle objects.
+    // An undecodable value gets an unused serial, which the serial oracle reports.
     let serial = Some(decode_serial(&event.kv.value).unwrap_or(Serial::MAX));
     Some(KeyChange { key, serial, created: event.kv.create_revision, lease: event.kv.lease })
 }
@@ -55,34 +54,33 @@ fn decode_event(event: &Event) -> Option<KeyChange> {
 /// The clients' keys over all revisions.
 #[derive(Debug, Default)]
 pub(crate) struct GroundTruth {
-    /// Revision 2 first; `None` where it is not known.
+    /// Starts at revision 2; `None` for an unknown revision.
     changes: Vec<Option<RevisionChange>>,
     versions: BTreeMap<Key, Vec<(Revision, KeyChange)>>,
-    /// Where each serial was written first.
+    /// The first revision that holds each serial.
     written: BTreeMap<Serial, Revision>,
-    /// Revisions were lost to compaction before anyone looked: states in between are not known.
+    /// Ranges of revisions that were compacted before they were observed.
     gaps: Vec<(Revision, Revision)>,
-    /// Members are looked at: nobody can know of a revision that is not written down here.
+    /// Whether members are observed directly, so that no client can know a newer revision.
     is_authoritative: bool,
 }
 
 impl GroundTruth {
-    /// The newest revision known. A keyspace is born at 1, without an event.
+    /// Returns the newest known revision. A keyspace starts at 1, without an event.
     pub(crate) fn newest(&self) -> Revision {
         Revision::new(self.changes.len() as u64 + 1)
     }
 
-    /// Members are looked at from now on.
     pub(crate) fn set_authoritative(&mut self) {
         self.is_authoritative = true;
     }
 
-    /// Whether nobody can know of revisions that are not known here.
+    /// Returns whether no client can know a revision beyond the newest.
     pub(crate) fn is_authoritative(&self) -> bool {
         self.is_authoritative
     }
 
-    /// Writes down the revision after the newest.
+    /// Appends the next revision.
     pub(crate) fn push(&mut self, change: RevisionChange) {
         debug_assert_eq!(change.revision, self.newest().next());
         for event in &change.events {
@@ -94,7 +92,7 @@ impl GroundTruth {
         self.changes.push(Some(change));
     }
 
-    /// The state at `revision` is known, and nothing of what lies between it and the newest.
+    /// Jumps to the state `live` at `revision`, and marks the skipped revisions as unknown.
     pub(crate) fn skip_to(&mut self, revision: Revision, live: &[KeyRead]) {
         let newest = self.newest();
         self.gaps.push((newest.next(), revision));
@@ -117,29 +115,29 @@ impl GroundTruth {
         }
     }
 
-    /// The first revision that holds this serial.
+    /// Returns the first revision that holds this serial.
     pub(crate) fn written_at(&self, serial: Serial) -> Option<Revision> {
         self.written.get(&serial).copied()
     }
 
-    /// What happened at a revision, if it is known.
+    /// Returns the changes of a revision, if known.
     pub(crate) fn change(&self, revision: Revision) -> Option<&RevisionChange> {
         let index = usize::try_from(revision.get().checked_sub(2)?).ok()?;
         self.changes.get(index)?.as_ref()
     }
 
-    /// Whether the state at a revision is known.
+    /// Returns whether the state at a revision is known.
     pub(crate) fn knows(&self, revision: Revision) -> bool {
         revision <= self.newest()
             && !self.gaps.iter().any(|(from, until)| (*from..*until).contains(&revision))
     }
 
-    /// Whether a revision after this one was lost to compaction before anyone looked.
+    /// Returns whether a later revision was compacted before it was observed.
     pub(crate) fn has_gap_after(&self, revision: Revision) -> bool {
         self.gaps.last().is_some_and(|(_, until)| *until > revision)
     }
 
-    /// What a key was at a revision, which must be known; `None` if it was not there.
+    /// Returns a key's version at a known revision, or `None` if the key was absent.
     pub(crate) fn get(&self, key: Key, revision: Revision) -> Option<KeyRead> {
         let (at, event) = self.version(key, revision)?;
         Some(KeyRead {
@@ -150,14 +148,14 @@ impl GroundTruth {
         })
     }
 
-    /// The newest version of a key at or before a revision, deletions included.
+    /// Returns the newest version of a key at or before a revision, including deletions.
     pub(crate) fn version(&self, key: Key, revision: Revision) -> Option<(Revision, KeyChange)> {
         let versions = self.versions.get(&key)?;
         let after = versions.partition_point(|(at, _)| *at <= revision);
         versions[..after].last().copied()
     }
 
-    /// All keys at a revision, which must be known, ascending.
+    /// Returns all keys at a known revision, in ascending order.
     pub(crate) fn state(&self, revision: Revision) -> impl Iterator<Item = KeyRead> {
         self.versions.keys().filter_map(move |key| self.get(*key, revision))
     }

@@ -1,12 +1,13 @@
-//! The watch oracle: what a watcher gets is the history, all of it, once, in order.
+//! Checks etcd's watch guarantees (etcd v3 API, Watch). Most bugs found by etcd's robustness tests
+//! broke one of them.
 //!
-//! Ordered: revisions rise from batch to batch and within one. Unique: nothing comes twice, and
-//! nothing from before the watch's start. Atomic: a revision comes whole, in one batch. Reliable: no
-//! revision is missing that changes a key which the watch wants, and no other key comes;
-//! a watcher that compaction has overtaken is told so. Resumable: a watch that goes on
-//! elsewhere misses and repeats nothing. Fresh: a watch from now on begins behind everything that
-//! anybody had seen when it was asked for. These are etcd's promises (etcd v3 API, Watch); most bugs
-//! that etcd's own robustness tests have found broke one of them.
+//! - Ordered: revisions increase within and across batches.
+//! - Unique: no event is repeated or precedes the watch's start.
+//! - Atomic: all events of a revision arrive in one batch.
+//! - Reliable: every change to a watched key arrives, and no others. A watcher that falls behind
+//!   compaction gets an error.
+//! - Resumable: a watch that resumes on another member misses and repeats nothing.
+//! - Fresh: a watch from "now" starts after every revision seen before its request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,16 +22,16 @@ use crate::oracle::{Oracle, OracleContext, OracleError};
 use crate::serial::describe_read;
 use crate::truth::RevisionChange;
 
-/// A keyspace is born at revision 1, without an event.
+/// A keyspace starts at revision 1, without an event.
 const FIRST_EVENT_REVISION: Revision = Revision::new(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct WatchOracle {
     /// The first revision that each watcher has not seen.
     next: BTreeMap<ClientId, Revision>,
-    /// What had been seen when a watch from now on was asked for.
+    /// For each pending watch from "now", the newest revision seen before its request.
     floors: BTreeMap<ClientId, Revision>,
-    /// The keys that each watcher wants; `None` for all.
+    /// The watched keys of each client; `None` for all.
     spans: BTreeMap<ClientId, Option<KeySpan>>,
 }
 
@@ -63,7 +64,7 @@ impl Oracle for WatchOracle {
                     Some(floor) if start <= floor => {
                         let message = format!(
                             "the watch of c{client} from now on begins at revision {start}, but \
-                             {floor} had been seen when it was asked for"
+                             {floor} had been seen before the call"
                         );
                         Err(OracleError::client(client, message))
                     }
@@ -111,12 +112,15 @@ impl WatchOracle {
         }
         *next = first_wanted(cx, span, *next, revision.next());
         if revision.next() != *next {
-            return fail(format!("told that all up to {revision} was delivered, {next} was not"));
+            return fail(format!(
+                "a batch claims that all revisions up to {revision} were delivered, but {next} \
+                 was not"
+            ));
         }
         Ok(())
     }
 
-    /// Compaction may overtake a watcher, but it does not go ahead of everybody.
+    /// Checks that the compaction revision is ahead of the watcher, but not of the store.
     fn check_compacted(
         &mut self,
         cx: &OracleContext<'_>,
@@ -127,22 +131,22 @@ impl WatchOracle {
         let newest = cx.truth.newest();
         if compacted <= next {
             let message = format!(
-                "the watch of c{client} is told that it lost revisions below {compacted}, but it \
-                 only wanted {next} and later"
+                "the watch of c{client} got a compaction error for revisions below {compacted}, \
+                 but it only wanted {next} and later"
             );
             return Err(OracleError::client(client, message));
         }
         if cx.truth.is_authoritative() && compacted > newest {
             let message =
-                format!("c{client} is told of compaction at {compacted}, ahead of {newest}");
+                format!("c{client} got a compaction error at {compacted}, ahead of {newest}");
             return Err(OracleError::client(client, message));
         }
         Ok(())
     }
 }
 
-/// The first revision from `next` on that is known to change a key of the span; `until` at the latest. Every
-/// revision changes some key, so a watcher of all keys wants each.
+/// Returns the first revision from `next` on that is known to change a watched key, or else
+/// `until`. Without a span, every revision qualifies.
 fn first_wanted(
     cx: &OracleContext<'_>,
     span: Option<KeySpan>,
@@ -158,7 +162,7 @@ fn first_wanted(
     next
 }
 
-/// A revision as a watcher got it, against the truth.
+/// Compares the delivered events of one revision with the ground truth.
 fn compare(
     cx: &OracleContext<'_>,
     span: Option<KeySpan>,
@@ -181,7 +185,7 @@ fn compare(
         wanted.events.retain(|event| span.is_none_or(|span| span.contains(event.key)));
         if got != wanted {
             return Err(format!(
-                "revision {revision} came as {}, the truth is {}",
+                "revision {revision} came as {}, expected {}",
                 describe_change(&got),
                 describe_change(&wanted)
             ));
@@ -192,7 +196,7 @@ fn compare(
         return Ok(());
     }
     for event in events {
-        // A predecessor may be lost to compaction, but it is never a wrong one.
+        // The previous version may be missing after compaction, but must never be wrong.
         let (Some(prev), Some(key)) = (&event.prev, parse_key(&event.kv.key)) else { continue };
         let reported = KeyRead {
             key,
@@ -203,7 +207,7 @@ fn compare(
         let truth = cx.truth.get(key, before);
         if truth != Some(reported) {
             return Err(format!(
-                "revision {revision} came with {} as what was before, the truth is {}",
+                "revision {revision} came with {} as its previous version, expected {}",
                 describe_read(Some(&reported)),
                 describe_read(truth.as_ref())
             ));

@@ -1,9 +1,9 @@
-//! The search for an order: Wing and Gong's, with Lowe's cache.
+//! Searches for a linearization with Wing and Gong's algorithm and Lowe's cache.
 //!
-//! The events of a history are a list: each call's invocation, and its answer. A call can come next
-//! if its invocation stands before the first answer that is left. The search takes such a call out
-//! of the list and goes on; where none fits, it puts the last one back and tries what follows. A
-//! configuration, which is the set of calls taken and the register's content, is visited once.
+//! A history is a list of invocation and response events. A call can be linearized next if its
+//! invocation precedes the first remaining response. The search removes such a call from the list
+//! and continues, and backtracks when no call fits. Each configuration (the set of linearized calls
+//! and the register's value) is visited once.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -13,26 +13,26 @@ use synod_record::Serial;
 
 use crate::linearizability::RegisterStep;
 
-/// What the search found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SearchOutcome {
-    /// There is an order.
     Linearizable,
-    /// It took too long.
+    /// The search exceeded its visit limit.
     Unknown,
-    /// There is none. `stuck` is the call whose answer stopped the search that came furthest.
-    Violation { stuck: usize },
+    /// No valid order exists. `stuck` is the call that blocked the longest partial order.
+    Violation {
+        stuck: usize,
+    },
 }
 
-/// Looks for an order of `steps`, which come in order of invocation, in at most `visits_max`
-/// configurations.
+/// Searches at most `visits_max` configurations for a valid order. `steps` must be sorted by
+/// invocation.
 pub(crate) fn search(steps: &[RegisterStep], visits_max: u64) -> SearchOutcome {
     let mut list = HistoryList::new(steps);
     let mut remaining = steps.iter().filter(|step| step.returned != u64::MAX).count();
     let total = remaining;
     let hashes = call_hashes(steps.len());
     let mut visited = VisitedSet::default();
-    // The calls taken, each with what the register held before.
+    // The linearized calls, each with the register's previous value.
     let mut linearized: Vec<(usize, Option<Serial>)> = Vec::with_capacity(steps.len());
     let (mut register, mut set) = (None, 0u128);
     let (mut stuck, mut min_remaining) = (0, usize::MAX);
@@ -60,7 +60,7 @@ pub(crate) fn search(steps: &[RegisterStep], visits_max: u64) -> SearchOutcome {
             index = node.next;
             continue;
         }
-        // The first answer that is left, or the end: nothing before it fits.
+        // No call before the first remaining response fits, so backtrack.
         if remaining < min_remaining {
             (stuck, min_remaining) = (step, remaining);
         }
@@ -76,15 +76,15 @@ pub(crate) fn search(steps: &[RegisterStep], visits_max: u64) -> SearchOutcome {
     SearchOutcome::Linearizable
 }
 
-/// A random name per call: a set is the sum of its members' names. Two sets with one name are as
-/// likely as two files with one 128-bit checksum.
+/// Returns a random 128-bit hash per call. A set's hash is the XOR of its members' hashes (Zobrist
+/// hashing), so collisions are negligible.
 fn call_hashes(count: usize) -> Vec<u128> {
     let mut rng = Xoshiro256::new(count as u64);
     let mut next = || u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
     (0..count).map(|_| next()).collect()
 }
 
-/// Configurations visited. Only membership is asked, so no order of iteration can matter.
+/// The visited configurations. The set is never iterated, so its order cannot affect determinism.
 #[derive(Default)]
 struct VisitedSet(HashSet<u128, BuildHasherDefault<XorHasher>>);
 
@@ -95,7 +95,7 @@ impl VisitedSet {
     }
 }
 
-/// The keys are random already.
+/// A trivial hasher for keys that are already random.
 #[derive(Default)]
 struct XorHasher(u64);
 
@@ -118,10 +118,10 @@ impl Hasher for XorHasher {
     }
 }
 
-/// Invocations and answers in order, doubly linked, with one node that ends the list on both sides.
+/// A circular doubly linked list of invocations and responses, with one sentinel node.
 struct HistoryList {
     nodes: Vec<HistoryNode>,
-    /// Node of each call's invocation, and of its answer if it has one.
+    /// The nodes of each call's invocation and response, if any.
     call_nodes: Vec<(usize, Option<usize>)>,
 }
 
@@ -133,7 +133,7 @@ struct HistoryNode {
     next: usize,
 }
 
-/// The node that ends the list.
+/// The sentinel node.
 const END: usize = 0;
 
 impl HistoryList {
@@ -175,7 +175,7 @@ impl HistoryList {
         }
     }
 
-    /// Undoes the last `take`.
+    /// Undoes the last `remove`.
     fn restore(&mut self, call: usize) {
         let (invoked, returned) = self.call_nodes[call];
         if let Some(returned) = returned {

@@ -1,4 +1,4 @@
-//! Histories by hand, a slow obvious checker to compare with, and how far the search gets.
+//! Tests handwritten histories, agreement with a brute-force checker, and the cost of the search.
 
 use synod_base::Xoshiro256;
 use synod_record::{ClientId, OpId, Serial};
@@ -25,7 +25,7 @@ fn is_linearizable(steps: &[RegisterStep]) -> bool {
     match search(&relevant_steps(steps), VISITS) {
         SearchOutcome::Linearizable => true,
         SearchOutcome::Violation { .. } => false,
-        SearchOutcome::Unknown => panic!("a few steps are no problem"),
+        SearchOutcome::Unknown => panic!("search exceeded its visit limit"),
     }
 }
 
@@ -92,7 +92,7 @@ fn visit_limit_yields_unknown() {
     assert_eq!(search(&steps, 2), SearchOutcome::Linearizable);
 }
 
-/// All orders, tried out.
+/// Checks linearizability by trying every order.
 fn brute_force(steps: &[RegisterStep], register: Option<Serial>) -> bool {
     if steps.iter().all(|step| step.returned == NEVER) {
         return true;
@@ -125,7 +125,7 @@ fn matches_brute_force() {
                 3 => RegisterEffect::Write(None),
                 _ => RegisterEffect::Write(Some(number)),
             };
-            // Two events never share a place.
+            // Make all event times distinct.
             let spread = |time: u64| if time == NEVER { NEVER } else { time * 10 + number };
             let client = number as ClientId;
             steps.push(step(client, effect, spread(invoked), spread(returned)));
@@ -137,13 +137,13 @@ fn matches_brute_force() {
     assert!(good > 300 && bad > 300, "{good} good and {bad} bad histories");
 }
 
-/// A history of a real register: each call takes effect somewhere between its ends.
+/// Generates a linearizable history: each call takes effect between its invocation and response.
 fn history(seed: u64, calls: u64, clients: u64, unknown_ppm: u32) -> Vec<RegisterStep> {
     let mut rng = Xoshiro256::new(seed);
     let mut steps: Vec<(u64, RegisterStep)> = Vec::new();
-    let mut free = vec![0; usize::try_from(clients).expect("few")];
+    let mut free = vec![0; usize::try_from(clients).expect("client count fits in usize")];
     for number in 0..calls {
-        let client = usize::try_from(rng.below(clients)).expect("few");
+        let client = usize::try_from(rng.below(clients)).expect("client count fits in usize");
         let invoked = free[client] + 1 + rng.below(20);
         let effective = invoked + 1 + rng.below(50);
         let returned = effective + 1 + rng.below(50);
@@ -161,7 +161,7 @@ fn history(seed: u64, calls: u64, clients: u64, unknown_ppm: u32) -> Vec<Registe
         match &mut step.effect {
             RegisterEffect::Read(found) => *found = register,
             RegisterEffect::Write(value) => register = *value,
-            _ => unreachable!("only these were made"),
+            _ => unreachable!("history has only reads and writes"),
         }
     }
     steps.into_iter().map(|(_, step)| step).collect()

@@ -1,5 +1,4 @@
-//! Each oracle is shown a good story and a bad one: it must object to the bad one, and to nothing
-//! else.
+//! Feeds each oracle valid and invalid histories. It must report only the invalid ones.
 
 mod clients;
 mod harness;

@@ -1,4 +1,4 @@
-//! What clients see.
+//! Tests the oracles for client responses.
 
 use synod_base::Revision;
 use synod_record::{CallOutcome, KeyRead, LOCK_KEYS, StoreCall};
@@ -21,10 +21,10 @@ fn accepts_valid_history() {
     harness.call(1, all, seen(3, &[(1, 11, 3, 2)])).expect("a read of everything");
     let delete = harness.invoke(2, StoreCall::Delete { key: 1 });
     harness.apply(&[(1, None)]).expect("a deletion");
-    harness.respond(2, delete, written(4)).expect("a deletion is told");
+    harness.respond(2, delete, written(4)).expect("a delete response");
     harness.call(1, GET, seen(4, &[])).expect("nothing is left");
     let end = harness.end_member(1);
-    harness.finish(true, vec![end]).expect("all is well");
+    harness.finish(true, vec![end]).expect("a valid end state");
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn concurrent_read_may_miss_write() {
     let put = harness.invoke(0, StoreCall::Put { key: 1, serial: 11 });
     let get = harness.invoke(1, GET);
     harness.apply(&[(1, Some(11))]).expect("a write meanwhile");
-    harness.respond(0, put, written(3)).expect("it is told");
-    harness.respond(1, get, seen(2, &[(1, 10, 2, 2)])).expect("it was before");
+    harness.respond(0, put, written(3)).expect("a valid response");
+    harness.respond(1, get, seen(2, &[(1, 10, 2, 2)])).expect("the read is ordered first");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn detects_wrong_write_revision() {
     let other = harness.invoke(1, StoreCall::Put { key: 1, serial: 11 });
     harness.apply(&[(1, Some(11))]).expect("a write");
     harness.apply(&[(1, Some(10))]).expect("a write over it");
-    harness.respond(1, other, written(2)).expect("it is told");
+    harness.respond(1, other, written(2)).expect("a valid response");
     assert_eq!(failed_oracle(harness.respond(0, put, written(2))), "serial");
 }
 
@@ -91,15 +91,15 @@ fn allows_unknown_write_but_not_failed_write() {
     let mut harness = OracleHarness::new();
     harness.call(0, put(10), CallOutcome::Unknown).expect("a timeout");
     harness.put(1, 1, 11).expect("a write");
-    harness.apply(&[(1, Some(10))]).expect("it happens late");
+    harness.apply(&[(1, Some(10))]).expect("the write is applied late");
 
     let mut harness = OracleHarness::new();
-    harness.call(0, put(10), CallOutcome::Failed("refused")).expect("a refusal");
+    harness.call(0, put(10), CallOutcome::Failed("refused")).expect("a failure");
     assert_eq!(failed_oracle(harness.apply(&[(1, Some(10))])), "serial");
 
     let mut harness = OracleHarness::new();
     let op = harness.invoke(0, put(10));
-    harness.apply(&[(1, Some(10))]).expect("it happens");
+    harness.apply(&[(1, Some(10))]).expect("the write is applied");
     assert_eq!(failed_oracle(harness.respond(0, op, CallOutcome::Failed("refused"))), "serial");
 }
 
@@ -122,12 +122,12 @@ fn checks_conditions_against_client_knowledge() {
     harness.apply(&[(1, Some(10))]).expect("nothing was there");
     harness.respond(0, first, written(2)).expect("as expected");
     let found = Some(read(1, 10, 2, 2));
-    harness.call(1, swap(11), condition_failed(2, found)).expect("it did not know");
+    harness.call(1, swap(11), condition_failed(2, found)).expect("the client's version is stale");
     let third = harness.invoke(1, swap(12));
-    harness.apply(&[(1, Some(12))]).expect("now it does");
+    harness.apply(&[(1, Some(12))]).expect("the client's version is current");
     harness.respond(1, third, written(3)).expect("as expected");
     let fourth = harness.invoke(0, swap(13));
-    harness.apply(&[(1, Some(13))]).expect("a member does it nevertheless");
+    harness.apply(&[(1, Some(13))]).expect("conditions are checked on the response");
     assert_eq!(failed_oracle(harness.respond(0, fourth, written(4))), "serial");
 
     let mut harness = OracleHarness::new();
@@ -141,7 +141,7 @@ fn detects_wrong_deletions() {
     harness.put(0, 1, 10).expect("a write");
     let delete = harness.invoke(0, StoreCall::Delete { key: 1 });
     harness.apply(&[(1, None)]).expect("a deletion");
-    harness.respond(0, delete, written(3)).expect("it is told");
+    harness.respond(0, delete, written(3)).expect("a valid response");
     harness.put(1, 1, 11).expect("a write");
     assert_eq!(failed_oracle(harness.apply(&[(1, None)])), "serial");
 
@@ -164,9 +164,9 @@ fn detects_duplicate_write() {
 fn linearizability_needs_no_ground_truth() {
     let put = |serial| StoreCall::Put { key: 1, serial };
     let mut harness = OracleHarness::new();
-    harness.call(0, put(10), written(12)).expect("no truth about it");
-    harness.call(0, put(11), written(13)).expect("no truth about it");
-    harness.call(1, GET, seen(14, &[(1, 10, 12, 12)])).expect("no truth about it");
+    harness.call(0, put(10), written(12)).expect("the revision has no ground truth");
+    harness.call(0, put(11), written(13)).expect("the revision has no ground truth");
+    harness.call(1, GET, seen(14, &[(1, 10, 12, 12)])).expect("the revision has no ground truth");
     assert_eq!(failed_oracle(harness.finish(false, Vec::new())), "linearizability");
 }
 
@@ -203,9 +203,9 @@ fn watch_from_now_starts_after_seen_revisions() {
         harness.put(0, 1, 11)?;
         harness.watch_opened(5, start)
     };
-    // The write in between may be in it or not.
-    check(3).expect("right behind what was seen");
-    check(4).expect("behind what happened in the meantime");
+    // The watch may or may not include the concurrent write.
+    check(3).expect("right after the last seen revision");
+    check(4).expect("after the concurrent write");
     assert_eq!(failed_oracle(check(2)), "watch", "from a member that is behind");
 }
 
@@ -228,7 +228,7 @@ fn checks_previous_value_of_event() {
         let before = event(2, 1, Some(before), None, None);
         harness.batch(5, &[event(3, 1, Some(11), None, Some(before.kv.clone()))], 3)
     };
-    check(10).expect("as it was");
+    check(10).expect("the correct previous value");
     assert_eq!(failed_oracle(check(9)), "watch");
 }
 
@@ -238,9 +238,9 @@ fn detects_spurious_compaction_error() {
     harness.put(0, 1, 10).expect("a write");
     harness.put(0, 1, 11).expect("a write");
     harness.watch(5, 2);
-    harness.compacted(5, 3).expect("it is behind");
+    harness.compacted(5, 3).expect("the watcher is behind");
     harness.watch(5, 1);
-    harness.compacted(5, 2).expect("it asked for more than there is");
+    harness.compacted(5, 2).expect("the start revision is compacted");
     harness.watch(5, 1);
     harness.batch(5, &[event(2, 1, Some(10), None, None)], 2).expect("there is nothing at 1");
     harness.watch(5, 3);
@@ -254,7 +254,7 @@ fn grant(harness: &mut OracleHarness, client: u32, id: u64) {
     harness.call(client, grant, CallOutcome::Lease { id, ttl_ms: 2000 }).expect("a lease");
 }
 
-/// Client `client` gets lease `id`, and lock 3 under it at the next revision.
+/// Grants lease `id` to `client`, which then acquires lock 3 at the next revision.
 fn lock(harness: &mut OracleHarness, client: u32, id: u64, serial: u64) -> CheckResult {
     grant(harness, client, id);
     let lock = harness.invoke(client, StoreCall::Lock { key: 3, lease: 1, serial });
@@ -278,22 +278,24 @@ fn allows_lock_expiry_and_release() {
     let mut harness = OracleHarness::new();
     lock(&mut harness, 0, 100, 10).expect("a lock");
     harness.wait(2100);
-    harness.apply(&[(LOCK, None)]).expect("the lease is over");
+    harness.apply(&[(LOCK, None)]).expect("the lease has expired");
     lock(&mut harness, 1, 101, 11).expect("another holder");
     let unlock = harness.invoke(1, StoreCall::Unlock { key: 3 });
-    harness.apply(&[(LOCK, None)]).expect("it was given up");
-    harness.respond(1, unlock, written(harness.newest())).expect("it is told");
+    harness.apply(&[(LOCK, None)]).expect("the lock was released");
+    harness.respond(1, unlock, written(harness.newest())).expect("a valid response");
     lock(&mut harness, 0, 102, 12).expect("the first again");
     let revoke = harness.invoke(0, StoreCall::LeaseRevoke { lease: 1 });
     harness.apply(&[(LOCK, None)]).expect("its lease was revoked");
-    harness.respond(0, revoke, CallOutcome::Lease { id: 102, ttl_ms: 0 }).expect("it is told");
+    harness
+        .respond(0, revoke, CallOutcome::Lease { id: 102, ttl_ms: 0 })
+        .expect("a valid response");
     lock(&mut harness, 1, 103, 13).expect("the second again");
     assert_eq!(failed_oracle(harness.apply(&[(LOCK, None)])), "locks", "the first unlock is over");
 }
 
 #[test]
 fn detects_two_holders_and_stale_tokens() {
-    // Nobody says that the first lock was deleted: the two claims contradict by themselves.
+    // No deletion of the first lock is observed, so the responses alone conflict.
     let lock = |serial| StoreCall::Lock { key: 3, lease: 1, serial };
     let mut harness = OracleHarness::new();
     grant(&mut harness, 0, 100);
@@ -315,7 +317,7 @@ fn detects_lock_outliving_lease() {
     lock(&mut harness, 0, 100, 10).expect("a lock");
     let end = harness.end_member(1);
     harness.wait(3000);
-    harness.finish(true, vec![end.clone()]).expect("it may take a while");
+    harness.finish(true, vec![end.clone()]).expect("expiry may take a while");
     harness.wait(30_000);
     assert_eq!(failed_oracle(harness.finish(true, vec![end])), "locks");
 }

@@ -1,4 +1,4 @@
-//! Telling the oracles a story by hand.
+//! A harness that feeds handwritten histories to the oracles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::cluster::{EntrySummary, LogView, RaftSummary};
 use crate::oracles::Oracles;
 
 const CLUSTER: ClusterId = ClusterId::new(7);
-/// A client that only watches; what it gets is the truth.
+/// The client whose watch events define the ground truth.
 const TRUTH_WATCHER: ClientId = 99;
 
 pub(super) struct OracleHarness {
@@ -37,7 +37,7 @@ pub(super) struct OracleHarness {
 
 pub(super) type CheckResult = Result<(), Violation>;
 
-#[expect(clippy::needless_pass_by_value, reason = "stories are told in literals")]
+#[expect(clippy::needless_pass_by_value, reason = "tests pass literals")]
 impl OracleHarness {
     pub(super) fn new() -> Self {
         let mut harness = Self {
@@ -65,7 +65,8 @@ impl OracleHarness {
     pub(super) fn invoke(&mut self, client: ClientId, call: StoreCall) -> OpId {
         let op = OpId(self.ops);
         self.ops += 1;
-        self.observe(&Observation::Invoked { client, op, call: &call }).expect("anyone may ask");
+        self.observe(&Observation::Invoked { client, op, call: &call })
+            .expect("invocations are always valid");
         op
     }
 
@@ -78,7 +79,7 @@ impl OracleHarness {
         self.observe(&Observation::Returned { client, op, outcome: &outcome })
     }
 
-    /// A call that is answered at once.
+    /// Invokes a call and responds immediately.
     pub(super) fn call(
         &mut self,
         client: ClientId,
@@ -89,7 +90,7 @@ impl OracleHarness {
         self.respond(client, op, outcome)
     }
 
-    /// The store reaches its next revision; `None` deletes.
+    /// Applies the writes as the next revision. `None` deletes the key.
     pub(super) fn apply(&mut self, writes: &[(Key, Option<Serial>)]) -> CheckResult {
         self.apply_with_lease(None, writes)
     }
@@ -127,12 +128,11 @@ impl OracleHarness {
         self.observe(&Observation::WatchFrom { client, from }).expect("a watch may start");
     }
 
-    /// A watch from now on is asked for.
+    /// Requests a watch that starts now.
     pub(super) fn watch_now(&mut self, client: ClientId) {
-        self.observe(&Observation::WatchNow { client }).expect("a watch may be asked for");
+        self.observe(&Observation::WatchNow { client }).expect("a watch may be requested");
     }
 
-    /// It runs.
     pub(super) fn watch_opened(&mut self, client: ClientId, start: u64) -> CheckResult {
         let start = Revision::new(start);
         self.observe(&Observation::WatchOpened { client, start })
@@ -143,7 +143,7 @@ impl OracleHarness {
         self.observe(&Observation::WatchCompacted { client, compacted })
     }
 
-    /// A write that happens and is acknowledged at once.
+    /// Invokes, applies and acknowledges a write.
     pub(super) fn put(&mut self, client: ClientId, key: Key, serial: Serial) -> CheckResult {
         let op = self.invoke(client, StoreCall::Put { key, serial });
         self.apply(&[(key, Some(serial))])?;
@@ -156,13 +156,13 @@ impl OracleHarness {
 
     // Members.
 
-    /// A member starts with what its log holds.
+    /// Starts a member with this state and log.
     pub(super) fn start(&mut self, member: u64, state: RaftSummary, log: &FakeLog) -> CheckResult {
         self.states.insert(member, state);
         self.oracles.on_opened(MemberId::new(member), CLUSTER, log, state)
     }
 
-    /// A member has moved.
+    /// Reports a member's new state.
     pub(super) fn step(&mut self, member: u64, state: RaftSummary, log: &FakeLog) -> CheckResult {
         let before = self.states.insert(member, state);
         self.oracles.on_state_changed(MemberId::new(member), log, &state, before.as_ref())
@@ -173,7 +173,7 @@ impl OracleHarness {
         self.observe(&Observation::Crashed { member, is_damaged }).expect("members may crash");
     }
 
-    /// A member issues a job that writes these frames to its log.
+    /// Issues a job that writes these frames to the member's log.
     pub(super) fn write(&mut self, member: u64, frames: &[FakeFrame], has_sync: bool) {
         let ticket = self.tickets.entry(member).or_default();
         *ticket += 1;
@@ -194,20 +194,20 @@ impl OracleHarness {
         self.observe(&Observation::DiskIssued { member, job: &job }).expect("members may write");
     }
 
-    /// The member's newest job is done.
+    /// Completes the member's newest job.
     pub(super) fn complete_job(&mut self, member: u64) -> CheckResult {
         let ticket = Ticket::new(self.tickets[&member]);
         let member = MemberId::new(member);
         self.observe(&Observation::DiskDone { member, lane: DiskLane::Log, ticket })
     }
 
-    /// Writes frames and waits for them.
+    /// Writes and syncs frames.
     pub(super) fn persist(&mut self, member: u64, frames: &[FakeFrame]) {
         self.write(member, frames, true);
-        self.complete_job(member).expect("the disk keeps its order");
+        self.complete_job(member).expect("jobs complete in order");
     }
 
-    /// A snapshot gets its name, durably.
+    /// Durably renames an incoming snapshot into place.
     pub(super) fn persist_snapshot(&mut self, member: u64, index: u64) {
         let index = LogIndex::new(index);
         let (from, to) = (FileName::SnapshotIncoming(index), FileName::Snapshot(index));
@@ -230,7 +230,7 @@ impl OracleHarness {
         self.oracles.finish(&end).violation.map_or(Ok(()), Err)
     }
 
-    /// A member as it should be at the end.
+    /// Returns a correct end state for the member.
     pub(super) fn end_member(&self, member: u64) -> MemberEndState {
         let read = |(key, kv): (&Key, &Arc<KeyValue>)| KeyRead {
             key: *key,
@@ -291,7 +291,7 @@ pub(super) struct FakeLog {
 }
 
 impl FakeLog {
-    /// Entries of these terms, in a cluster of three.
+    /// Creates a log with entries of these terms, for a cluster of three.
     pub(super) fn new(terms: &[u64]) -> Self {
         let entry = |(number, term): (usize, &u64)| EntrySummary {
             position: at(number as u64 + 1, *term),
@@ -311,19 +311,18 @@ impl FakeLog {
         self
     }
 
-    /// The entry at `index` changes the membership.
+    /// Marks the entry at `index` as a membership change.
     pub(super) fn with_change_at(mut self, index: usize) -> Self {
         self.entries[index - 1].is_membership = true;
         self
     }
 
-    /// The entry at `index` sets this membership, by which the member goes.
+    /// Makes the entry at `index` set this membership, and makes it current.
     pub(super) fn with_membership_at(mut self, index: usize, membership: Membership) -> Self {
         self.changes.insert(LogIndex::new(index as u64), membership.clone());
         self.with_change_at(index).with_membership(membership)
     }
 
-    /// The entry at `index` says something else than usual.
     pub(super) fn with_content_at(mut self, index: usize, content: u64) -> Self {
         self.entries[index - 1].content_hash = content;
         self
@@ -333,7 +332,7 @@ impl FakeLog {
         self.entries.last().map_or(LogPosition::ZERO, |entry| entry.position)
     }
 
-    /// A follower with this log, in a term, with this much committed and applied.
+    /// Returns the state of a follower with this log, committed and applied up to `commit`.
     pub(super) fn follower(&self, term: u64, commit: u64) -> RaftSummary {
         let applied = self.position_of(LogIndex::new(commit)).expect("it is in the log");
         RaftSummary {
@@ -356,7 +355,7 @@ impl FakeLog {
 
 impl LogView for FakeLog {
     fn entry(&self, index: LogIndex) -> Option<EntrySummary> {
-        let offset = usize::try_from(index.get()).expect("small").checked_sub(1)?;
+        let offset = usize::try_from(index.get()).expect("index fits in usize").checked_sub(1)?;
         self.entries.get(offset).copied()
     }
 
@@ -401,7 +400,7 @@ pub(super) fn condition_failed(revision: u64, found: Option<KeyRead>) -> CallOut
     CallOutcome::Written { revision: Revision::new(revision), succeeded: false, found }
 }
 
-/// Key, serial, revision of the write, revision that created the key.
+/// Builds a read outcome from tuples of key, serial, mod revision and create revision.
 pub(super) fn seen(revision: u64, reads: &[(Key, Serial, u64, u64)]) -> CallOutcome {
     let reads = reads
         .iter()
@@ -444,9 +443,9 @@ pub(super) fn event(
     Arc::new(Event { index, kv: Arc::new(kv), prev })
 }
 
-/// The oracle that objects to what was told last.
+/// Returns the name of the oracle that reported the violation.
 pub(super) fn failed_oracle(result: CheckResult) -> &'static str {
-    result.expect_err("somebody objects").oracle
+    result.expect_err("expected a violation").oracle
 }
 
 fn script() -> Script {

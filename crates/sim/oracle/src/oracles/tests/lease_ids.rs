@@ -1,4 +1,4 @@
-//! Leases that have the same id, one after the other.
+//! Tests successive leases with the same id.
 
 use synod_record::{CallOutcome, LOCK_KEYS, NO_LEASE, StoreCall};
 
@@ -13,14 +13,14 @@ fn claim(harness: &mut OracleHarness) -> CheckResult {
 fn attach(harness: &mut OracleHarness, serial: u64) {
     let op = harness.invoke(0, StoreCall::Attach { key: 3, id: 7, serial });
     harness.apply_with_lease(Some(7), &[(LOCK_KEYS + 3, Some(serial))]).expect("a write");
-    harness.respond(0, op, written(harness.newest())).expect("it is told");
+    harness.respond(0, op, written(harness.newest())).expect("a valid response");
 }
 
 fn delete(harness: &mut OracleHarness) -> CheckResult {
     harness.apply(&[(LOCK_KEYS + 3, None)])
 }
 
-/// The first lease was broken, and the second has just been granted.
+/// Returns a history in which the first lease was broken and the second was just granted.
 fn granted_again() -> OracleHarness {
     let mut harness = OracleHarness::new();
     claim(&mut harness).expect("a lease");
@@ -48,7 +48,7 @@ fn reused_id_gets_full_ttl() {
             sign(&mut harness)
         };
         assert_eq!(failed_oracle(after(1900)), "lease-ids");
-        after(2100).expect("its time is over");
+        after(2100).expect("the lease has expired");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What members are and say.
+//! Tests the oracles for member state and messages.
 
 use synod_base::{Digest, Encode, LogIndex, LogPosition, MemberId, Term, decode_all};
 use synod_raft::{Membership, MessageBody};
@@ -8,7 +8,7 @@ use super::harness::{
 };
 use crate::cluster::RaftSummary;
 
-/// Three members with an empty log in term 1.
+/// Starts three members with empty logs in term 1.
 fn three_members() -> OracleHarness {
     let mut harness = OracleHarness::new();
     let log = FakeLog::new(&[]);
@@ -19,7 +19,7 @@ fn three_members() -> OracleHarness {
     harness
 }
 
-/// `count` entries of term 1, durable on these members.
+/// Makes `count` entries of term 1 durable on these members.
 fn persist_entries(harness: &mut OracleHarness, members: &[u64], count: u64) {
     let frames: Vec<FakeFrame> = (1..=count).map(|index| FakeFrame::Entry(at(index, 1))).collect();
     for member in members {
@@ -40,7 +40,7 @@ fn accepts_valid_leader_change() {
     harness.send(2, 1, 1, matched(2)).expect("an acknowledgement");
     harness.step(1, log.leader(1, 2), &log).expect("a commit");
     persist_entries(&mut harness, &[3], 2);
-    harness.step(3, log.follower(1, 2), &log).expect("it is learned");
+    harness.step(3, log.follower(1, 2), &log).expect("a follower learns the commit");
     harness.crash(1, false);
     let state = RaftSummary { vote: vote(1), ..log.follower(1, 0) };
     harness.start(1, state, &log).expect("a restart");
@@ -151,10 +151,10 @@ fn restart_loses_only_unsynced_state() {
     };
     let voted = |log: &FakeLog| RaftSummary { vote: vote(2), ..log.follower(3, 0) };
     let log = FakeLog::new(&[3]);
-    restart(voted(&log), &log).expect("only what was durable");
+    restart(voted(&log), &log).expect("only durable state");
     let longer = FakeLog::new(&[3, 4]);
     let newer = RaftSummary { vote: vote(1), ..longer.follower(4, 0) };
-    restart(newer, &longer).expect("what was on its way");
+    restart(newer, &longer).expect("in-flight writes survived");
     assert_eq!(failed_oracle(restart(log.follower(2, 0), &log)), "monotone", "an older term");
     assert_eq!(failed_oracle(restart(log.follower(3, 0), &log)), "monotone", "no vote");
     let empty = FakeLog::new(&[]);
@@ -172,9 +172,9 @@ fn in_flight_truncation_may_survive() {
     harness.write(1, &truncation, true);
     harness.crash(1, false);
     let log = FakeLog::new(&[1, 2]);
-    harness.start(1, log.follower(2, 0), &log).expect("the cut reached the disk");
+    harness.start(1, log.follower(2, 0), &log).expect("the truncation reached the disk");
     harness.persist(1, &[]);
-    harness.send(1, 2, 2, matched(2)).expect("and so did what follows it");
+    harness.send(1, 2, 2, matched(2)).expect("the next entry reached the disk");
 }
 
 #[test]
@@ -187,10 +187,10 @@ fn in_flight_truncation_may_be_lost() {
     harness.write(1, &[FakeFrame::Last(at(1, 1)), FakeFrame::Entry(at(2, 2))], true);
     harness.crash(1, false);
     let log = FakeLog::new(&[1, 1]);
-    harness.start(1, log.follower(2, 0), &log).expect("nothing of it reached the disk");
+    harness.start(1, log.follower(2, 0), &log).expect("the truncation was lost");
     harness.persist(1, &[FakeFrame::HardState(3, None), FakeFrame::Entry(at(3, 3))]);
     for last in [0, 3] {
-        harness.send(1, 2, 3, matched(last)).expect("the log was never cut");
+        harness.send(1, 2, 3, matched(last)).expect("the log was never truncated");
     }
 }
 
@@ -200,13 +200,13 @@ fn recovered_state_needs_sync() {
         let mut harness = three_members();
         harness.write(1, &[FakeFrame::HardState(2, None), FakeFrame::Entry(at(1, 2))], true);
         let log = FakeLog::new(&[2]);
-        // The process is killed twice: what it wrote stays in the page cache.
+        // The process is killed twice, and its writes stay in the page cache.
         for _ in 0..2 {
             harness.crash(1, false);
-            harness.start(1, log.follower(2, 0), &log).expect("all that was written is there");
+            harness.start(1, log.follower(2, 0), &log).expect("all writes are recovered");
         }
         harness.write(1, &[], is_synced);
-        harness.complete_job(1).expect("the disk keeps its order");
+        harness.complete_job(1).expect("jobs complete in order");
         harness.send(1, 2, 2, matched(1))
     };
     check(true).expect("it was synced");
@@ -243,7 +243,7 @@ fn sole_voter_may_reuse_lost_term() {
         harness.start(1, empty.follower(0, 0), &empty).expect("nothing was durable");
         harness.step(1, other.leader(1, 0), &other)
     };
-    check(false).expect("nobody knew of the first");
+    check(false).expect("the first entry was never shared");
     assert_eq!(failed_oracle(check(true)), "log-matching");
 }
 
@@ -257,7 +257,7 @@ fn damaged_member_must_mark_lost_entries() {
         harness.start(2, state, &FakeLog::new(&[1]))
     };
     let state = RaftSummary { vote: vote(1), ..FakeLog::new(&[1]).follower(1, 0) };
-    restart(RaftSummary { unknown: at(3, 1), ..state }).expect("it knows");
+    restart(RaftSummary { unknown: at(3, 1), ..state }).expect("lost entries are marked unknown");
     assert_eq!(failed_oracle(restart(state)), "acknowledged");
 }
 
@@ -271,7 +271,7 @@ fn unknown_marker_survives_crash() {
         let state = RaftSummary { vote: vote(1), unknown, ..log.follower(1, 0) };
         harness.start(2, state, &log)
     };
-    restart(at(3, 1)).expect("it still doubts");
+    restart(at(3, 1)).expect("the marker is retained");
     assert_eq!(failed_oracle(restart(LogPosition::ZERO)), "acknowledged");
 }
 
@@ -323,7 +323,7 @@ fn unknown_entries_count_toward_quorum() {
     let mut harness = three_members();
     persist_entries(&mut harness, &[1], 1);
     harness.persist(2, &[FakeFrame::Unknown(at(1, 1))]);
-    harness.step(1, log.leader(1, 1), &log).expect("an acknowledgement was on its way");
+    harness.step(1, log.leader(1, 1), &log).expect("an acknowledgement was in flight");
 }
 
 #[test]
@@ -346,7 +346,8 @@ fn joint_quorum_needs_both_halves() {
     assert_eq!(failed_oracle(check(&[1, 2, 4])), "commit-quorum");
 }
 
-/// A joint membership is made by the core alone; its canonical bytes are three lists.
+/// Decodes a joint membership from its three member lists, because only the Raft crate can
+/// construct one.
 fn joint(outgoing: &[u64], incoming: &[u64]) -> Membership {
     let list = |members: &[u64]| members.iter().map(|id| MemberId::new(*id)).collect::<Vec<_>>();
     let mut bytes = Vec::new();
@@ -388,15 +389,15 @@ fn detects_ack_before_sync() {
     let mut harness = three_members();
     harness.write(2, &[FakeFrame::Entry(at(1, 1))], true);
     assert_eq!(failed_oracle(harness.send(2, 1, 1, matched(1))), "durability");
-    harness.complete_job(2).expect("the disk keeps its order");
-    harness.send(2, 1, 1, matched(1)).expect("now it may");
+    harness.complete_job(2).expect("jobs complete in order");
+    harness.send(2, 1, 1, matched(1)).expect("the entry is durable");
 }
 
 #[test]
 fn unsynced_write_is_not_durable() {
     let mut harness = three_members();
     harness.write(2, &[FakeFrame::Entry(at(1, 1))], false);
-    harness.complete_job(2).expect("the disk keeps its order");
+    harness.complete_job(2).expect("jobs complete in order");
     assert_eq!(failed_oracle(harness.send(2, 1, 1, matched(1))), "durability");
 }
 
@@ -416,7 +417,7 @@ fn detects_term_or_vote_sent_before_sync() {
     assert_eq!(
         failed_oracle(harness.send(2, 1, 2, refused())),
         "durability",
-        "so it is for a refusal"
+        "a rejection also needs a durable term"
     );
     harness.persist(2, &[FakeFrame::HardState(2, Some(3))]);
     harness.send(2, 3, 2, granted()).expect("its vote is durable");
@@ -430,7 +431,7 @@ fn detects_term_or_vote_sent_before_sync() {
     harness.send(2, 1, 3, campaign()).expect("it voted for itself");
     harness
         .send(2, 1, 9, MessageBody::PreVote { last: LogPosition::ZERO })
-        .expect("a term that may be");
+        .expect("a pre-vote needs no durable term");
 }
 
 #[test]
@@ -479,8 +480,8 @@ fn only_conflicting_snapshot_discards_log() {
         };
         harness.start(2, state, &log)
     };
-    restarted(2).expect("entry 2 of term 1 was never committed, nor was what is behind it");
-    assert_eq!(failed_oracle(restarted(1)), "acknowledged", "entry 3 may have been");
+    restarted(2).expect("entry 2 of term 1 was never committed, nor were later ones");
+    assert_eq!(failed_oracle(restarted(1)), "acknowledged", "entry 3 may have been committed");
 }
 
 #[test]
@@ -525,7 +526,7 @@ fn detects_membership_differing_from_log() {
         let altered = log.with_membership(found);
         harness.step(1, altered.leader(1, 0), &altered)
     };
-    check(voters(&[1, 2])).expect("what the log says");
+    check(voters(&[1, 2])).expect("the log's membership");
     assert_eq!(failed_oracle(check(voters(&[1, 2, 3]))), "membership-in-force");
 }
 

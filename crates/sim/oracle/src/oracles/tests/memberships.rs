@@ -1,4 +1,4 @@
-//! Which membership members go by behind a snapshot, and which one a snapshot brings.
+//! Tests the memberships that snapshots carry and that members use after a snapshot.
 
 use synod_base::{Bytes, Encode, LogIndex, MemberId, decode_all, encode_to_vec};
 use synod_raft::{Membership, MessageBody, SnapshotMeta};
@@ -6,7 +6,7 @@ use synod_raft::{Membership, MessageBody, SnapshotMeta};
 use super::harness::{CheckResult, FakeFrame, FakeLog, OracleHarness, at, failed_oracle, voters};
 use crate::cluster::RaftSummary;
 
-/// Member 4 is taking the place of member 3.
+/// Returns a joint membership in which member 4 replaces member 3.
 fn joint() -> Membership {
     let list = |members: &[u64]| -> Vec<MemberId> {
         members.iter().map(|member| MemberId::new(*member)).collect()
@@ -17,7 +17,7 @@ fn joint() -> Membership {
     decode_all(&bytes).expect("a membership")
 }
 
-/// Three members; the first leads. The second entry makes the membership joint and is committed.
+/// Starts three members led by member 1, and commits the joint membership as entry 2.
 fn joint_cluster() -> (OracleHarness, FakeLog) {
     let mut harness = OracleHarness::new();
     let empty = FakeLog::new(&[]);
@@ -41,7 +41,7 @@ fn send(index: u64, membership: Membership) -> CheckResult {
     harness.send(1, 3, 1, MessageBody::SnapshotChunk { snapshot, offset: 0, digest: 0, bytes })
 }
 
-/// Member `member` has started behind a snapshot of both entries.
+/// Restarts `member` from a snapshot of both entries.
 fn restore(member: u64, membership: Membership) -> CheckResult {
     let (mut harness, log) = joint_cluster();
     let state = RaftSummary {
@@ -71,7 +71,7 @@ fn snapshot_carries_membership_of_last_entry() {
 #[test]
 fn restored_member_uses_joint_membership() {
     for member in [3, 4] {
-        restore(member, joint()).expect("as the snapshot has it");
+        restore(member, joint()).expect("the snapshot's membership");
         for wrong in [joint().without_outgoing(), voters(&[1, 2, 3])] {
             assert_eq!(failed_oracle(restore(member, wrong)), "membership-in-force");
         }
@@ -82,15 +82,15 @@ fn restored_member_uses_joint_membership() {
 fn new_member_starts_without_membership() {
     let (mut harness, _) = joint_cluster();
     let empty = FakeLog::new(&[]).with_membership(Membership::default());
-    harness.start(4, empty.follower(0, 0), &empty).expect("nobody has told it anything");
-    // A founder knows whom it began with.
+    harness.start(4, empty.follower(0, 0), &empty).expect("a new member has no membership");
+    // An initial voter must know the initial membership.
     let restart = |membership: Membership| -> CheckResult {
         let (mut harness, _) = joint_cluster();
         harness.crash(3, false);
         let state = RaftSummary { vote: Some(MemberId::new(1)), ..empty.follower(1, 0) };
         harness.start(3, state, &empty.clone().with_membership(membership))
     };
-    restart(voters(&[1, 2, 3])).expect("as it began");
+    restart(voters(&[1, 2, 3])).expect("the initial membership");
     for wrong in [voters(&[1, 2]), Membership::default()] {
         assert_eq!(failed_oracle(restart(wrong)), "membership-in-force");
     }

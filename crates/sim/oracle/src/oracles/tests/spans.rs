@@ -1,4 +1,4 @@
-//! Spans of keys, and reads of earlier revisions.
+//! Tests key spans and reads at earlier revisions.
 
 use synod_record::{KeySpan, StoreCall};
 

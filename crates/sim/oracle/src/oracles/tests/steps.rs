@@ -1,4 +1,4 @@
-//! How much a member may want done in a step.
+//! Tests the limit on a step's outputs.
 
 use synod_base::{ClusterId, MemberId, Ticket, Time};
 use synod_record::{Observation, Observer};
@@ -11,7 +11,6 @@ use synod_wal::FileName;
 use super::harness::{CheckResult, OracleHarness, failed_oracle};
 use crate::bounds::OUTPUTS_MAX;
 
-/// An empty directory.
 struct EmptyDirectory;
 
 impl DirectoryImage for EmptyDirectory {
@@ -20,11 +19,7 @@ impl DirectoryImage for EmptyDirectory {
     }
 
     fn read(&self, file: FileName, _: u64, _: usize) -> Result<Vec<u8>, ImageReadError> {
-        Err(ImageReadError {
-            file,
-            reason: "there is no such file".to_owned(),
-            is_corruption: false,
-        })
+        Err(ImageReadError { file, reason: "file not found".to_owned(), is_corruption: false })
     }
 }
 
@@ -52,6 +47,6 @@ fn step(output_count: usize) -> CheckResult {
 
 #[test]
 fn detects_too_many_outputs() {
-    step(OUTPUTS_MAX).expect("much, but bounded");
+    step(OUTPUTS_MAX).expect("the limit is allowed");
     assert_eq!(failed_oracle(step(OUTPUTS_MAX + 1)), "bounds");
 }
