@@ -1,4 +1,4 @@
-//! Writing overlays into source text.
+//! Applies overlays to source text.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,12 +10,12 @@ use crate::{CodeAddition, CodeReplacement, Overlay, OverlayError, OverlayErrorKi
 
 /// A bug may leave a variable unused, or code unreachable.
 const ALLOW: &str = "#![allow(warnings)] ";
-/// The root of the crate that gets the switch.
+/// The crate root that the switch module is appended to.
 const BASE: &str = "crates/core/base/src/lib.rs";
-/// The program that selects a bug.
+/// The binary that selects a bug.
 const PROGRAM: &str = "crates/sim/lab/src/bin/mutants.rs";
 
-/// What a bug makes of a piece of a file. An addition has an empty range.
+/// One bug's edit of a byte range. An insertion has an empty range.
 #[derive(Debug)]
 struct SourceEdit<'a> {
     range: Range<usize>,
@@ -23,11 +23,11 @@ struct SourceEdit<'a> {
     text: &'a str,
 }
 
-/// Lays all overlays over the files that they change. `read` gives a file of the tree by its path,
-/// and so do the texts that come back: each holds the code as it is, and every bug behind its switch.
+/// Applies all overlays and returns the patched files by path. `read` returns a source file by
+/// path. Each patched file contains the original code and every bug behind its switch.
 ///
 /// # Errors
-/// Every overlay that does not fit the files.
+/// Fails with one error for each edit that does not match the source.
 pub fn apply(
     overlays: &[Overlay],
     read: impl Fn(&str) -> Option<String>,
@@ -52,7 +52,7 @@ pub fn apply(
         }
     }
     for (path, changes) in &mut changes {
-        // An addition comes before a place that begins there, and a place before those inside it.
+        // At the same offset, sort insertions first, then outer replacements before nested ones.
         changes.sort_by_key(|SourceEdit { range, .. }| {
             (range.start, !range.is_empty(), Reverse(range.end))
         });
@@ -63,7 +63,7 @@ pub fn apply(
     }
     let mut patched: BTreeMap<String, String> = BTreeMap::new();
     for (path, changes) in &changes {
-        let text = read(path).expect("a place was found in it");
+        let text = read(path).expect("file was read above");
         patched.insert(
             (*path).to_owned(),
             format!("{ALLOW}{}", render(&text, 0..text.len(), changes)),
@@ -73,16 +73,18 @@ pub fn apply(
     Ok(patched)
 }
 
-/// Makes what [`apply`] has answered start with one bug switched on, for a program that selects none.
+/// Changes the output of [`apply`] so that bug `id` is on from the start, for binaries that do not
+/// select one.
 pub fn switch_on(patched: &mut BTreeMap<String, String>, id: &str) {
     if let Some(base) = patched.get_mut(BASE) {
         *base = base.replace("AtomicU64::new(0)", &format!("AtomicU64::new({})", pack(id)));
     }
 }
 
-/// The files that change so that the cores and the lab's program share one switch.
+/// Returns the patched files that let the core crates and the `mutants` binary share one switch.
 fn wire_switch(read: impl Fn(&str) -> Option<String>) -> impl Iterator<Item = (String, String)> {
-    let switch = include_str!("switch.rs").replace("IS_LAID: bool = false", "IS_LAID: bool = true");
+    let switch =
+        include_str!("switch.rs").replace("HAS_MUTANTS: bool = false", "HAS_MUTANTS: bool = true");
     let base = read(BASE).map(|text| format!("{text}\npub mod switch {{\n{switch}}}\n"));
     let program =
         read(PROGRAM).map(|text| text.replace("synod_overlay::switch", "synod_base::switch"));
@@ -90,7 +92,7 @@ fn wire_switch(read: impl Fn(&str) -> Option<String>) -> impl Iterator<Item = (S
     files.into_iter().filter_map(|(path, text)| Some((path.to_owned(), text?)))
 }
 
-/// The text of a file that the lab runs.
+/// Reads a source file, and checks that it belongs to a crate that the lab runs.
 fn read_source(
     path: &str,
     read: impl Fn(&str) -> Option<String>,
@@ -130,7 +132,8 @@ fn find_insertion_point(
     Ok(offset..offset)
 }
 
-/// White space does not count, so an overlay still fits when its code is indented or wrapped anew.
+/// Finds the only occurrence of `snippet`. Ignores whitespace, so that overlays survive
+/// reformatting.
 fn find_once(
     key: &'static str,
     snippet: &str,
@@ -151,7 +154,7 @@ fn find_once(
     }
 }
 
-/// The places that begin inside another and end outside it.
+/// Returns an error for each edit that starts inside another and ends outside it.
 fn overlaps(path: &str, changes: &[SourceEdit<'_>]) -> Vec<OverlayError> {
     let crossed = |(index, change): (usize, &SourceEdit<'_>)| {
         let Range { start, end } = change.range;
@@ -164,7 +167,7 @@ fn overlaps(path: &str, changes: &[SourceEdit<'_>]) -> Vec<OverlayError> {
     changes.iter().enumerate().filter_map(crossed).collect()
 }
 
-/// A part of a text, with the changes that lie in that part.
+/// Renders `text[span]` with `changes`, which must be sorted and lie within `span`.
 fn render(text: &str, span: Range<usize>, mut changes: &[SourceEdit<'_>]) -> String {
     let mut patched = String::new();
     let mut done = span.start;
@@ -185,7 +188,7 @@ fn render(text: &str, span: Range<usize>, mut changes: &[SourceEdit<'_>]) -> Str
                 "{open}if synod_base::switch::is_on({id:?}) {{\n{new}\n}} else {{\n{right}\n}}{close}"
             )
         }
-        .expect("strings take all");
+        .expect("writing to a String cannot fail");
         done = range.end;
     }
     patched + &text[done..span.end]
@@ -197,7 +200,7 @@ mod tests {
 
     const PATH: &str = "crates/core/raft/src/vote.rs";
 
-    /// A tree of one core.
+    /// Reads from a small fake workspace.
     fn read(path: &str) -> Option<String> {
         let text = match path {
             PATH => {
@@ -217,11 +220,11 @@ mod tests {
         let text = format!(
             "what = 'it'\n[[place]]\npath = '{path}'\nright = '{right}'\nwrong = '{mutated}'"
         );
-        Overlay::parse(id, &text).expect("it is an overlay")
+        Overlay::parse(id, &text).expect("valid overlay")
     }
 
     fn apply_error(overlays: &[Overlay]) -> String {
-        let errors = apply(overlays, read).expect_err("it does not fit");
+        let errors = apply(overlays, read).expect_err("overlay must not apply");
         assert_eq!(errors.len(), 1, "{errors:?}");
         errors[0].to_string()
     }
@@ -233,7 +236,7 @@ mod tests {
             bug("R3", PATH, "is_free && is_new", "is_new"),
             bug("R4", PATH, "is_free && is_new", "true"),
         ];
-        let patched = apply(&bugs, read).expect("they fit");
+        let patched = apply(&bugs, read).expect("overlays apply");
         let squeezed = patched[PATH].split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(
             squeezed,
@@ -245,9 +248,9 @@ mod tests {
 
     #[test]
     fn wires_shared_switch() {
-        let patched = apply(&[], read).expect("nothing has to fit");
+        let patched = apply(&[], read).expect("empty list applies");
         assert!(patched[BASE].starts_with("mod id;\n\npub mod switch {"), "{}", patched[BASE]);
-        assert!(patched[BASE].contains("pub const IS_LAID: bool = true;"));
+        assert!(patched[BASE].contains("pub const HAS_MUTANTS: bool = true;"));
         assert_eq!(patched[PROGRAM], "use synod_base::switch;");
     }
 
@@ -258,8 +261,9 @@ mod tests {
              [[add]]\npath = '{PATH}'\nafter = 'keep( vote );'\ntext = 'note();'\n\
              [[add]]\npath = '{PATH}'\ntext = 'fn old() {{}}'"
         );
-        let inner = Overlay::parse("R2a", &text).expect("it is an overlay");
-        let patched = apply(&[inner, bug("R3", PATH, "keep(vote);", "")], read).expect("they fit");
+        let inner = Overlay::parse("R2a", &text).expect("valid overlay");
+        let patched =
+            apply(&[inner, bug("R3", PATH, "keep(vote);", "")], read).expect("overlays apply");
         assert_eq!(
             patched[PATH].split_whitespace().collect::<Vec<_>>().join(" "),
             "#![allow(warnings)] fn grant() { if synod_base::switch::is_on(\"R3\") { } else { \
@@ -276,7 +280,7 @@ mod tests {
                 .contains("`right` occurs 2 times in crates/core/raft/src/vote.rs")
         );
         bug.replacements[0].within = Some("{ keep(1)".to_owned());
-        let patched = apply(&[bug], read).expect("it fits");
+        let patched = apply(&[bug], read).expect("overlay applies");
         assert!(
             patched[PATH].contains("fn lose() { (if synod_base::switch::is_on(\"R2\")"),
             "{}",
@@ -294,7 +298,7 @@ mod tests {
         );
         assert!(
             error_for("crates/core/raft/src/gone.rs", "a")
-                .contains("there is no crates/core/raft/src/gone.rs")
+                .contains("crates/core/raft/src/gone.rs not found")
         );
         for path in ["crates/core/routing/src/a.rs", "crates/engine/net/src/a.rs"] {
             assert!(error_for(path, "a").contains("no seed would find the bug"));

@@ -1,12 +1,12 @@
-//! The number of a bug, such as `R56a`.
+//! Bug ids, such as `R56a`.
 
-/// The parts of a bug's number. Numbers sort as people expect: `R9`, `R10`, `R10a`.
+/// A parsed bug id. Ids sort naturally: `R9`, `R10`, `R10a`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BugId {
-    /// The part of the catalogue: an upper-case letter.
+    /// An upper-case letter for the subject area.
     pub series: char,
     pub ordinal: u16,
-    /// A lower-case letter that tells the variants of one bug apart.
+    /// A lower-case letter that distinguishes variants of one bug.
     pub variant: Option<char>,
 }
 

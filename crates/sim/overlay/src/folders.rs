@@ -1,7 +1,7 @@
-//! The folders that hold overlays.
+//! The overlay directories, relative to the workspace root.
 
-/// Where the overlays lie, from the top of the tree.
+/// Contains the known bugs.
 pub const FOLDER: &str = "crates/sim/lab/overlays";
 
-/// Where the overlay lies that makes a PBFT member lie.
+/// Contains the overlay that makes a PBFT member Byzantine.
 pub const LIAR_FOLDER: &str = "crates/sim/lab/liar";

@@ -1,9 +1,9 @@
-//! Known bugs as small files, so that production code holds none of them.
+//! Defines known bugs as small patch files, so that production code contains none of them.
 //!
-//! An [`Overlay`] names a place in a core by a text that occurs there once, and says what a bug makes
-//! of it. [`apply()`] writes both into the source, the bug behind the switch of its number. `cargo xtask
-//! mutants` does that to a copy of the tree and builds the copy: one build holds all bugs, and a run
-//! selects one.
+//! An [`Overlay`] identifies code in a core crate by a unique snippet and gives its buggy
+//! replacement. [`apply()`] writes both versions into the source, behind a runtime switch keyed by
+//! the bug's id. `cargo xtask mutants` builds a copy of the tree patched this way, so one build
+//! contains all bugs and each run selects one.
 
 mod apply;
 mod bug_id;

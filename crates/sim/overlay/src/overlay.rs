@@ -1,4 +1,4 @@
-//! The files: one TOML document for each bug, named after its number.
+//! Parses overlay files: one TOML document per bug, named after its id.
 
 use std::fs;
 use std::path::Path;
@@ -7,54 +7,52 @@ use toml_edit::{Document, Item, Table};
 
 use crate::{BugId, OverlayError, OverlayErrorKind};
 
-/// A known bug that stands in no source file.
+/// A known bug, defined as a patch to the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overlay {
-    /// Its number in the catalogue.
     pub id: String,
-    /// What is wrong, in one line.
     pub description: String,
-    /// Who had it; empty where nobody is known.
+    /// The project that had the bug; empty if unknown.
     pub source: String,
-    /// How hard it is to find: `E`, `M` or `H`.
+    /// Difficulty of detection: `E`, `M` or `H`.
     pub tier: char,
-    /// Which kinds of oracle should see it.
+    /// The kinds of oracle expected to detect the bug.
     pub oracles: String,
-    /// Where it is; at least one.
+    /// The `[[place]]` tables; never empty.
     pub replacements: Vec<CodeReplacement>,
-    /// What the code at those places needs beside the code that is there.
+    /// Supporting code that the replacements need.
     pub additions: Vec<CodeAddition>,
-    /// Why the bug has no effect in our code, if it has none.
+    /// If the bug has no effect in Synod, the reason.
     pub harmless: Option<String>,
 }
 
-/// Text that a bug adds to a file, behind no switch: a field, its first value, a function.
+/// Code that a bug inserts unconditionally, such as a field, its initializer or a function.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CodeAddition {
-    /// The file, from the top of the tree.
+    /// Relative to the workspace root.
     pub path: String,
-    /// The text that it follows, which occurs once. Without one, it goes to the end of the file.
+    /// A unique snippet to insert after. `None` appends to the file.
     pub after: Option<String>,
     pub text: String,
 }
 
-/// A text in a source file, and what the bug makes of it.
+/// A source snippet and its buggy version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CodeReplacement {
-    /// The file, from the top of the tree.
+    /// Relative to the workspace root.
     pub path: String,
-    /// A longer text that occurs once, where `right` alone does not.
+    /// A unique enclosing snippet, needed if `right` is not unique.
     pub within: Option<String>,
-    /// The code as it is: an expression, or whole statements.
+    /// The original code: an expression or whole statements.
     pub right: String,
     /// The code with the bug.
     pub wrong: String,
 }
 
-/// All overlays of a folder, by number.
+/// Reads all overlays in `dir`, sorted by id.
 ///
 /// # Errors
-/// When a file is no overlay.
+/// Fails if a file is unreadable or invalid.
 pub fn read_all(dir: &Path) -> Result<Vec<Overlay>, OverlayError> {
     let unreadable = |id: &str, error| OverlayError {
         id: id.to_owned(),
@@ -75,10 +73,10 @@ pub fn read_all(dir: &Path) -> Result<Vec<Overlay>, OverlayError> {
 }
 
 impl Overlay {
-    /// Reads one file.
+    /// Parses one overlay file.
     ///
     /// # Errors
-    /// When it is no overlay.
+    /// Fails if `id` or `text` is invalid.
     pub fn parse(id: &str, text: &str) -> Result<Self, OverlayError> {
         parse(id, text).map_err(|problem| OverlayError { id: id.to_owned(), problem })
     }
@@ -168,12 +166,12 @@ wrong = 'None'
 ";
 
     fn parse_error(id: &str, text: &str) -> String {
-        Overlay::parse(id, text).expect_err("it is no overlay").to_string()
+        Overlay::parse(id, text).expect_err("invalid overlay").to_string()
     }
 
     #[test]
     fn parses_overlay() {
-        let overlay = Overlay::parse("R64", VALID).expect("it is an overlay");
+        let overlay = Overlay::parse("R64", VALID).expect("valid overlay");
         assert_eq!((overlay.id.as_str(), overlay.tier), ("R64", 'E'));
         assert_eq!((overlay.source.as_str(), overlay.oracles.as_str()), ("somebody #7", "I"));
         let replacement = &overlay.replacements[0];
@@ -186,11 +184,11 @@ wrong = 'None'
         let error_for = |from, to| parse_error("R64", &VALID.replace(from, to));
         assert_eq!(
             error_for("what =", "why ="),
-            "crates/sim/lab/overlays/R64.toml: `why` is no key of an overlay; see docs/lab.md"
+            "crates/sim/lab/overlays/R64.toml: unknown key `why`; see docs/lab.md"
         );
         assert!(
             error_for("what = 'a vote is forgotten'", "")
-                .ends_with("`what` is missing, or is no text")
+                .ends_with("`what` is missing or is not a string")
         );
         assert!(error_for("[[place]]", "[place]").contains("`[[place]]` is missing"));
         assert!(error_for("'self.vote'", "' '").contains("`right` is missing"));

@@ -1,16 +1,16 @@
-//! Which bug is switched on: one at a time, for the whole process.
+//! The process-wide switch that enables one bug at a time.
 //!
-//! The cores can't depend on this crate. So [`apply`](crate::lay()) copies this file into `synod-base`,
-//! and points the lab's program at that copy.
+//! The core crates cannot depend on this crate, so [`apply`](crate::apply()) copies this file into
+//! `synod-base` and points the `mutants` binary at the copy.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
-/// Whether this build holds the bugs. It is true in the copy only.
+/// Whether this build contains the bugs. True only in the patched copy.
 pub const HAS_MUTANTS: bool = false;
 
 static SELECTED: AtomicU64 = AtomicU64::new(0);
 
-/// Switches the bug with this number on, or none.
+/// Enables the given bug, or disables all bugs.
 pub fn select(id: Option<&str>) {
     SELECTED.store(id.map_or(0, pack), Ordering::Relaxed);
 }
@@ -21,7 +21,7 @@ pub fn is_on(id: &str) -> bool {
     SELECTED.load(Ordering::Relaxed) == pack(id)
 }
 
-/// A bug's number has seven bytes at most.
+/// Packs a bug id, which has at most seven bytes, into an integer.
 #[inline]
 pub(crate) fn pack(id: &str) -> u64 {
     id.bytes().fold(0, |packed, byte| packed << 8 | u64::from(byte))
