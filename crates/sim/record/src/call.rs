@@ -1,4 +1,4 @@
-//! What clients ask of the store, and what they are told.
+//! Client calls to the store and their outcomes.
 
 use serde::{Deserialize, Serialize};
 use synod_base::{Position, Revision};
@@ -6,22 +6,22 @@ use synod_base::{Position, Revision};
 use crate::layout::{ClientId, Key, Serial};
 use crate::{KeySpan, ObservedRecord};
 
-/// Why a call fails that names a lease which the store does not have.
-pub const NO_LEASE: &str = "the lease is not there";
+/// The failure reason of a call that refers to an unknown lease.
+pub const NO_LEASE: &str = "lease not found";
 
-/// A lease as its client names it; the store's id is in the outcome.
+/// A client's local name for a lease. The outcome carries the store's id.
 pub type LeaseName = u32;
 
-/// One call of one client, numbered from zero in the order of the script.
+/// The index of a call in the script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OpId(pub u64);
 
-/// Something that a client asks. Values hold serials, so each write is told from every other.
+/// A client operation. Every written value contains a serial, which identifies the write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StoreCall {
-    /// Appends so many records to a stream at once. Those that are `once` have names: whoever hears nothing
-    /// asks again without a session, and they are stored once all the same.
+    /// Appends `count` records to a stream atomically. With `is_once`, the records have idempotency
+    /// keys, so the client can retry without a session and they are still stored once.
     Append {
         stream: Key,
         serial: Serial,
@@ -29,14 +29,14 @@ pub enum StoreCall {
         expect: ExpectedStreamState,
         is_once: bool,
     },
-    /// Writes lock `key` under the lease with this id, whoever holds the lock.
+    /// Writes lock `key` under lease `id`, even if the lock is held.
     Attach {
         key: Key,
         id: u32,
         serial: Serial,
     },
-    /// Writes `serial` if the key still is as this client's newest answer about the key had it
-    /// (absent, if it never had one).
+    /// Writes `serial` if the key is unchanged since this client last saw it. A key that the client
+    /// has never seen must be absent.
     CompareAndPut {
         key: Key,
         serial: Serial,
@@ -51,7 +51,7 @@ pub enum StoreCall {
     DeleteSpan {
         span: KeySpan,
     },
-    /// Reads one key; from the answering member's own state when not `linearizable`.
+    /// Reads one key. Unless `linearizable`, the member reads its local state.
     Get {
         key: Key,
         linearizable: bool,
@@ -75,7 +75,7 @@ pub enum StoreCall {
         holder: ClientId,
         serial: Serial,
     },
-    /// Asks for a lease with an id that the client chooses. The id is also the lease's name.
+    /// Requests a lease with a client-chosen id, which is also the lease's name.
     LeaseClaim {
         id: u32,
         ttl_ms: u64,
@@ -90,7 +90,7 @@ pub enum StoreCall {
     LeaseRevoke {
         lease: LeaseName,
     },
-    /// Takes lock `key` under a lease, if nobody holds it. Its create revision is the fencing token.
+    /// Acquires lock `key` under a lease if it is free. Its create revision is the fencing token.
     Lock {
         key: Key,
         lease: LeaseName,
@@ -112,30 +112,31 @@ pub enum StoreCall {
         key: Key,
         serial: Serial,
     },
-    /// Reads the records of a stream back, from its last, or on from where this client's last such read
-    /// ended before its first.
+    /// Reads a stream backward. Continues this client's previous backward read if that is
+    /// unfinished, and otherwise starts at the last record.
     ReadBack {
         stream: Key,
         bytes_max: u32,
         linearizable: bool,
     },
-    /// Reads all records on from where this client's last such read ended.
+    /// Reads the records of all streams forward, continuing this client's previous such read.
     ReadOn {
         bytes_max: u32,
         linearizable: bool,
     },
-    /// Reads a stream on from the last record that this client has read so.
+    /// Reads one stream forward, continuing this client's previous such read.
     ReadStream {
         stream: Key,
         bytes_max: u32,
         linearizable: bool,
     },
-    /// Gives the lock up, if this client still holds it.
+    /// Releases the lock if this client still holds it.
     Unlock {
         key: Key,
     },
-    /// Watches a span, or all keys, from this client's newest known revision on, or from now on if it knows
-    /// none, with `credit` batches at a time; a watch that ends or whose member dies is resumed from where it was, anywhere.
+    /// Watches a span or all keys, with at most `credit` batches in flight. Starts after this
+    /// client's newest known revision, or now if it knows none. An interrupted watch resumes on any
+    /// member.
     Watch {
         credit: u32,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -143,33 +144,31 @@ pub enum StoreCall {
     },
 }
 
-/// What an append needs to hold, by what its client knows.
+/// The precondition of an append, relative to its client's knowledge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ExpectedStreamState {
-    /// Nothing.
     Anything,
-    /// None of the records was there before. Only those with names can tell.
+    /// None of the records exists yet. Only detectable for records with idempotency keys.
     New,
     /// The stream has no record of this kind that the client has not read.
     NoneLike,
-    /// The stream has the records that the client knows of.
+    /// The stream is at the newest revision known to the client.
     Revision,
 }
 
-/// What a read saw of one key.
+/// The version of a key that a read returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyRead {
     pub key: Key,
-    /// Which write its value comes from.
+    /// Identifies the write that produced the value.
     pub serial: Serial,
     /// The revision of that write.
     pub mod_revision: Revision,
-    /// The revision at which the key came to be.
     pub create_revision: Revision,
 }
 
-/// What a client was told. Which outcome fits which call:
+/// The result of a call. Each call has these outcomes:
 ///
 /// - `Append`: `Appended`.
 /// - `Get`, `GetAll`, `GetSpan`: `Seen`.
@@ -177,26 +176,28 @@ pub struct KeyRead {
 /// - `Attach`, `Put`, `PutBoth`, `PutIfSpan`, `CompareAndPut`, `Lock`: `Written`.
 /// - `Delete`, `DeleteSpan`, `Unlock`: `Written`, where `succeeded` is whether a key was deleted.
 /// - `Compact`: `Written` with the compaction revision.
-/// - `Watch`: `Written` with the first revision that will be delivered, once the watch runs.
-/// - `LeaseClaim`, `LeaseGrant`, `LeaseKeepAlive`: `Lease`; `LeaseBreak`, `LeaseRevoke`: `Lease` with nothing left.
-/// - Any: `Failed` and `Unknown`. A call that can't be made at all (a keep-alive of a lease that its
-///   client never got) fails at once.
+/// - `Watch`: `Written` with the first revision to be delivered, once the watch is open.
+/// - `LeaseClaim`, `LeaseGrant`, `LeaseKeepAlive`: `Lease`.
+/// - `LeaseBreak`, `LeaseRevoke`: `Lease` with a TTL of zero.
+/// - Any: `Failed` or `Unknown`. An impossible call, such as a keep-alive for a lease that was
+///   never granted, fails immediately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallOutcome {
-    /// The records stand at these positions; the stream's revision.
+    /// The stream's revision and the positions of the appended records.
     Appended { revision: Revision, positions: Vec<Position> },
-    /// Certainly not done; why.
+    /// The call definitely had no effect, for this reason.
     Failed(&'static str),
-    /// A lease stands: the store's id, and what is left of it in milliseconds.
+    /// The lease's id in the store and its remaining TTL.
     Lease { id: u64, ttl_ms: u64 },
-    /// These records, and where the next read goes on: zero when there is nothing further back; of a stream,
-    /// up to where it is known.
+    /// The records read, and the cursor for the next read. `next` is zero when a backward read
+    /// reaches the start. For `ReadStream`, it is the position up to which the stream is known.
     Records { records: Vec<ObservedRecord>, next: Position },
-    /// What was read, at this revision; keys that are absent are left out.
+    /// The keys read at `revision`. Absent keys are omitted.
     Seen { revision: Revision, reads: Vec<KeyRead> },
-    /// Whether it was done is not known.
+    /// The call may or may not have taken effect.
     Unknown,
-    /// Done at this revision (the store's newest, where nothing changed). `succeeded` is whether
-    /// the condition held; `found` is what the key was when it did not.
+    /// The call was applied at `revision`, which is the store's newest if nothing changed.
+    /// `succeeded` is whether the condition held. If it did not, `found` is the key's current
+    /// version.
     Written { revision: Revision, succeeded: bool, found: Option<KeyRead> },
 }

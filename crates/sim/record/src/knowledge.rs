@@ -1,5 +1,5 @@
-//! What a client knows from its answers. The world's clients decide by it, and oracles follow it,
-//! so that both mean the same by "as the client's newest answer had it".
+//! Tracks the state that a client has seen in responses. Simulated clients build their conditions
+//! from it and the oracles mirror it, so both agree on the meaning of a conditional call.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,23 @@ use synod_base::{Position, Revision};
 
 use crate::{CallOutcome, Key, KeyRead, StoreCall};
 
-/// What one client has learned from its own calls. Watches teach it nothing.
+/// The state that one client has seen through its own calls. Watch events do not update it.
 #[derive(Clone, Debug, Default)]
 pub struct ClientKnowledge {
     newest: Revision,
-    /// The newest revision that an answer about the key was of, and what the key was then.
+    /// For each key, the revision of the newest response about it and the key's version at that
+    /// revision.
     keys: BTreeMap<Key, (Revision, Option<KeyRead>)>,
     streams: StreamKnowledge,
 }
 
 impl ClientKnowledge {
-    /// A client that knows nothing.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A call of the client ended.
+    /// Records the outcome of a finished call.
     pub fn record(&mut self, call: &StoreCall, outcome: &CallOutcome) {
         match (call, outcome) {
             (_, CallOutcome::Appended { .. } | CallOutcome::Records { .. }) => {
@@ -34,7 +34,7 @@ impl ClientKnowledge {
                 let found = reads.iter().find(|read| read.key == *key);
                 self.update_key(*key, *revision, found.copied());
             }
-            // It may have read a part of the keys, or an earlier state.
+            // A span read may cover only some keys, or an earlier revision.
             (StoreCall::GetSpan { .. }, CallOutcome::Seen { revision, .. }) => {
                 self.newest = self.newest.max(*revision);
             }
@@ -56,19 +56,18 @@ impl ClientKnowledge {
         }
     }
 
-    /// The newest revision of any answer; zero before the first.
+    /// Returns the highest revision in any response, or zero before the first.
     #[must_use]
     pub fn newest(&self) -> Revision {
         self.newest
     }
 
-    /// What the client's newest answer about the key said: absent, if there was none.
+    /// Returns the newest known version of the key, or `None` if it was absent or never seen.
     #[must_use]
     pub fn last_seen(&self, key: Key) -> Option<KeyRead> {
         self.keys.get(&key).and_then(|(_, found)| *found)
     }
 
-    /// What it knows of the streams.
     #[must_use]
     pub fn streams(&self) -> &StreamKnowledge {
         &self.streams
@@ -82,7 +81,7 @@ impl ClientKnowledge {
         found: Option<KeyRead>,
     ) {
         let written = |key, serial| {
-            // The creating revision is not told to the writer, and nobody decides by it.
+            // Write responses omit the create revision, and no condition uses it.
             Some(KeyRead { key, serial, mod_revision: revision, create_revision: Revision::ZERO })
         };
         match *call {
@@ -107,7 +106,7 @@ impl ClientKnowledge {
         }
     }
 
-    /// Answers of serializable reads may be older than what is known; they don't replace it.
+    /// Records a key's version unless a newer one is known. Serializable reads may be stale.
     fn update_key(&mut self, key: Key, revision: Revision, found: Option<KeyRead>) {
         self.newest = self.newest.max(revision);
         let known = self.keys.entry(key).or_default();
@@ -117,34 +116,34 @@ impl ClientKnowledge {
     }
 }
 
-/// The revision that a client means by an offset from the newest that it knows. A store begins at revision 1.
+/// Returns `newest + offset`, clamped to the store's first revision, 1.
 #[must_use]
 pub fn revision_at(newest: Revision, offset: i64) -> Revision {
     Revision::new(newest.get().saturating_add_signed(offset).max(1))
 }
 
-/// What a client has learned of the streams from its own calls.
+/// A client's read cursors and known revisions for all streams.
 #[derive(Clone, Debug, Default)]
 pub struct StreamKnowledge {
     read_position: Position,
     streams: BTreeMap<Key, StreamCursors>,
 }
 
-/// What a client knows of one stream.
+/// A client's read cursors and known revision for one stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamCursors {
-    /// Up to where it has read the keyspace.
+    /// The position up to which the client has read all streams.
     pub read_position: Position,
-    /// The newest revision of the stream that it has heard of.
+    /// The stream's newest known revision.
     pub revision: Revision,
-    /// Where it goes on when it reads the stream back; zero to begin at the end.
+    /// The start of the next backward read; zero for the end of the stream.
     pub backward: Position,
-    /// The last record that it has read onwards.
+    /// The last record returned by a forward read.
     pub forward: Revision,
 }
 
 impl StreamKnowledge {
-    /// What is known where a call needs it.
+    /// Returns the cursors of the stream that `call` refers to.
     #[must_use]
     pub fn cursors_for(&self, call: &StoreCall) -> StreamCursors {
         let stream = match call {
@@ -174,7 +173,7 @@ impl StreamKnowledge {
                         let forward = &mut self.streams.entry(*stream).or_default().forward;
                         *forward = records.last().map_or(*forward, |last| last.revision);
                     }
-                    // A member that is behind knows of no newer ones.
+                    // A lagging member may return an older position.
                     _ => self.read_position = self.read_position.max(*next),
                 }
             }

@@ -1,18 +1,18 @@
-//! How keys and values of calls lie in the store, the same for those who write and those who read.
+//! Encodes the keys and values of client calls. Shared by clients and oracles.
 
-/// A simulated client.
+/// The index of a simulated client.
 pub type ClientId = u32;
 
 /// One of a handful of keys that clients share. Locks are keys from [`LOCK_KEYS`] on.
 pub type Key = u32;
 
-/// Lock `n` is key `LOCK_KEYS + n` in what reads see; other keys stay below.
+/// The first lock key: lock `n` is key `LOCK_KEYS + n`. Ordinary keys are smaller.
 pub const LOCK_KEYS: Key = 1 << 16;
 
-/// A number that is written at most once in a run: it tells which write a value comes from.
+/// A number that is written at most once in a run, and so identifies a write.
 pub type Serial = u64;
 
-/// The name of a key in the store: `k3`, or `lock3` for the key `LOCK_KEYS + 3`.
+/// Returns a key's name in the store: `k3`, or `lock3` for `LOCK_KEYS + 3`.
 #[must_use]
 pub fn key_name(key: Key) -> String {
     match key.checked_sub(LOCK_KEYS) {
@@ -21,7 +21,7 @@ pub fn key_name(key: Key) -> String {
     }
 }
 
-/// The key with this name; `None` for a name that no client writes.
+/// Parses the output of [`key_name`].
 #[must_use]
 pub fn parse_key(name: &[u8]) -> Option<Key> {
     let (digits, base) = match name.strip_prefix(b"lock") {
@@ -35,7 +35,7 @@ pub fn parse_key(name: &[u8]) -> Option<Key> {
     Some(base + number)
 }
 
-/// The value that a client's write stores: the serial, then who wrote it.
+/// Encodes the value of a write: the serial, then the client.
 #[must_use]
 pub fn encode_value(serial: Serial, client: ClientId) -> [u8; 12] {
     let mut value = [0; 12];
@@ -44,7 +44,7 @@ pub fn encode_value(serial: Serial, client: ClientId) -> [u8; 12] {
     value
 }
 
-/// The serial of a value; `None` for one that no client wrote.
+/// Extracts the serial from the output of [`encode_value`].
 #[must_use]
 pub fn decode_serial(value: &[u8]) -> Option<Serial> {
     let (serial, client) = value.split_first_chunk::<8>()?;

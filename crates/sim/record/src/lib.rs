@@ -1,11 +1,10 @@
-//! What the simulator's parts tell each other.
+//! Data types shared by the simulator's crates.
 //!
-//! - A [`Script`] says everything that will happen to a run from outside: topology, dials, faults,
-//!   client calls. A seed is turned into a script, a script into a run; scripts can be edited,
-//!   which is what shrinking does.
-//! - A [`StoreCall`] and its [`CallOutcome`] are what a client asked and what it was told.
-//! - An [`Observer`] sees a run from within, step by step; oracles are observers.
-//! - A [`Trace`] is the story of a run for people: messages, states and faults, with their causes.
+//! - A [`Script`] holds all external inputs of a run: topology, parameters, faults and client
+//!   calls. A seed generates a script, and the script determines the run. Shrinking edits scripts.
+//! - A [`StoreCall`] and its [`CallOutcome`] are a client's request and its result.
+//! - An [`Observer`] inspects every step of a run. Oracles are observers.
+//! - A [`Trace`] is a readable record of a run: messages, states and faults, with their causes.
 
 mod call;
 mod knowledge;

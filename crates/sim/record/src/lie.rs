@@ -1,4 +1,4 @@
-//! What faulty members and faulty clients do.
+//! Byzantine behaviours of members and clients.
 
 use std::fmt;
 
@@ -6,80 +6,80 @@ use serde::{Deserialize, Serialize};
 
 use crate::ClientId;
 
-/// One way in which a member breaks the protocol. Apart from its lies, it runs the production code.
-/// All liars of a run share their keys and whatever they hear.
+/// One way in which a Byzantine member, a *liar*, breaks the protocol. It otherwise runs the
+/// production code. All liars of a run share their keys and received messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Lie {
-    /// Its statuses claim views, epochs and batches that it does not have.
+    /// Reports false views, epochs and sequence numbers in its status.
     Boast,
-    /// It ignores the requests of one client.
+    /// Ignores the requests of one client.
     Censor { client: ClientId },
-    /// Its statuses always ask for the next view.
+    /// Always requests a view change in its status.
     Complain,
-    /// Its proposals leave this much later.
+    /// Delays its proposals.
     Delay { by_us: u64 },
-    /// It proposes and votes for something else towards these members. Under Raft, they get other
-    /// entries than the rest.
+    /// Sends conflicting proposals and votes to these members. Under Raft, sends them different
+    /// entries.
     Equivocate { to: Vec<u32> },
-    /// It sends votes for places far ahead, view changes and questions without end.
+    /// Continuously sends votes for distant sequence numbers, view changes and fetch requests.
     Flood,
-    /// It changes random bytes of its messages.
+    /// Corrupts random bytes of its messages.
     Garble,
-    /// It signs votes, view changes and evidence in the names of others.
+    /// Signs votes, view changes and evidence under other members' ids.
     Impersonate,
-    /// It proposes requests that no client has signed.
+    /// Proposes requests that no client has signed.
     Invent,
-    /// It adds this to the sequence numbers of its proposals.
+    /// Adds `by` to the sequence numbers of its proposals.
     Jump { by: u64 },
-    /// It proposes a time that is so far ahead.
+    /// Proposes timestamps that are `by_us` in the future.
     Misdate { by_us: u64 },
-    /// Its proposals carry another batch than the one whose digest they sign.
+    /// Proposes batches that do not match the signed digest.
     Mismatch,
-    /// It proposes requests again that were executed.
+    /// Proposes requests that were already executed.
     Repeat,
-    /// It sends old messages again, those of others too.
+    /// Resends old messages, including those of other members.
     Replay,
-    /// It sends nothing to these members.
+    /// Sends nothing to these members.
     Silent { to: Vec<u32> },
-    /// A second copy runs with the same key, from a copy of the disk or from an empty one. Who hears
-    /// which copy changes every so often.
+    /// Runs a second copy with the same key, from a copied or blank disk. The other nodes are
+    /// reassigned between the copies every `period_us`.
     Twins { period_us: u64, is_blank: bool },
-    /// It proposes in views that have not begun, and for places that are taken.
+    /// Proposes in future views, and for sequence numbers already in use.
     Usurp,
-    /// It sends no commit votes, and no decisions.
+    /// Sends no commit votes or decisions.
     WithholdCommits,
-    /// It sends no prepare votes as a backup.
+    /// Sends no prepare votes as a backup.
     WithholdPrepares,
-    /// It sends decisions, checkpoints and handovers whose certificates prove something else.
+    /// Sends decisions, checkpoints and handovers with invalid certificates.
     WrongCertificates,
-    /// Its new views drop or replace what must be carried over, or rest on too little.
+    /// Sends new views that drop or replace prepared batches, or lack a quorum.
     WrongNewView,
-    /// It tells clients false results, the same ones as the other liars.
+    /// Sends false results to clients, the same ones as the other liars.
     WrongReplies,
-    /// It offers a false state, sends other bytes than it has offered, or trickles.
+    /// Offers a false snapshot, sends bytes that differ from its offer, or sends them slowly.
     WrongSnapshots,
-    /// Its view changes hide certificates, or show outdated or forged ones.
+    /// Sends view changes with missing, outdated or forged certificates.
     WrongViewChange,
 }
 
-/// What the faulty client does, several times in each timeout. The roster lists its key.
+/// An attack that the faulty client repeats periodically. The roster lists the client's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClientAttack {
-    /// It sends good requests, so that a primary always has something to show.
+    /// Sends valid requests, so that the primary always appears to make progress.
     Chatter,
-    /// It signs two requests with one timestamp, for different members.
+    /// Signs two requests with the same timestamp and sends them to different members.
     Equivocate,
-    /// Its signatures do not hold.
+    /// Sends invalid signatures.
     Forge,
-    /// It opens a new session for each request, with times in the past and the future.
+    /// Opens a new session for each request, with past and future timestamps.
     Sessions,
-    /// It sends each request to one member only.
+    /// Sends each request to only one member.
     Whisper,
 }
 
-/// What follows the member's name: `equivocates to n3 n4`.
+/// Formats the text that follows the member's name: `equivocates to n3 n4`.
 impl fmt::Display for Lie {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = |to: &[u32]| to.iter().map(|member| format!(" n{member}")).collect::<String>();
@@ -90,17 +90,17 @@ impl fmt::Display for Lie {
             Self::Jump { by } => return write!(f, "skips {by} numbers"),
             Self::Misdate { by_us } => return write!(f, "dates proposals {by_us} us ahead"),
             Self::Silent { to } => return write!(f, "is silent to{}", names(to)),
-            Self::Boast => "boasts",
-            Self::Complain => "complains",
+            Self::Boast => "reports false statuses",
+            Self::Complain => "demands view changes",
             Self::Flood => "floods",
-            Self::Garble => "garbles",
+            Self::Garble => "corrupts messages",
             Self::Impersonate => "impersonates",
             Self::Invent => "invents requests",
             Self::Mismatch => "swaps batches",
             Self::Repeat => "repeats requests",
             Self::Replay => "replays",
             Self::Twins { .. } => "has a twin",
-            Self::Usurp => "usurps",
+            Self::Usurp => "proposes out of turn",
             Self::WithholdCommits => "withholds commits",
             Self::WithholdPrepares => "withholds prepares",
             Self::WrongCertificates => "sends wrong certificates",
@@ -112,15 +112,15 @@ impl fmt::Display for Lie {
     }
 }
 
-/// What follows "a client".
+/// Formats the text that follows "client".
 impl fmt::Display for ClientAttack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Chatter => "chatters",
+            Self::Chatter => "sends filler requests",
             Self::Equivocate => "equivocates",
-            Self::Forge => "forges",
-            Self::Sessions => "piles up sessions",
-            Self::Whisper => "whispers",
+            Self::Forge => "forges signatures",
+            Self::Sessions => "floods sessions",
+            Self::Whisper => "sends to one member only",
         })
     }
 }

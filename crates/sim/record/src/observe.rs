@@ -1,4 +1,4 @@
-//! Seeing a run from within.
+//! The interface through which oracles observe a run.
 
 use std::fmt;
 
@@ -10,92 +10,154 @@ use synod_wal::FileName;
 
 use crate::{CallOutcome, ClientId, KeyRead, OpId, StoreCall};
 
-/// Whoever has a column in the diagram: members from 1, clients from 1000, 0 for the world.
+/// Identifies a column of the diagram: members start at 1, clients at 1000, and 0 is the simulator.
 pub type NodeId = u32;
 
-/// Something that happened in a run, in order. Times are true time.
+/// An event of a run. Observers receive events in order, stamped with true time, which has no clock
+/// skew.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Observation<'a> {
-    /// The member's directory was copied, with everything that was written to it.
-    Copied { member: MemberId },
-    /// The member lost power or was stopped; what it had not made durable may be gone. When
-    /// `is_damaged`, acknowledged bytes were damaged on purpose.
-    Crashed { member: MemberId, is_damaged: bool },
-    /// A disk job was completed: everything in it is durable.
-    DiskDone { member: MemberId, lane: DiskLane, ticket: Ticket },
-    /// A disk job failed: not all of it was done, and the member goes on.
-    DiskFailed { member: MemberId, lane: DiskLane, ticket: Ticket },
-    /// A disk job was issued.
-    DiskIssued { member: MemberId, job: &'a DiskJob },
-    /// The member begins anew under its old id: it has forgotten everything.
-    Wiped { member: MemberId },
-    /// A client calls.
-    Invoked { client: ClientId, op: OpId, call: &'a StoreCall },
-    /// The member will never come back.
-    Lost { member: MemberId },
-    /// The member is down, and its directory is again what was copied last.
-    RolledBack { member: MemberId },
-    /// A message leaves for the network: what it had to wait for is durable.
-    Released { from: MemberId, to: MemberId, message: &'a RaftMessage },
-    /// A call ended.
-    Returned { client: ClientId, op: OpId, outcome: &'a CallOutcome },
-    /// The member was opened from its disk, for the first time or again.
-    Started { member: MemberId, replica: &'a Replica },
-    /// The member took the inputs that came before and was flushed: this is what it wants done.
-    Stepped { member: MemberId, replica: &'a Replica, outputs: &'a [ReplicaOutput] },
-    /// Another cluster began with the data of this member, which is at `revision`; or why it could not.
+    /// The member's directory was copied, including unsynced writes.
+    Copied {
+        member: MemberId,
+    },
+    /// The member lost power or was stopped, so unsynced writes may be gone. With `is_damaged`,
+    /// durable bytes were also corrupted on purpose.
+    Crashed {
+        member: MemberId,
+        is_damaged: bool,
+    },
+    /// A disk job completed and is durable.
+    DiskDone {
+        member: MemberId,
+        lane: DiskLane,
+        ticket: Ticket,
+    },
+    /// A disk job failed partway, and the member keeps running.
+    DiskFailed {
+        member: MemberId,
+        lane: DiskLane,
+        ticket: Ticket,
+    },
+    DiskIssued {
+        member: MemberId,
+        job: &'a DiskJob,
+    },
+    /// The member restarts under its old id with an empty disk.
+    Wiped {
+        member: MemberId,
+    },
+    /// A client started a call.
+    Invoked {
+        client: ClientId,
+        op: OpId,
+        call: &'a StoreCall,
+    },
+    /// The member is permanently gone.
+    Lost {
+        member: MemberId,
+    },
+    /// The member is down, and its directory was replaced by the latest copy.
+    RolledBack {
+        member: MemberId,
+    },
+    /// A message enters the network, because the writes that it waited for are durable.
+    Released {
+        from: MemberId,
+        to: MemberId,
+        message: &'a RaftMessage,
+    },
+    /// A call finished.
+    Returned {
+        client: ClientId,
+        op: OpId,
+        outcome: &'a CallOutcome,
+    },
+    /// The member started or restarted from its disk.
+    Started {
+        member: MemberId,
+        replica: &'a Replica,
+    },
+    /// The member handled the preceding inputs, and its flush produced `outputs`.
+    Stepped {
+        member: MemberId,
+        replica: &'a Replica,
+        outputs: &'a [ReplicaOutput],
+    },
+    /// An attempt was made to start a new cluster from the data of this member, which is at
+    /// `revision`.
     SuccessorStarted {
         member: MemberId,
         revision: Revision,
         successor: &'a Result<Successor, String>,
     },
-    /// The member is about to take an input. Several may come before a `Stepped`, and all of them
-    /// before what they bring about.
-    InputReceived { member: MemberId, replica: &'a Replica, input: &'a ReplicaInput },
+    /// The member is about to handle an input. Several inputs may precede the `Stepped` that
+    /// carries their outputs.
+    InputReceived {
+        member: MemberId,
+        replica: &'a Replica,
+        input: &'a ReplicaInput,
+    },
     /// A client's watch got a batch: whole revisions up to and including `revision`.
-    WatchBatch { client: ClientId, events: &'a [std::sync::Arc<Event>], revision: Revision },
+    WatchBatch {
+        client: ClientId,
+        events: &'a [std::sync::Arc<Event>],
+        revision: Revision,
+    },
     /// A client's watch (re)starts: it expects every event from `from` on, in order.
-    WatchFrom { client: ClientId, from: Revision },
-    /// A client that knows nothing asks for a watch of what is written from now on.
-    WatchNow { client: ClientId },
-    /// A watch that was asked for by `WatchNow` runs: it expects every event from `start` on.
-    WatchOpened { client: ClientId, start: Revision },
-    /// A client's watch was told that history below this revision is gone.
-    WatchCompacted { client: ClientId, compacted: Revision },
+    WatchFrom {
+        client: ClientId,
+        from: Revision,
+    },
+    /// A client with no known revision requests a watch that starts now.
+    WatchNow {
+        client: ClientId,
+    },
+    /// A watch requested by `WatchNow` is open, and expects every event from `start` on.
+    WatchOpened {
+        client: ClientId,
+        start: Revision,
+    },
+    /// A client's watch failed because the history below `compacted` is gone.
+    WatchCompacted {
+        client: ClientId,
+        compacted: Revision,
+    },
 }
 
 /// A cluster that was forced or restored from another one.
 #[derive(Clone, Debug)]
 pub struct Successor {
-    /// The last entry of the old cluster that it says it has.
+    /// The last entry that it claims to have from the old cluster.
     pub last: LogPosition,
-    /// How many entries up to there it says may never have been committed; `None` if it was restored.
+    /// The number of entries up to `last` that it reports as possibly uncommitted; `None` if it was
+    /// restored.
     pub uncertain: Option<u64>,
     /// The old cluster's revision at that entry.
     pub inherited: Revision,
-    /// Its own revision as it begins.
+    /// The new cluster's initial revision.
     pub revision: Revision,
     /// Every live key of the keyspace, by name.
     pub reads: Vec<KeyRead>,
 }
 
-/// What a run came to: for the final scan.
+/// The cluster's state at the end of a run, for the final scan.
 #[derive(Clone, Debug, Default)]
 pub struct EndState {
-    /// Whether the cluster came to rest with all calls ended. Without that, the rest is only what
-    /// was found when time was up.
+    /// Whether all calls finished and the members converged. If not, the other fields show the
+    /// state when the run stopped.
     pub converged: bool,
-    /// Members that live and belong to the cluster, ascending. In liveness mode only those of the
-    /// core quorum.
+    /// The running members of the cluster, in ascending order. In liveness mode, only the core
+    /// quorum.
     pub members: Vec<MemberEndState>,
-    /// The voters, as the leader has them.
+    /// The voters according to the leader.
     pub voters: Vec<MemberId>,
-    /// The files of records of another cluster that began with a backup of this one, or why it could not.
+    /// The record files of a cluster restored from a backup of this one, or the restore error.
     pub restored: Option<Result<Vec<FileEndState>, String>>,
 }
 
-/// What a member came to.
+/// A member's state at the end of a run.
 #[derive(Clone, Debug)]
 pub struct MemberEndState {
     pub member: MemberId,
@@ -106,38 +168,39 @@ pub struct MemberEndState {
     pub revision: Revision,
     /// Every live key of the keyspace, by name.
     pub reads: Vec<KeyRead>,
-    /// Its files of streams' records.
+    /// The files that hold stream records.
     pub records: Vec<FileEndState>,
 }
 
+/// A record file at the end of a run.
 #[derive(Clone, Debug)]
 pub struct FileEndState {
     pub name: FileName,
-    /// How long it is to be once everything is written.
+    /// The expected length once all writes have completed.
     pub len: u64,
-    /// What is there.
+    /// The contents on disk.
     pub bytes: Vec<u8>,
-    /// Whether nothing is on its way to the disk.
+    /// Whether all writes have completed.
     pub is_written: bool,
 }
 
-/// Sees a run from within. Also sees its end.
+/// Inspects the events of a run.
 pub trait Observer {
-    /// Something happened.
+    /// Handles one event.
     ///
     /// # Errors
-    /// When it must not have.
+    /// Fails if the event violates a guarantee.
     fn observe(&mut self, at: Time, observation: &Observation<'_>) -> Result<(), Violation>;
 }
 
-/// Something that must not happen has happened.
+/// A violation of a safety or liveness guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which oracle saw it: a fixed name.
+    /// The stable id of the oracle that detected it.
     pub oracle: &'static str,
-    /// What it saw, in one line for people, with members as `n1` and clients as `c0`.
+    /// A one-line description, with members written as `n1` and clients as `c0`.
     pub message: String,
-    /// Whom it concerns.
+    /// The nodes involved.
     pub nodes: Vec<NodeId>,
 }
 

@@ -1,9 +1,8 @@
-//! Scripts: everything that will happen to a run from outside, as data.
+//! Scripts: all external inputs of a run, as data.
 //!
-//! What is not written down one by one, such as each message's delay, follows from the script's
-//! seed and the message's own name (sender, receiver, how manieth on the link), not from a stream of
-//! random numbers: taking one event out of a script leaves the others as they were. That is what
-//! makes scripts shrinkable.
+//! Choices that a script leaves open, such as a message's delay, derive from the seed and the
+//! message's key (sender, receiver, index on the link) instead of a shared random stream. Removing
+//! one event therefore leaves the others unchanged, which makes scripts shrinkable.
 
 use std::collections::BTreeSet;
 
@@ -11,41 +10,39 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClientAttack, ClientId, Lie, StoreCall};
 
-/// Members are numbered from 1, in the order in which they come to be.
+/// Members are numbered from 1 in order of creation.
 type MemberNumber = u32;
 
-/// A whole run.
+/// The complete description of a simulated run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Script {
     pub version: u32,
-    /// Decides what the script leaves open.
+    /// Determines every choice that the script leaves open.
     pub seed: u64,
     pub protocol: ConsensusProtocol,
-    /// What is asked of the run.
     pub mode: RunMode,
-    /// Voters at the beginning.
+    /// The initial number of voters.
     pub members: u32,
-    /// Clients, numbered from 0.
+    /// The number of clients, which are numbered from 0.
     pub clients: u32,
-    /// Sizes and times of the members.
     pub tuning: Tuning,
     pub network: NetworkParams,
     pub disk: DiskParams,
     pub clock: ClockParams,
-    /// Client calls by time, the number of each being its place in the list.
+    /// Client calls in time order. A call's index is its `OpId`.
     pub calls: Vec<Timed<ClientCall>>,
     /// Faults and operator actions by time.
     pub faults: Vec<Timed<Fault>>,
-    /// Messages whose fate is written down.
+    /// Messages whose delivery the script fixes explicitly.
     #[serde(rename = "fates")]
     pub message_faults: Vec<ScriptedMessageFault>,
-    /// When faults and calls end, in microseconds. What comes after is healing and judgement.
+    /// The time at which faults and calls stop. Healing and the final checks follow.
     pub duration_us: u64,
 }
 
 impl Script {
-    /// The members that lie at some time. They count as faulty for the whole run.
+    /// Returns the members that lie at any time. They count as faulty for the whole run.
     #[must_use]
     pub fn liars(&self) -> BTreeSet<MemberNumber> {
         let liar = |fault: &Timed<Fault>| match fault.item {
@@ -67,18 +64,18 @@ pub enum ConsensusProtocol {
     Raft,
 }
 
-/// What is asked of a run.
+/// The property that a run tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunMode {
     /// A quorum is healed at the end and every other fault becomes permanent: the quorum must make
     /// progress.
     Liveness,
-    /// Everything may fail and everything heals at the end: no answer may be wrong.
+    /// Anything may fail, and everything heals at the end. All responses must be correct.
     Safety,
 }
 
-/// Something at a time, in microseconds from the beginning.
+/// An item scheduled `at_us` microseconds after the start of the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timed<T> {
     pub at_us: u64,
@@ -89,16 +86,14 @@ pub struct Timed<T> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ClientCall {
-    /// Who calls. A client makes its calls one after the other: one that is due while the client
-    /// still waits comes next.
+    /// A client makes one call at a time. A call that is due while another is in flight is queued.
     pub client: ClientId,
     pub call: StoreCall,
-    /// Whether the client retries under its session when it hears nothing, or gives up and takes
-    /// the outcome for unknown.
+    /// Whether the client retries in its session after a timeout. Otherwise the outcome is unknown.
     pub retries: bool,
 }
 
-/// Sizes and times of the members.
+/// Size limits and timeouts of members and clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Tuning {
@@ -112,147 +107,200 @@ pub struct Tuning {
     pub kept_bytes_max: u32,
     pub uncommitted_bytes_max: u32,
     pub history_revisions: u64,
-    /// The most open sessions; zero for more than there are clients.
+    /// The session limit; zero for more than the number of clients.
     #[serde(default)]
     pub sessions_max: u32,
-    /// After this without a request a session ends; zero for longer than any run.
+    /// The idle timeout of a session; zero for longer than any run.
     #[serde(default)]
     pub session_idle_us: u64,
-    /// Bytes of the log that a start holds in memory; zero for as many as there are.
+    /// The log bytes held in memory during startup replay; zero for no limit.
     #[serde(default)]
     pub replay_bytes_max: u32,
     pub client_timeout_us: u64,
-    /// How long members let requests wait for a leader; zero for a time that follows from the seed,
-    /// often shorter than an election takes.
+    /// The longest that a request waits for a leader. Zero derives a value from the seed, often
+    /// shorter than an election.
     #[serde(default)]
     pub wait_max_us: u64,
-    /// Clients ask members of their own zone, where there are any.
+    /// Whether clients prefer members in their own zone.
     #[serde(default)]
     pub clients_stay_near: bool,
-    /// The feature level that the cluster rises to; zero for what a new one has. Streams need the fourth.
+    /// The feature level to upgrade to; zero for a new cluster's default. Streams need level 4.
     #[serde(default)]
     pub feature_level: u32,
-    /// Until then the level is the one before, as long as members of the last release are there.
+    /// The time of the upgrade. Until then the cluster runs one level lower, as if it had members
+    /// of the previous release.
     #[serde(default)]
     pub upgraded_us: u64,
-    /// Bytes after which a file of streams' records is followed by the next; zero for many.
+    /// The size at which a record file is rotated; zero for the default.
     #[serde(default)]
     pub record_file_bytes: u32,
 }
 
-/// The network. Chances are in parts per million, per message.
+/// Network parameters. Probabilities are in parts per million, per message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct NetworkParams {
     pub delay_min_us: u64,
-    /// The mean of what comes on top (exponential); zero for links that keep the order.
+    /// The mean of an additional exponential delay. With zero, links preserve order.
     pub delay_mean_us: u64,
     pub loss_ppm: u32,
     pub duplicate_ppm: u32,
-    /// A copy is delivered again, up to seconds later.
+    /// The probability that a copy is delivered up to seconds later.
     pub replay_ppm: u32,
-    /// Garbled on the way, which the receiving end's checksum sees: the message is lost.
+    /// The probability of corruption in transit. The receiver's checksum detects it, so the message
+    /// is lost.
     pub corrupt_ppm: u32,
-    /// A chunk of a snapshot is damaged before the transport computes its checksum, and so arrives.
+    /// The probability that a snapshot chunk is corrupted before the transport computes its
+    /// checksum, so that it still arrives.
     #[serde(default)]
     pub chunk_damage_ppm: u32,
-    /// The zone of each member; empty for one zone. Members that come later are in zone 0.
+    /// The zone of each member. Unlisted members are in zone 0.
     pub zones: Vec<u32>,
-    /// The zone of each client; clients without a place are in zone 0.
+    /// The zone of each client. Unlisted clients are in zone 0.
     #[serde(default)]
     pub client_zones: Vec<u32>,
     /// One-way delay between zones, added to the above.
     pub zone_delay_us: Vec<Vec<u64>>,
 }
 
-/// The disks. Chances are in parts per million, per operation.
+/// Disk parameters. Probabilities are in parts per million, per operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct DiskParams {
-    /// The least time that a sync takes.
     pub sync_min_us: u64,
-    /// The mean of what comes on top (exponential).
+    /// The mean of an additional exponential delay.
     pub sync_mean_us: u64,
-    /// A sync that takes a hundred times as long.
+    /// The probability that a sync takes 100 times as long.
     pub slow_ppm: u32,
-    /// The bytes that the disk has; zero for enough.
+    /// Zero means unlimited.
     pub capacity_bytes: u64,
 }
 
-/// The clocks, one place per member; members without a place have a true clock.
+/// Clock parameters, one entry per member. Unlisted members have exact clocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct ClockParams {
     /// Wall clock minus true time.
     pub offset_us: Vec<i64>,
-    /// How much faster than true time the timers' clock runs.
+    /// The drift of the monotonic clock; positive is faster than true time.
     pub rate_ppm: Vec<i32>,
 }
 
-/// Something that goes wrong, or that an operator does.
+/// An injected failure or an operator action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
     /// The member's wall clock jumps.
-    ClockJump { member: MemberNumber, by_us: i64 },
-    /// A clone of the member runs at another address, and calls the others until one refuses it.
-    Cloned { member: MemberNumber },
-    /// A member that was removed, and has ended when it heard so, is started again. Its directory was edited:
-    /// it says that every other member is another than it was.
-    Comeback { member: MemberNumber },
-    /// Somebody copies the member's directory, for a later `PutBack`.
-    Copied { member: MemberNumber },
-    /// The member loses power and comes back.
-    Crash { member: MemberNumber, keep: CrashRetention, down_us: u64 },
-    /// Two members that are down swap disks, which both must notice (they stay down if they do).
-    DiskSwap { first: MemberNumber, second: MemberNumber },
+    ClockJump {
+        member: MemberNumber,
+        by_us: i64,
+    },
+    /// A clone of the member runs at another address, and dials the peers until one rejects it.
+    Cloned {
+        member: MemberNumber,
+    },
+    /// A removed member that has exited is restarted, with a directory edited to hold wrong
+    /// incarnations for all peers.
+    Comeback {
+        member: MemberNumber,
+    },
+    /// The member's directory is copied, for a later `PutBack`.
+    Copied {
+        member: MemberNumber,
+    },
+    /// The member loses power and restarts after `down_us`.
+    Crash {
+        member: MemberNumber,
+        keep: CrashRetention,
+        down_us: u64,
+    },
+    /// Two stopped members swap disks. Both must detect this and refuse to start.
+    DiskSwap {
+        first: MemberNumber,
+        second: MemberNumber,
+    },
     /// Syncs do not return for this long.
-    DiskStuck { member: MemberNumber, for_us: u64 },
-    /// The next sync fails. The pages that it was to write are dropped; or some are written, and the
-    /// kernel keeps the others in its cache and takes them for written. The member stops, and is
-    /// restarted after a while.
+    DiskStuck {
+        member: MemberNumber,
+        for_us: u64,
+    },
+    /// The next sync fails, and its pages are dropped. With `is_kept`, some are written, and the
+    /// kernel caches the rest as clean. The member halts and restarts after `down_us`.
     DiskSyncError {
         member: MemberNumber,
         down_us: u64,
         #[serde(default)]
         is_kept: bool,
     },
-    /// The disk has no room for this long, once so many operations that need some have found it.
+    /// The disk is full for `for_us`. The first `spared` operations that need space still succeed.
     DiskFull {
         member: MemberNumber,
         for_us: u64,
         #[serde(default)]
         spared: u32,
     },
-    /// One more client than the script has does this from now on. Only under PBFT.
-    FaultyClient { trick: ClientAttack },
-    /// A new cluster is forced from the member's directory, as a crash would leave it. The old cluster goes on.
-    Forced { member: MemberNumber, keep: CrashRetention },
-    /// The member is restarted with an edited directory, and takes every other one for another than it was.
-    /// After a while somebody puts it in order.
-    Forged { member: MemberNumber, for_us: u64 },
-    /// The member lies for this long, or for good. A lie outlasts the end of the other faults.
-    Lie { member: MemberNumber, lie: Lie, for_us: Option<u64> },
+    /// An extra client runs this attack from now on. Only under PBFT.
+    FaultyClient {
+        trick: ClientAttack,
+    },
+    /// A new cluster is forced from the member's directory, as a crash would leave it. The old
+    /// cluster keeps running.
+    Forced {
+        member: MemberNumber,
+        keep: CrashRetention,
+    },
+    /// The member restarts with a directory edited to hold wrong incarnations for all peers. The
+    /// edit is reverted after `for_us`.
+    Forged {
+        member: MemberNumber,
+        for_us: u64,
+    },
+    /// The member lies for `for_us`, or permanently. Lies continue after the other faults have
+    /// healed.
+    Lie {
+        member: MemberNumber,
+        lie: Lie,
+        for_us: Option<u64>,
+    },
     /// One direction of a link changes for a while.
-    Link { from: MemberNumber, to: MemberNumber, state: LinkState, for_us: u64 },
-    /// An operator's action.
+    Link {
+        from: MemberNumber,
+        to: MemberNumber,
+        state: LinkState,
+        for_us: u64,
+    },
     Operator(OperatorAction),
-    /// The member is not scheduled for this long; its disk goes on.
-    Pause { member: MemberNumber, for_us: u64 },
-    /// Members of different groups do not reach each other for this long. Those in no group form
-    /// one of their own.
-    Partition { groups: Vec<Vec<MemberNumber>>, for_us: u64 },
-    /// The member is stopped, and started from the copy that was made of its directory. An image does not look
-    /// like a copy. An operator replaces the member if it is refused.
-    PutBack { member: MemberNumber, is_image: bool, down_us: u64 },
-    /// The member loses its disk and is started again as the one that it was, with an empty one. Others have
-    /// to see that. An operator replaces it when it has ended.
-    Reborn { member: MemberNumber, down_us: u64 },
-    /// A new cluster is restored from a backup of the member. The old cluster goes on.
-    Restored { member: MemberNumber },
-    /// The member loses power; before it comes back, acknowledged bytes of its log or newest
-    /// snapshot rot, or a sector of them can't be read any more, within what the others can repair; or
-    /// the file that says whose disk it is is gone.
+    /// The member is not scheduled for `for_us`. Its disk keeps working.
+    Pause {
+        member: MemberNumber,
+        for_us: u64,
+    },
+    /// Members of different groups cannot reach each other. Unlisted members form one more group.
+    Partition {
+        groups: Vec<Vec<MemberNumber>>,
+        for_us: u64,
+    },
+    /// The member restarts from the earlier copy of its directory. With `is_image`, it cannot
+    /// detect that the directory is a copy. The operator replaces the member if its peers reject
+    /// it.
+    PutBack {
+        member: MemberNumber,
+        is_image: bool,
+        down_us: u64,
+    },
+    /// The member restarts under its old id with an empty disk, which its peers must detect. The
+    /// operator replaces it once it has exited.
+    Reborn {
+        member: MemberNumber,
+        down_us: u64,
+    },
+    /// A new cluster is restored from a backup of the member. The old cluster keeps running.
+    Restored {
+        member: MemberNumber,
+    },
+    /// The member loses power. Before it restarts, durable bytes of its log or newest snapshot
+    /// become corrupt or unreadable, or its identity file is lost. The damage stays repairable by
+    /// the peers. `place` seeds the choice of location.
     Rot {
         member: MemberNumber,
         place: u64,
@@ -260,21 +308,38 @@ pub enum Fault {
         #[serde(default)]
         is_unreadable: bool,
     },
-    /// As `Rot`, but a whole sector or frame holds another one's content (a misdirected write), or
-    /// what it held before (a lost write).
-    SectorSwap { member: MemberNumber, place: u64, is_lost: bool, down_us: u64 },
-    /// As `Rot`, but a whole file of the log is gone.
-    SegmentLost { member: MemberNumber, place: u64, down_us: u64 },
-    /// Bytes of the newest snapshot rot while the member runs on. It finds out when it sends the
-    /// snapshot to a follower, or starts from it.
-    SnapshotRot { member: MemberNumber, place: u64 },
+    /// Like `Rot`, but a whole sector or frame holds another's contents (a misdirected write) or
+    /// its previous contents (a lost write).
+    SectorSwap {
+        member: MemberNumber,
+        place: u64,
+        is_lost: bool,
+        down_us: u64,
+    },
+    /// Like `Rot`, but a whole log segment is lost.
+    SegmentLost {
+        member: MemberNumber,
+        place: u64,
+        down_us: u64,
+    },
+    /// The newest snapshot is corrupted while the member runs. The member detects this when it
+    /// sends the snapshot to a follower or restarts from it.
+    SnapshotRot {
+        member: MemberNumber,
+        place: u64,
+    },
     /// Timers fire late by this much for a while.
-    TimerStarvation { member: MemberNumber, late_us: u64, for_us: u64 },
-    /// The member loses its disk for good. An operator removes it and adds a new one in its place.
-    Wipe { member: MemberNumber },
+    TimerStarvation {
+        member: MemberNumber,
+        late_us: u64,
+        for_us: u64,
+    },
+    /// The member loses its disk permanently. The operator replaces it with a new member.
+    Wipe {
+        member: MemberNumber,
+    },
 }
 
-/// What an operator does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OperatorAction {
@@ -288,30 +353,30 @@ pub enum OperatorAction {
     Replace { voters: Vec<MemberNumber> },
     /// Stops and starts the member cleanly.
     Restart { member: MemberNumber },
-    /// Cuts a snapshot on the member.
+    /// Takes a snapshot on the member.
     Snapshot { member: MemberNumber },
-    /// Hands leadership over.
+    /// Transfers leadership.
     Transfer { to: Option<MemberNumber> },
 }
 
-/// Which unsynced writes survive a loss of power.
+/// Selects the unsynced writes that survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CrashRetention {
     /// Everything, as when only the process dies.
     All,
     Nothing,
-    /// Those written first.
+    /// The earliest writes.
     Prefix,
-    /// Any subset of sectors and names.
+    /// Any subset of sectors and directory entries.
     Subset,
 }
 
-/// How one direction of a link is.
+/// A fault on one direction of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LinkState {
-    /// Messages wait and all come at the end.
+    /// Messages are held until the fault ends.
     Clogged,
     /// Messages are lost.
     Cut,
@@ -319,8 +384,7 @@ pub enum LinkState {
     Slow { by_us: u64 },
 }
 
-/// A message by name: the how manieth one from one member to another. Clients are members
-/// numbered from 1000.
+/// Identifies a message by its link and its index on that link. Clients are numbered from 1000.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageKey {
     pub from: u32,
@@ -328,7 +392,7 @@ pub struct MessageKey {
     pub number: u64,
 }
 
-/// The fate of one message, written down.
+/// Fixes the delivery of one message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptedMessageFault {
     pub message: MessageKey,
@@ -336,11 +400,11 @@ pub struct ScriptedMessageFault {
     pub fault: MessageFault,
 }
 
-/// What becomes of a message.
+/// Drops, delays or duplicates a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MessageFault {
-    /// It arrives once after each of these delays: none for a lost message, two for a duplicate. What a
-    /// client asks arrives once at most, as over TCP.
+    /// The message arrives once per listed delay: none for a loss, two for a duplicate. Client
+    /// requests arrive at most once, as over TCP.
     Arrives { after_us: Vec<u64> },
 }

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Key, key_name};
 
-/// The keys from `start` up to, but not including, `end`. Both are below ten, where the names of keys sort as
-/// their numbers do.
+/// The keys `start..end`. Both bounds are below ten, so that key names sort numerically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeySpan {
@@ -16,7 +15,7 @@ pub struct KeySpan {
 }
 
 impl KeySpan {
-    /// The keys in ascending order; none if the span ends before it starts.
+    /// Returns the keys in ascending order.
     #[must_use]
     pub fn keys(self) -> std::ops::Range<Key> {
         self.start..self.end

@@ -1,35 +1,33 @@
-//! Streams: what clients append to them, and what readers see of a record.
+//! Builds the stream records that clients append, and decodes them for the oracles.
 
 use synod_base::{Bytes, Position, Revision};
 use synod_keyspace::{RecordCriterion, RecordQuery, StoredRecord, StreamRecord};
 
 use crate::{ClientId, Key, Serial, decode_serial, encode_value, key_name, parse_key};
 
-/// Bodies are longer by this much, so often: records are to end anywhere in their files.
+/// Bodies are padded by a multiple of this, so that records end at varied file offsets.
 const PADDING_BYTES: usize = 40;
 const PADDING_STEPS: u64 = 7;
 
-/// Records are of so many kinds.
 const KIND_COUNT: u64 = 3;
 
-/// What somebody saw of a record.
+/// A stored record, traced back to the append that wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ObservedRecord {
-    /// Its place in the keyspace.
+    /// The position among all records of the keyspace.
     pub position: Position,
     pub stream: Key,
-    /// Its place in the stream.
+    /// The record's number within its stream.
     pub revision: Revision,
-    /// The stream's record before it; zero for none.
+    /// The position of the stream's previous record, or zero.
     pub previous: Position,
-    /// Which append it comes from; [`Serial::MAX`] when it is none that a client wrote.
+    /// The serial of the append; [`Serial::MAX`] if no client wrote this record.
     pub serial: Serial,
-    /// The how manieth of that append, from zero.
+    /// The record's index within the append.
     pub nth: u32,
 }
 
 impl ObservedRecord {
-    /// What a stored record says.
     #[must_use]
     pub fn from_appended(appended: &StoredRecord) -> Self {
         let StoredRecord { stream, revision, position, prev_position: before, record, .. } =
@@ -40,14 +38,13 @@ impl ObservedRecord {
         Self { position, stream, revision: *revision, previous: before, serial, nth }
     }
 
-    /// Which kind its record is of.
     #[must_use]
     pub fn kind(&self) -> u64 {
         self.serial % KIND_COUNT
     }
 }
 
-/// The `nth` record of an append. One that is once in the keyspace has a name.
+/// Builds the `nth` record of an append. With `is_once`, it has an idempotency key.
 #[must_use]
 pub fn build_record(
     stream: Key,
@@ -70,7 +67,7 @@ pub fn build_record(
     }
 }
 
-/// Describes the records of a stream that are of the same kind as those of an append.
+/// Builds a query for the records of `stream` that have the same kind as append `serial`.
 #[must_use]
 pub fn same_kind_query(stream: Key, serial: Serial) -> RecordQuery {
     let (kinds, tags) =
@@ -82,7 +79,7 @@ fn kind_name(kind: u64) -> Bytes {
     format!("kind{kind}").as_str().into()
 }
 
-/// The append and the place in it that a record comes from, if that one was written just so.
+/// Returns the record's serial and index, if it exactly matches the output of [`build_record`].
 fn decode_origin(stream: Key, record: &StreamRecord) -> Option<(Serial, u32)> {
     let (value, rest) = record.body.split_first_chunk::<12>()?;
     let serial = decode_serial(value)?;
