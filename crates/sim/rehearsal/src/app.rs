@@ -8,5 +8,5 @@ pub mod proxy_routes;
 pub mod relay;
 pub mod writes;
 
-/// Who calls, as the report says it, and what the task is called.
+/// The name of the load task, and of its caller in the report.
 pub const LOAD: &str = "load";

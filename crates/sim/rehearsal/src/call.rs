@@ -1,4 +1,4 @@
-//! A call as it is written down.
+//! The record of a proxied call.
 
 use std::fmt;
 
@@ -6,35 +6,34 @@ use serde::Serialize;
 
 use crate::{CallFault, ResponseDifference};
 
-/// So much of a body is kept for the report.
+/// Length of the body excerpts in the report.
 const EXCERPT_CHARS_MAX: usize = 200;
 
-/// A call, what it met, and what came back.
+/// A call with its injected fault and its responses.
 #[derive(Clone, Debug, Serialize)]
 pub struct RecordedCall {
     pub from: String,
     pub to: String,
-    /// How many such calls there were, this one included.
+    /// The call's 1-based position among calls with the same caller and callee.
     pub nth: u32,
     pub method: String,
     /// Path and query.
     pub path: String,
-    /// Its `Idempotency-Key`, or the id of the event that it brings.
+    /// The `Idempotency-Key`, or the id of the delivered event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// The beginning of its body.
+    /// An excerpt of the request body.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub body: String,
-    /// What it met.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<CallFault>,
-    /// What the called service answered, whether or not that reached the caller.
+    /// The callee's responses, including those that never reached the caller.
     #[serde(rename = "answers")]
     pub responses: Vec<RecordedResponse>,
-    /// The id of the trace that it belongs to.
+    /// The trace id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
-    /// How an answer differs, in what it says was done, from the first one to a call with the same key.
+    /// A significant difference from the first response to a call with the same key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub difference: Option<ResponseDifference>,
 }
@@ -42,7 +41,7 @@ pub struct RecordedCall {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RecordedResponse {
     pub status: u16,
-    /// The beginning of the body.
+    /// An excerpt of the body.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub body: String,
 }
@@ -53,7 +52,7 @@ impl fmt::Display for RecordedResponse {
     }
 }
 
-/// The beginning of a body, on one line.
+/// Returns the start of `body` as one line.
 pub(crate) fn excerpt(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(4 * EXCERPT_CHARS_MAX)]);
     let words: Vec<&str> = text.split_whitespace().collect();

@@ -1,4 +1,5 @@
-//! Values of a manifest that lead out of the app: to the real bank, or to the database of yesterday.
+//! Finds manifest values that point outside the app, such as a real payment provider or an existing
+//! database.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ pub struct ExternalAddress {
     pub address: String,
 }
 
-/// Stands for what Synod fills in: that is inside the app. No text of a manifest holds one.
+/// Placeholder for a value that Synod fills in, which points inside the app. Manifest text never
+/// contains NUL.
 const INTERNAL_MARKER: char = '\0';
 
 /// Schemes whose URLs name a file or nothing that can be reached.
@@ -26,20 +28,23 @@ const SOCKET_SCHEMES: [&str; 3] = ["ipc", "socket", "unix"];
 const SERVER_SCHEMES: [&str; 9] =
     ["amqp", "mariadb", "mongodb", "mysql", "mysql2", "postgres", "postgresql", "redis", "rediss"];
 
-/// A word like `redis:6379` is an address from this port on; before it, `postgres:16` is something else.
+/// The lowest port that makes a word like `redis:6379` an address. `postgres:16` is more likely an
+/// image tag.
 const BARE_HOST_PORT_MIN: u16 = 1000;
 
-/// Keys of connection strings that name a host, beside those that end as one of `HOST_ENDS`.
+/// Connection string keys that name a host, in addition to those that end in one of
+/// `HOST_SUFFIXES`.
 const HOST_KEYS: [&str; 3] = ["datasource", "server", "servername"];
 const HOST_SUFFIXES: [&str; 3] = ["host", "hostaddr", "hostname"];
-/// With an address of this machine these say where a program listens.
+/// With a loopback value, these keys set a listen address.
 const LISTEN_KEYS: [&str; 3] = ["--host", "--hostname", "HOST"];
 /// `Data Source=shop.db` names a file.
 const FILE_SUFFIXES: [&str; 4] = [".db", ".sqlite", ".sqlite3", ":memory:"];
-/// Variables that end so hold hosts, or something else, such as a path or a mail address.
+/// Variables with these suffixes may hold hosts, but also paths or email addresses.
 const MAYBE_HOST_SUFFIXES: [&str; 5] = ["_ADDR", "_ADDRESS", "_BROKERS", "_ENDPOINT", "_SERVERS"];
 
-/// Every address outside the app that a service is told. `files` are the variables of its `env_file`, by service.
+/// Returns every external address in the services' environments and arguments. `files` holds each
+/// service's `env_file` variables.
 #[must_use]
 pub fn external_addresses(
     app: &App,
@@ -63,7 +68,7 @@ pub fn external_addresses(
         let run = format!("{}.run", service.name);
         let words: Vec<String> = service.run.iter().map(expand).collect();
         words.iter().for_each(|word| scan(&run, word));
-        // `--db-host db` says what `--db-host=db` does, also in a line for a shell.
+        // Treat `--db-host db` like `--db-host=db`, including inside a shell command line.
         let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
         for (option, value) in words.iter().zip(words.iter().skip(1)) {
             if option.starts_with("--") && !option.contains('=') && !value.starts_with('-') {
@@ -74,7 +79,7 @@ pub fn external_addresses(
     found.into_iter().collect()
 }
 
-/// The text as an instance gets it that has nothing of a shell around it.
+/// Expands `template` as if the caller's environment were empty.
 fn expand(template: &Template) -> String {
     let text = |segment: &TemplateSegment| match segment {
         TemplateSegment::Literal(text) => text.clone(),
@@ -84,7 +89,7 @@ fn expand(template: &Template) -> String {
     template.segments.iter().map(text).collect()
 }
 
-/// Whether the app itself listens there.
+/// Returns whether the app itself listens on `address`.
 fn is_internal(address: &str, app_ports: &BTreeSet<u16>) -> bool {
     let address = address.split_once("://").map_or(address, |(_, address)| address);
     if address.contains(INTERNAL_MARKER) {
@@ -99,8 +104,8 @@ fn is_loopback(host: &str) -> bool {
     ["localhost", "[::1]", "::1"].contains(&host) || host.starts_with("127.")
 }
 
-/// The addresses that a value names: URLs, hosts with a port, those of a connection string, and the host in a variable
-/// such as `DB_HOST`.
+/// Extracts the addresses in a value: URLs, `host:port` pairs, hosts in connection strings, and the
+/// value of a variable such as `DB_HOST`.
 fn addresses(name: &str, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for word in text.split(|c: char| c.is_whitespace() || "\"'<>()".contains(c)) {
@@ -130,7 +135,8 @@ fn addresses(name: &str, text: &str) -> Vec<String> {
     found
 }
 
-/// The hosts of a connection string, such as `host=db port=5432` or `Server=tcp:db,1433;Database=shop`.
+/// Returns the hosts of a connection string, such as `host=db port=5432` or
+/// `Server=tcp:db,1433;Database=shop`.
 fn connection_string_hosts(text: &str) -> Vec<String> {
     let settings = settings(text);
     let port = settings.iter().find(|(key, _)| key.eq_ignore_ascii_case("port"));
@@ -144,7 +150,7 @@ fn connection_string_hosts(text: &str) -> Vec<String> {
         for host in hosts {
             let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
             let listens = LISTEN_KEYS.contains(&key.as_str()) && is_loopback(host);
-            // A port of the app makes no other machine a part of it.
+            // A remote host is external even with one of the app's ports.
             let port = port.filter(|port| is_loopback(host) || !port.contains(INTERNAL_MARKER));
             match port {
                 _ if listens => {}
@@ -156,7 +162,8 @@ fn connection_string_hosts(text: &str) -> Vec<String> {
     found
 }
 
-/// Each `key=value` of a text, and each `"key": "value"` of JSON. `Data Source` is `datasource`.
+/// Returns each `key=value` and JSON `"key": "value"` pair. Normalizes `Data Source` to
+/// `datasource`.
 fn settings(text: &str) -> Vec<(String, &str)> {
     let is_key_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let ends_value = |c: char| c.is_whitespace() || ";&)}\"'".contains(c);
@@ -178,8 +185,8 @@ fn is_host_setting(key: &str, value: &str) -> bool {
         && (value.contains('/') || FILE_SUFFIXES.iter().any(|end| value.ends_with(end)));
     let is_key =
         HOST_KEYS.contains(&key.as_str()) || HOST_SUFFIXES.iter().any(|end| key.ends_with(end));
-    // A URL is found as one, and after an empty value comes the next setting, which may be a password. What `$DB_HOST`
-    // holds is looked at by that name.
+    // URLs are handled separately. A value with `=` is the setting after an empty value, and may be
+    // a password. `$DB_HOST` is checked under its own name.
     is_key && !is_file && !value.contains("://") && !value.contains(['=', '$'])
 }
 
@@ -195,18 +202,18 @@ fn url_addresses(before: &str, after: &str) -> Vec<String> {
         let address = format!("{scheme}://{hosts}{path}");
         return Vec::from_iter((!address.contains("SYNOD_DATA")).then_some(address));
     }
-    // A host in the query is found as a setting.
+    // A host in the query is handled as a connection string setting.
     if hosts.is_empty() && is_among(&SERVER_SCHEMES) && !query.contains("host=") {
         return vec![format!("{scheme}://{path}")];
     }
     if LOCAL_SCHEMES.contains(&scheme) || hosts.is_empty() {
         return Vec::new();
     }
-    // Clients of databases take several.
+    // Database URLs may list several hosts.
     hosts.split(',').map(|host| format!("{scheme}://{host}")).collect()
 }
 
-/// The socket that a word such as `unix:/run/db` or `/run/db.sock` names.
+/// Returns `word` if it names a Unix socket, such as `unix:/run/db` or `/run/db.sock`.
 fn socket_path(word: &str) -> Option<String> {
     let is_socket = word.starts_with("unix:/") || word.starts_with('/') && word.ends_with(".sock");
     is_socket.then(|| word.to_owned())
@@ -226,7 +233,7 @@ fn is_hostname(host: &str) -> bool {
     host.split('.').all(|label| !label.is_empty() && label.chars().all(is_label_char))
 }
 
-/// Whether a variable with this name holds a host that is called; `HOST` alone is one to listen on.
+/// Returns whether the variable holds a host to connect to. Plain `HOST` is a listen address.
 fn is_host_variable(name: &str) -> bool {
     name != "HOST"
         && ["HOST", "HOSTADDR", "HOSTNAME", "_SERVER"].iter().any(|end| name.ends_with(end))
@@ -253,7 +260,7 @@ mod tests {
         );
         let app =
             synod_manifest::parse(&manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
-        let found = external_addresses(&app.expect("a good manifest"), &BTreeMap::new());
+        let found = external_addresses(&app.expect("valid manifest"), &BTreeMap::new());
         let found: Vec<_> = found.iter().map(|found| found.address.as_str()).collect();
         assert_eq!(found, addresses, "{value}");
     }
@@ -306,7 +313,7 @@ mod tests {
             run = \"s --host 127.0.0.1 --hostname=localhost --db-host db --smtp-host=mail.test\"";
         let app =
             synod_manifest::parse(manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
-        let found = external_addresses(&app.expect("a good manifest"), &BTreeMap::new());
+        let found = external_addresses(&app.expect("valid manifest"), &BTreeMap::new());
         let found: Vec<_> = found.iter().map(|found| found.address.as_str()).collect();
         assert_eq!(found, ["db", "mail.test"]);
     }

@@ -1,21 +1,20 @@
-//! What a call can meet.
+//! The faults that can be injected into a call.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::Serialize;
 
-/// What a call can meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CallFault {
-    /// The connection ends before the call is sent.
+    /// The connection is closed before the request is forwarded.
     Cut,
-    /// It is sent after a while.
+    /// The request is forwarded after a delay.
     Delay,
-    /// The called instance is killed once it has answered, and the answer is lost.
+    /// The callee is killed after it responds, and the response is lost.
     KillCalled,
-    /// The calling instance is killed once its call is answered.
+    /// The caller is killed after the callee responds.
     KillCaller,
     /// Synod's daemon is killed, and the call is sent.
     KillDaemon,
@@ -23,10 +22,10 @@ pub enum CallFault {
     KillDataPlane,
     /// A member of Synod's store is killed, and the call is sent.
     KillMember,
-    /// It is answered, and the connection ends before the answer.
+    /// The callee responds, but the connection is closed before the response is forwarded.
     #[serde(rename = "lose-answer")]
     LoseResponse,
-    /// It is sent a second time once it is answered. The caller gets the first answer.
+    /// The request is sent again after its response. The caller gets the first response.
     SendTwice,
 }
 
@@ -43,7 +42,7 @@ impl CallFault {
         Self::KillMember,
     ];
 
-    /// What it is called on the command line and in JSON.
+    /// Returns the name used on the command line and in JSON.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -60,7 +59,7 @@ impl CallFault {
     }
 }
 
-/// What happened, for people.
+/// Describes the fault for the report.
 impl fmt::Display for CallFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -71,7 +70,7 @@ impl fmt::Display for CallFault {
             Self::KillDaemon => "daemon killed before it",
             Self::KillDataPlane => "data plane killed before it",
             Self::KillMember => "member killed before it",
-            Self::LoseResponse => "answer lost",
+            Self::LoseResponse => "response lost",
             Self::SendTwice => "sent twice",
         })
     }
@@ -84,7 +83,7 @@ impl FromStr for CallFault {
         let named = Self::ALL.into_iter().find(|fault| fault.name() == text);
         named.ok_or_else(|| {
             let names = Self::ALL.map(Self::name).join(", ");
-            format!("{text:?} is no fault; there are {names}")
+            format!("unknown fault {text:?}; the faults are {names}")
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Who stands between services and those who call them.
+//! An HTTP proxy between an app's services that records calls and injects faults.
 
 mod exchange;
 
@@ -20,25 +20,24 @@ use crate::{CallFault, CallerKind, FaultInjector, PendingCall, RecordedCall, Rec
 const LISTENER: TaskKind = TaskKind::transient("rehearsal-listener");
 const CALLER: TaskKind = TaskKind::transient("rehearsal-caller");
 
-/// Kills are done one after the other, and each is waited for.
+/// Capacity of the kill queue. Kills run one at a time, and each call waits for its own.
 const KILLS_WAITING_MAX: usize = 16;
 
-/// A way from a caller to a called service. Each has a port of its own, so that it is known who calls.
+/// A caller and callee pair. Each edge has its own port, which identifies the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallEdge {
-    /// What kind of caller it begins at.
     pub caller: CallerKind,
     pub from: String,
     pub to: String,
-    /// What its upstream is listed by.
+    /// The key in the proxy's upstream map.
     pub target: String,
 }
 
-/// Where calls are sent on to.
+/// The address that an edge's calls are forwarded to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EdgeUpstream {
     pub address: SocketAddr,
-    /// The name that is called there, if not the address.
+    /// The `Host` header, if it differs from the address.
     pub host: Option<String>,
 }
 
@@ -48,19 +47,19 @@ pub enum KillTarget {
     DataPlane,
     /// An instance of this service.
     Instance(String),
-    /// A member of the cluster in which Synod keeps the app.
+    /// A member of the app's store cluster.
     Member,
 }
 
-/// Asks for a kill. The call that it belongs to waits until it is `done`.
+/// A request to kill a process. The call that triggered it waits for `done`.
 #[derive(Debug)]
 pub struct KillRequest {
     pub victim: KillTarget,
-    /// To be told, or dropped, afterwards.
+    /// Signal or drop this after the kill.
     pub done: oneshot::Sender<()>,
 }
 
-/// Stands between services and those who call them. Calls pass unnoticed until a storm begins.
+/// A proxy between services and their callers. Calls pass through unrecorded until [`Self::start`].
 #[derive(Clone, Debug)]
 pub struct FaultProxy(Arc<FaultProxyInner>);
 
@@ -76,12 +75,13 @@ struct FaultProxyInner {
 struct RecordingState {
     injector: Option<FaultInjector>,
     calls: Vec<RecordedCall>,
-    /// By identity, what was said first of something that may be asked for again.
+    /// The first response to each request with an idempotency key, by request identity.
     first_responses: BTreeMap<u64, ResponseSummary>,
 }
 
 impl FaultProxy {
-    /// One whose connections are `tasks`, and the kills that it asks for.
+    /// Creates a proxy that spawns its connections on `tasks`, and the receiver for its kill
+    /// requests.
     #[must_use]
     pub fn new(tasks: &Tasks) -> (Self, mpsc::Receiver<KillRequest>) {
         let (kills, kill_rx) = mpsc::channel(KILLS_WAITING_MAX);
@@ -89,10 +89,10 @@ impl FaultProxy {
         (Self(Arc::new(FaultProxyInner { state, upstreams, kills, tasks: tasks.child() })), kill_rx)
     }
 
-    /// Takes the calls of an edge from now on, at the address that it returns.
+    /// Starts accepting the calls of `edge`, and returns the listen address.
     ///
     /// # Errors
-    /// When no port is free.
+    /// Fails if no port is free.
     pub async fn listen(&self, edge: CallEdge) -> io::Result<SocketAddr> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
@@ -100,24 +100,25 @@ impl FaultProxy {
         Ok(address)
     }
 
-    /// Says where the calls go. Those that came before wait for it.
+    /// Sets the upstreams. Calls wait until their upstream is known.
     pub fn set_upstreams(&self, upstreams: BTreeMap<String, EdgeUpstream>) {
         self.0.upstreams.send_replace(upstreams);
     }
 
-    /// Writes calls down from now on, and does to them what the storm says.
+    /// Starts recording calls and injecting faults.
     pub fn start(&self, injector: FaultInjector) {
         *self.state() = RecordingState { injector: Some(injector), ..RecordingState::default() };
     }
 
-    /// Does nothing more to calls, and goes on writing them down.
+    /// Stops injecting faults, but keeps recording.
     pub fn disable_faults(&self) {
         if let Some(injector) = &mut self.state().injector {
             injector.disable();
         }
     }
 
-    /// Lets calls pass again, and returns those of the storm. What one of them still waits for is not in it.
+    /// Stops injecting and recording, and returns the recorded calls. Pending responses are not
+    /// included.
     #[must_use]
     pub fn finish(&self) -> Vec<RecordedCall> {
         std::mem::take(&mut *self.state()).calls
@@ -125,14 +126,14 @@ impl FaultProxy {
 
     async fn accept(self, listener: TcpListener, edge: Arc<CallEdge>) {
         loop {
-            // Whoever has hung up already is nobody to serve.
+            // The client may have disconnected already.
             let Ok((stream, _)) = listener.accept().await else { continue };
             self.0.tasks.spawn(CALLER, self.clone().serve(stream, edge.clone()));
         }
     }
 
     async fn serve(self, stream: TcpStream, edge: Arc<CallEdge>) {
-        // Only delays what is small.
+        // A failure only delays small writes.
         let _ = stream.set_nodelay(true);
         let service = HttpService::new(move |request| {
             let (proxy, edge) = (self.clone(), Arc::clone(&edge));
@@ -156,8 +157,8 @@ impl FaultProxy {
         &self.0.tasks
     }
 
-    /// Writes a call down and says by which number it is known, the how many of its kind it is, and what it meets.
-    /// `None` when there is no storm.
+    /// Records a call. Returns its index, its position among the calls of its edge, and its fault,
+    /// or `None` if not recording.
     pub(crate) fn record_call(
         &self,
         request: &PendingCall<'_>,
@@ -169,23 +170,22 @@ impl FaultProxy {
         Some((state.calls.len() - 1, nth, fault))
     }
 
-    /// Writes down which trace was begun for a call.
     pub(crate) fn record_trace(&self, index: usize, trace: String) {
-        // The storm may be over.
+        // Recording may have finished.
         if let Some(call) = self.state().calls.get_mut(index) {
             call.trace = Some(trace);
         }
     }
 
-    /// Writes down what came back.
     pub(crate) fn record_response(&self, index: usize, response: RecordedResponse) {
-        // The storm may be over.
+        // Recording may have finished.
         if let Some(call) = self.state().calls.get_mut(index) {
             call.responses.push(response);
         }
     }
 
-    /// Compares what was said with what was said first, when the same was asked for before.
+    /// Compares a response with the first one for the same `identity`, or stores it if it is the
+    /// first.
     pub(crate) fn compare(&self, index: usize, identity: u64, summary: ResponseSummary) {
         let mut state = self.state();
         let RecordingState { calls, first_responses: first, .. } = &mut *state;
@@ -200,14 +200,14 @@ impl FaultProxy {
 
     pub(crate) async fn kill(&self, victim: KillTarget) {
         let (done, is_done) = oneshot::channel();
-        // Nobody kills any more when the rehearsal ends.
+        // The receiver is dropped when the rehearsal ends.
         if self.0.kills.send(KillRequest { victim, done }).await.is_ok() {
             let _ = is_done.await;
         }
     }
 
     fn state(&self) -> MutexGuard<'_, RecordingState> {
-        // Each change of it is whole before anything can panic.
+        // Ignoring poison is safe: every update completes before anything can panic.
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
-//! Whether a service did twice what it was asked twice.
+//! Detects whether a service applied a repeated request twice.
 //!
-//! Its two answers tell: where each names a thing of its own, there are two. Answers may well differ otherwise, by a time,
-//! by who gave them, by their words, or by what others did meanwhile, so those don't count.
+//! If the two responses contain different ids, the service created two things. Other differences
+//! are ignored: timestamps, the serving instance, wording, and values that other requests change.
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -9,29 +9,29 @@ use http::header::LOCATION;
 use serde::Serialize;
 use serde_json::Value;
 
-/// What an answer said, as far as it tells what was done.
+/// The parts of a response that show the request's effect.
 #[derive(Clone, Debug)]
 pub(crate) struct ResponseSummary {
     pub(crate) status: StatusCode,
     pub(crate) location: Option<String>,
     pub(crate) body: Bytes,
-    /// Whether who asks takes most of 4xx for "it was not done", as sagas do.
+    /// Whether the caller treats most 4xx statuses as "not applied", as sagas do.
     pub(crate) is_final: bool,
 }
 
-/// What is another one in the second answer.
+/// A value that differs between two responses to the same request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ResponseDifference {
-    /// Where it stands, such as `charge.id`; `location` for the header and `status` for the status.
+    /// A JSON path such as `charge.id`, or `location` for the header, or `status`.
     pub field: String,
     pub first: String,
     pub second: String,
 }
 
-/// The field of a difference that says: done, and then refused.
+/// The [`ResponseDifference::field`] for a success followed by a rejection.
 pub(crate) const STATUS_FIELD: &str = "status";
 
-/// Words in the name of a field that is about the request, its time or who served it.
+/// Words in the names of fields that describe the request, its timing or its server.
 const REQUEST_WORDS: &[&str] = &[
     "age",
     "at",
@@ -75,7 +75,7 @@ const REQUEST_WORDS: &[&str] = &[
     "version",
 ];
 
-/// The same for one that others change, too.
+/// Words in the names of fields that other requests change too.
 const SHARED_STATE_WORDS: &[&str] = &[
     "available",
     "balance",
@@ -92,7 +92,7 @@ const SHARED_STATE_WORDS: &[&str] = &[
 ];
 
 impl ResponseSummary {
-    /// How a second answer to the same request tells that it was not taken for the same.
+    /// Returns a difference that shows that the second request was not recognized as a retry.
     pub(crate) fn compare(&self, second: &Self) -> Option<ResponseDifference> {
         if !self.status.is_success() {
             return None;
@@ -118,7 +118,7 @@ impl ResponseSummary {
     }
 }
 
-/// How the bodies of two answers, both of which say that it was done, tell that it was done twice.
+/// Compares the JSON bodies of two successful responses, and returns an id that differs.
 #[must_use]
 pub fn compare_bodies(first: &[u8], second: &[u8]) -> Option<ResponseDifference> {
     let parse = |body| serde_json::from_slice::<Value>(body).ok();
@@ -139,7 +139,7 @@ fn compare_objects(path: &str, first: &Value, second: &Value) -> Option<Response
     })
 }
 
-/// A number, or what may name a thing.
+/// Returns the text of a number or an id-like string.
 fn id_candidate(value: &Value) -> Option<String> {
     match value {
         Value::String(text) if looks_like_id(text) => Some(text.clone()),
@@ -148,7 +148,7 @@ fn id_candidate(value: &Value) -> Option<String> {
     }
 }
 
-/// Whether a text looks like the name of one thing among many: `ch_17` or `Zx8r`, but no word, sentence or time.
+/// Returns whether `text` looks like `ch_17` or `Zx8r`, rather than a word, sentence or time.
 fn looks_like_id(text: &str) -> bool {
     let is_name =
         !text.contains(char::is_whitespace) && text.contains(|c: char| c.is_ascii_digit());
@@ -156,7 +156,8 @@ fn looks_like_id(text: &str) -> bool {
     is_name && !is_time
 }
 
-/// Whether a field is about something else than what was made: `took_ms`, `requestId`, `paid-at`, `items_left`.
+/// Returns whether a field is expected to vary, such as `took_ms`, `requestId`, `paid-at` or
+/// `items_left`.
 fn is_volatile_field(field: &str) -> bool {
     let mut words = vec![String::new()];
     let mut was_lowercase = false;
@@ -167,7 +168,7 @@ fn is_volatile_field(field: &str) -> bool {
         was_lowercase = c.is_lowercase();
         words
             .last_mut()
-            .expect("there is one")
+            .expect("`words` is not empty")
             .extend(c.to_lowercase().filter(|c| c.is_alphanumeric()));
     }
     words.iter().any(|word| [REQUEST_WORDS, SHARED_STATE_WORDS].concat().contains(&word.as_str()))

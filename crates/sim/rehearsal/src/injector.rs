@@ -1,4 +1,4 @@
-//! What a call meets, given what came before it.
+//! Decides each call's fault from the plan and the preceding calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,53 +8,52 @@ use crate::{CallFault, FaultPlan};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallerKind {
-    /// Who puts the app under load: no part of the app, so it is not to suffer.
+    /// The load generator. It is not part of the app, so its calls always get a response.
     Load,
     /// A service of the app.
     Service,
-    /// Synod, which delivers an event, and does so again when it gets no answer.
+    /// Synod itself, which retries a delivery that gets no response.
     Synod,
 }
 
-/// How often something is killed in one rehearsal. Back-offs grow with each time.
+/// Kills per target in one rehearsal. Restart backoff grows with each kill.
 const KILLS_MAX: u32 = 2;
 
 /// A call that is about to be sent.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingCall<'a> {
-    /// What kind of caller it comes from.
     pub caller: CallerKind,
     pub from: &'a str,
     pub to: &'a str,
     pub method: &'a Method,
-    /// A hash of caller, called, method, path and idempotency key or body: who tries again sends the same.
+    /// A hash of caller, callee, method, path, and idempotency key or body. A retry has the same
+    /// hash.
     pub identity: u64,
     pub has_key: bool,
 }
 
-/// The plan at work. A fault that an app could not be blamed for is left out.
+/// Applies a [`FaultPlan`], skipping faults that a correct app could not be expected to handle.
 #[derive(Clone, Debug)]
 pub struct FaultInjector {
     plan: FaultPlan,
     /// Services that are never killed.
     spared: BTreeSet<String>,
-    /// By caller and called, how many calls there were.
+    /// Number of calls per caller and callee.
     counts: BTreeMap<(String, String), u32>,
-    /// Calls that got no answer. Who tries again has one.
+    /// Identities of calls that were left without a response. Their retries always get one.
     dropped: BTreeSet<u64>,
-    /// How often each was killed.
+    /// Number of kills per target.
     kills: BTreeMap<String, u32>,
 }
 
 impl FaultInjector {
-    /// The plan, which has met no call yet.
     #[must_use]
     pub fn new(plan: FaultPlan, spared: BTreeSet<String>) -> Self {
         let (counts, dropped, kills) = Default::default();
         Self { plan, spared, counts, dropped, kills }
     }
 
-    /// How many calls there were from one to the other, this one included, and what it meets.
+    /// Counts a call, and returns its 1-based position on its edge and its fault.
     pub fn next_fault(&mut self, request: &PendingCall<'_>) -> (u32, Option<CallFault>) {
         let count = self.counts.entry((request.from.into(), request.to.into())).or_default();
         *count += 1;
@@ -63,7 +62,7 @@ impl FaultInjector {
         (nth, fault.filter(|fault| self.admit_fault(*fault, request)))
     }
 
-    /// From now on calls are counted and meet nothing.
+    /// Stops injecting faults. Calls are still counted.
     pub(crate) fn disable(&mut self) {
         self.plan = FaultPlan::new(0, &[]);
     }
@@ -76,12 +75,13 @@ impl FaultInjector {
                 self.admit_kill(fault.name())
             }
             CallFault::SendTwice if request.method.is_safe() => false,
-            // Who buys twice wants two, unless it is said that both are one.
+            // Without an idempotency key or an idempotent method, a repeated request is a
+            // legitimate second operation.
             CallFault::SendTwice => request.has_key || request.method.is_idempotent(),
             CallFault::Cut | CallFault::LoseResponse => {
                 !is_load && self.dropped.insert(request.identity)
             }
-            // It has its answer all the same.
+            // The load still gets its response.
             CallFault::KillCalled if is_load => self.admit_kill(request.to),
             CallFault::KillCaller if request.caller != CallerKind::Service => false,
             _ if self.dropped.contains(&request.identity) => false,
@@ -121,7 +121,7 @@ mod tests {
         PendingCall { caller, from, to, method, identity, has_key: false }
     }
 
-    /// How many of a hundred calls, each another one, meet the fault.
+    /// Counts the faults injected into a hundred distinct calls.
     fn count_faults(fault: CallFault, from: &str, to: &str, method: &Method) -> usize {
         let mut injector = new_injector(fault);
         let calls =

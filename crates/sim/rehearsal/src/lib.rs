@@ -1,13 +1,14 @@
-//! A rehearsal of the worst day: faults for the calls of a user's own app, and what they bring to light.
+//! Injects faults into the calls of a user's app, and reports the bugs that they expose.
 //!
-//! An [`FaultProxy`] stands between each service and those who call it. It asks a [`FaultInjector`] what a call meets,
-//! does that to it, and writes the call down with its answers. The storm decides by a [`FaultPlan`], a function of the seed
-//! and of names: "the third call from order to payment". So a seed brings the same faults again, however long each
-//! call takes.
+//! A [`FaultProxy`] sits between each service and its callers. It gets each call's fault from a
+//! [`FaultInjector`], applies it, and records the call with its responses. The injector follows a
+//! [`FaultPlan`], which depends only on the seed and on names, such as "the third call from order
+//! to payment". A seed therefore yields the same faults regardless of timing.
 //!
-//! What is wrong is said by the app itself. [`RehearsalFinding`]s name services that did twice what they were asked twice, that
-//! ended by themselves or did not come back, and what the user's own load and checks say. Whoever runs the app
-//! (`synod rehearse`) starts it, kills what the intermediary asks it to, and gathers the findings in a [`RehearsalReport`].
+//! A [`RehearsalFinding`] reports a service that applied a repeated request twice, exited or did
+//! not recover, or a failure of the user's own load or checks. The caller (`synod rehearse`) starts
+//! the app, kills instances at the proxy's request, and collects the findings in a
+//! [`RehearsalReport`].
 
 pub mod app;
 mod call;

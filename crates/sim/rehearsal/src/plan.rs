@@ -1,50 +1,51 @@
-//! Which call meets which fault: a function of the seed and of names.
+//! Assigns faults to calls, as a pure function of the seed and the call's name.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::CallFault;
 
-/// One call in so many meets a fault; a seed has one of these paces.
+/// One call in this many gets a fault. Each seed picks one of the values.
 const FAULT_PERIODS: [u64; 3] = [3, 6, 12];
 
-/// What a seed means.
+/// The faults of one seed.
 ///
-/// A call is named by who calls whom and by how many such calls came before. No stream of random numbers runs
-/// through it, so a call that comes or stays away changes nothing for the others.
+/// A call is named by its caller, its callee and the number of earlier calls between them. Faults
+/// come from hashing that name rather than from an RNG stream, so adding or removing a call does
+/// not affect other edges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultPlan {
     seed: u64,
     faults: Vec<CallFault>,
     period: u64,
-    /// Whose calls meet something, if not everybody's.
+    /// If set, only calls to this service get faults.
     only: Option<String>,
 }
 
 impl FaultPlan {
-    /// The plan of a seed that makes use of `allowed` faults. Each seed has some of them, so that what it brings to
-    /// light has few possible causes; as many seeds in a row as there are faults have each of them.
+    /// Creates the plan for `seed`. It uses a subset of `allowed`, so that a finding has few
+    /// possible causes. Any `allowed.len()` consecutive seeds cover every fault.
     #[must_use]
     pub fn new(seed: u64, allowed: &[CallFault]) -> Self {
         let plan = Self { seed, faults: Vec::new(), period: 1, only: None };
         let required =
-            usize::try_from(seed % allowed.len().max(1) as u64).expect("it is below a length");
+            usize::try_from(seed % allowed.len().max(1) as u64).expect("index fits usize");
         let is_chosen = |(index, fault): &(usize, &CallFault)| {
             *index == required || plan.hash(&["fault", fault.name()]).is_multiple_of(3)
         };
         let faults =
             allowed.iter().enumerate().filter(is_chosen).map(|(_, fault)| *fault).collect();
         let period =
-            FAULT_PERIODS[usize::try_from(plan.hash(&["pace"]) % 3).expect("it is below three")];
+            FAULT_PERIODS[usize::try_from(plan.hash(&["pace"]) % 3).expect("index fits usize")];
         Self { faults, period, ..plan }
     }
 
-    /// The same for the calls to one service. They meet what they did, and others nothing.
+    /// Restricts the plan to calls to `service`, which keep the same faults.
     #[must_use]
     pub fn only(self, service: &str) -> Self {
         Self { only: Some(service.to_owned()), ..self }
     }
 
-    /// What the `nth` call from one service to another meets; the first one is 1.
+    /// Returns the fault for the `nth` call from one service to another, counting from 1.
     #[must_use]
     pub fn fault(&self, from: &str, to: &str, nth: u32) -> Option<CallFault> {
         let hash = self.hash(&["call", from, to, &nth.to_string()]);
@@ -53,12 +54,12 @@ impl FaultPlan {
             return None;
         }
         let kinds = self.faults.len() as u64;
-        let index = usize::try_from(hash / self.period % kinds).expect("it is below a length");
+        let index = usize::try_from(hash / self.period % kinds).expect("index fits usize");
         Some(self.faults[index])
     }
 
     fn hash(&self, words: &[&str]) -> u64 {
-        // No name of a service holds a line end.
+        // Service names contain no newline, so the separator is unambiguous.
         xxh3_64_with_seed(words.join("\n").as_bytes(), self.seed)
     }
 }

@@ -1,4 +1,4 @@
-//! What a rehearsal found, as people read it.
+//! A rehearsal's findings and their text report.
 
 use std::fmt::{self, Write};
 
@@ -7,77 +7,77 @@ use serde::Serialize;
 use crate::idempotency::STATUS_FIELD;
 use crate::{RecordedCall, ResponseDifference};
 
-/// So many calls are shown.
+/// Maximum number of calls in the text report.
 const CALLS_MAX: usize = 30;
 
-/// Something that an app does wrong on such a day.
+/// A defect that a rehearsal exposed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum RehearsalFinding {
-    /// A service that is not back, though nothing is done to it any more.
+    /// A service did not recover after the faults ended.
     #[serde(rename = "away")]
     NotRecovered {
-        /// Which, and why if that is known.
+        /// The service, and the reason if known.
         message: String,
     },
-    /// A service that was asked twice and did it twice.
+    /// A service applied a repeated request twice.
     #[serde(rename = "doubled")]
     AppliedTwice {
         service: String,
-        /// The place of the call among those of the case, from 0.
+        /// Index into [`RehearsalReport::calls`].
         call: usize,
-        /// How its two answers differ.
+        /// The difference between the two responses.
         difference: ResponseDifference,
     },
-    /// A service that ended without being killed.
+    /// A service exited without being killed.
     #[serde(rename = "ended")]
     Exited {
         service: String,
-        /// In words that follow its name, such as `exited with code 1`.
+        /// A phrase that follows the service's name, such as `exited with code 1`.
         #[serde(rename = "how")]
         cause: String,
     },
-    /// What the user's own load says.
+    /// The user's load command failed.
     Load {
         reason: String,
-        /// Its last lines.
+        /// The last lines of output.
         output: Vec<String>,
     },
-    /// Sagas that are neither done nor undone, and need somebody or fail on.
+    /// Sagas that neither completed nor were undone, and need an operator or keep failing.
     Stuck {
         saga: String,
         count: usize,
-        /// The id of one of them.
+        /// The id of one example.
         id: String,
-        /// Why that one does not go on.
+        /// The reason that the example is stuck.
         #[serde(rename = "why")]
         reason: String,
     },
-    /// A subscription with dead letters, or with an event that fails on.
+    /// A subscription has dead letters, or an event that keeps failing.
     Undelivered {
         subscription: String,
-        /// Which events, and why.
+        /// A phrase that names the events and their error.
         #[serde(rename = "why")]
         reason: String,
     },
 }
 
-/// What a seed brought to light.
+/// The result of rehearsing one seed.
 #[derive(Clone, Debug, Serialize)]
 pub struct RehearsalReport {
     pub seed: u64,
-    /// The only service whose calls were disturbed, if it was one.
+    /// Set if faults were limited to calls to this service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<String>,
-    /// What is wrong; empty when nothing is.
+    /// Empty if the rehearsal passed.
     pub findings: Vec<RehearsalFinding>,
     /// The calls, in order.
     pub calls: Vec<RecordedCall>,
 }
 
 impl RehearsalReport {
-    /// The case of these calls. Services that did something twice are found here, each once; the `others` were found by
-    /// who ran the app.
+    /// Creates a report with one finding per service that applied a request twice, followed by the
+    /// caller's `others`.
     #[must_use]
     pub fn new(seed: u64, calls: Vec<RecordedCall>, others: Vec<RehearsalFinding>) -> Self {
         let mut findings: Vec<RehearsalFinding> = Vec::new();
@@ -97,15 +97,16 @@ impl RehearsalReport {
         Self { seed, only: None, findings, calls }
     }
 
-    /// The place of the call that tells most: the one that did something twice, the last one of a stuck saga, or else the
-    /// last one that met something.
+    /// Returns the index of the call that best explains the findings: the first one applied twice,
+    /// else the last of a stuck saga, else the last with a fault.
     #[must_use]
     pub fn most_relevant_call(&self) -> Option<usize> {
         let last_faulted = || self.calls.iter().rposition(|call| call.fault.is_some());
         self.first_duplicate().or_else(|| self.stuck_saga_calls()?.1.pop()).or_else(last_faulted)
     }
 
-    /// The first stuck saga and the places of its calls, if it made some and nothing was done twice.
+    /// Returns the first stuck saga's id and call indexes, if it made calls and no request was
+    /// applied twice.
     fn stuck_saga_calls(&self) -> Option<(&str, Vec<usize>)> {
         let id = self.findings.iter().find_map(|finding| match finding {
             RehearsalFinding::Stuck { id, .. } => Some(id.as_str()),
@@ -127,7 +128,7 @@ impl RehearsalReport {
         duplicate.min()
     }
 
-    /// The services whose calls met something, each once, in the order in which they did.
+    /// Returns the distinct callees of calls with a fault, in order of first fault.
     #[must_use]
     pub fn faulted_services(&self) -> Vec<&str> {
         let mut services = Vec::new();
@@ -139,13 +140,13 @@ impl RehearsalReport {
         services
     }
 
-    /// How many calls met something.
     #[must_use]
     pub fn fault_count(&self) -> usize {
         self.calls.iter().filter(|call| call.fault.is_some()).count()
     }
 
-    /// The calls that tell the story: those that met something and their neighbours, and what was asked for twice.
+    /// Returns the indexes of calls with a fault, their neighbours, and calls with the duplicated
+    /// key.
     fn relevant_calls(&self) -> Vec<usize> {
         let has_fault =
             |index: usize| self.calls.get(index).is_some_and(|call| call.fault.is_some());
@@ -157,7 +158,7 @@ impl RehearsalReport {
                 || index.checked_sub(1).is_some_and(has_fault);
             is_near || key.is_some() && self.calls[*index].key.as_ref() == key
         };
-        // What came after the first thing that went wrong explains nothing.
+        // Calls after the first duplicate cannot explain it.
         let end = duplicate.map_or(self.calls.len(), |call| call + 1);
         (0..end).filter(is_relevant).collect()
     }
@@ -170,7 +171,7 @@ impl fmt::Display for RehearsalReport {
 }
 
 impl RehearsalReport {
-    /// The findings, as lines of text.
+    /// Formats the findings.
     #[must_use]
     pub fn diagnosis(&self) -> String {
         let mut text = String::new();
@@ -178,7 +179,7 @@ impl RehearsalReport {
         text
     }
 
-    /// The calls that explain the findings, as lines of text.
+    /// Formats the calls that explain the findings.
     #[must_use]
     pub fn history(&self) -> String {
         let mut text = String::new();
@@ -191,7 +192,7 @@ impl RehearsalReport {
             self.write_finding(f, finding)?;
         }
         if let Some(service) = &self.only {
-            writeln!(f, "it takes no more than what the calls to {service} met")?;
+            writeln!(f, "faults in calls to {service} are enough to reproduce this")?;
         }
         Ok(())
     }
@@ -199,7 +200,7 @@ impl RehearsalReport {
     fn write_history(&self, f: &mut String) -> fmt::Result {
         let (heading, relevant) = match self.stuck_saga_calls() {
             Some((id, calls)) => (format!("of {id}"), calls),
-            None => ("that met something, with their neighbours".to_owned(), self.relevant_calls()),
+            None => ("with a fault, and their neighbours".to_owned(), self.relevant_calls()),
         };
         if relevant.is_empty() {
             return Ok(());
@@ -217,9 +218,7 @@ impl RehearsalReport {
 
     fn write_finding(&self, f: &mut String, finding: &RehearsalFinding) -> fmt::Result {
         match finding {
-            RehearsalFinding::NotRecovered { message } => {
-                writeln!(f, "did not come back: {message}")
-            }
+            RehearsalFinding::NotRecovered { message } => writeln!(f, "did not recover: {message}"),
             RehearsalFinding::AppliedTwice { service, call: index, difference } => {
                 let ResponseDifference { field, first, second } = difference;
                 let call = &self.calls[*index];
@@ -227,35 +226,38 @@ impl RehearsalReport {
                 if field == STATUS_FIELD {
                     writeln!(
                         f,
-                        "{service} refuses what it has done: {method} {path} from {from}, call {}",
+                        "{service} rejected the retry of a request that it had applied: {method} \
+                         {path} from {from}, call {}",
                         index + 1
                     )?;
                     return writeln!(
                         f,
-                        "  it answered {first}, and {second} when it was asked again; the saga takes it for not done"
+                        "  it returned {first}, then {second} for the retry; the saga treats the \
+                         step as not applied"
                     );
                 }
                 writeln!(
                     f,
-                    "{service} was called twice, and did it twice: {method} {path} from {from}, call {}",
+                    "{service} applied the same request twice: {method} {path} from {from}, call \
+                     {}",
                     index + 1
                 )?;
-                writeln!(f, "  its two answers differ: {field} is {first}, then {second}")?;
+                writeln!(f, "  its two responses differ: {field} is {first}, then {second}")?;
                 let key = call.key.as_deref().unwrap_or_default();
-                writeln!(f, "  both calls had the key {key}, which {service} does not heed")
+                writeln!(f, "  both calls had the key {key}, which {service} ignores")
             }
             RehearsalFinding::Exited { service, cause } => {
-                writeln!(f, "{service} {cause}; nobody had killed it")
+                writeln!(f, "{service} {cause}; the rehearsal did not kill it")
             }
             RehearsalFinding::Load { reason, output } => {
-                writeln!(f, "the load says that something is wrong: it {reason}")?;
+                writeln!(f, "the load failed: it {reason}")?;
                 write_output(f, output)
             }
             RehearsalFinding::Stuck { count: 1, id, reason, .. } => {
                 writeln!(f, "saga {id} is stuck: {reason}")
             }
             RehearsalFinding::Stuck { saga, count, id, reason } => {
-                writeln!(f, "{count} sagas {saga} are stuck, such as {id}: {reason}")
+                writeln!(f, "{count} {saga} sagas are stuck, such as {id}: {reason}")
             }
             RehearsalFinding::Undelivered { subscription, reason } => {
                 writeln!(f, "subscription {subscription} {reason}")
@@ -273,7 +275,7 @@ fn write_call(f: &mut String, index: usize, call: &RecordedCall) -> fmt::Result 
     writeln!(f, "{:>5}. {from} → {to}, its call {nth}: {method} {path} {body}", index + 1)?;
     let responses: Vec<String> = call.responses.iter().map(ToString::to_string).collect();
     let responses =
-        if responses.is_empty() { "no answer".to_owned() } else { responses.join(", then ") };
+        if responses.is_empty() { "no response".to_owned() } else { responses.join(", then ") };
     match call.fault {
         Some(fault) => writeln!(f, "       {}: {responses}", fault.to_string().to_uppercase()),
         None => writeln!(f, "       {responses}"),
@@ -318,8 +320,11 @@ mod tests {
         assert_eq!((result.findings.len(), result.fault_count()), (1, 2), "{:?}", result.findings);
         assert_eq!(result.most_relevant_call(), Some(3));
         let report = result.to_string();
-        assert!(report.contains("did it twice: POST /charges from order, call 4"), "{report}");
-        assert!(report.ends_with("which payment does not heed\n"), "{report}");
+        assert!(
+            report.contains("applied the same request twice: POST /charges from order, call 4"),
+            "{report}"
+        );
+        assert!(report.ends_with("which payment ignores\n"), "{report}");
         assert!(report.contains("SENT TWICE: 201 {\"id\":1}, then 201 {\"id\":2}\n"), "{report}");
         assert!(!report.contains("its call 2:") && report.contains("its call 3:"), "{report}");
     }

@@ -1,4 +1,4 @@
-//! The trace of a call, by which a report finds what services did for it.
+//! Gives each call a trace id, so that the report can find the services' spans for it.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use synod_routing::TraceContext;
@@ -6,16 +6,17 @@ use xxhash_rust::xxh3::xxh3_128;
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// The id of the trace that a call belongs to, if it says so.
+/// Returns the trace id from the `traceparent` header.
 pub(crate) fn from_headers(headers: &HeaderMap) -> Option<String> {
     let context = TraceContext::parse(headers.get(TRACEPARENT)?.as_bytes())?;
     Some(id(&context))
 }
 
-/// Begins a trace for a call that belongs to none. It is the same one when the same seed is rehearsed again.
+/// Starts a trace for an untraced call and returns its id, which is the same in every run of a
+/// seed.
 pub(crate) fn start(headers: &mut HeaderMap, [from, to]: [&str; 2], nth: u32) -> String {
     let trace = (xxh3_128(format!("{from}\n{to}\n{nth}").as_bytes()) | 1).to_be_bytes();
-    let span = trace[8..].try_into().expect("half of a trace's id is as long as that of a span");
+    let span = trace[8..].try_into().expect("a span id is half a trace id");
     let context = TraceContext { trace, span, is_sampled: true };
     let value = HeaderValue::from_bytes(&context.header()).expect("hexadecimal digits");
     headers.insert(TRACEPARENT, value);

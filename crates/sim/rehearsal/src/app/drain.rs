@@ -1,6 +1,8 @@
-//! What the load leaves under way: sagas and deliveries. They are waited for, and those that can't end are findings.
+//! Waits for the sagas and deliveries that the load left in flight, and reports those that cannot
+//! finish.
 //!
-//! What fails counts only when it fails again while it is watched, so that a long back-off after a fault blames nobody.
+//! A failure counts only if it recurs during the wait, so that a long backoff after an injected
+//! fault is not reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,39 +18,40 @@ use tokio::time::{Instant, sleep};
 use super::relay;
 use crate::RehearsalFinding;
 
-/// From one look to the next.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// So many looks in a row find nothing at work: an event takes a moment to begin a saga, and an end to become an event.
+/// Consecutive idle polls that end the wait. One is not enough: an event takes a moment to start a
+/// saga, and a finished saga to publish an event.
 const IDLE_POLLS: u32 = 2;
-/// The most sagas of one state that the API lists.
+/// The API's limit on listed sagas per state.
 const SAGAS_MAX: usize = 1000;
-/// A delivery that has failed so often is waited for no longer, as a saga is stuck then.
+/// Failed attempts after which a delivery is no longer awaited, like a stuck saga.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// Watches the sagas and subscriptions of an app for a while.
+/// Polls an app's sagas and subscriptions until they are idle.
 pub struct DrainMonitor<'a> {
     app: &'a App,
     allowed: &'a [String],
-    /// When watching begins and ends, in milliseconds since the Unix epoch.
+    /// Start of the wait, in Unix milliseconds.
     since_ms: u64,
     until_ms: u64,
-    /// By saga and step, its attempts and the time of the next one when it was first seen.
+    /// The attempt count and next retry time of each (saga, step) when first seen.
     first_seen: BTreeMap<(String, String), (u32, Option<u64>)>,
 }
 
-/// How things stand at one look.
+/// The result of one poll.
 #[derive(Debug, Default)]
 pub struct DrainStatus {
     pub findings: Vec<RehearsalFinding>,
-    /// How many sagas and subscriptions have not ended and are no finding.
+    /// Unfinished sagas that are not findings.
     open_sagas: usize,
     open_subscriptions: usize,
-    /// Whether waiting may change something.
+    /// Whether further waiting may change the result.
     is_busy: bool,
 }
 
 impl<'a> DrainMonitor<'a> {
-    /// How things stand once nothing is at work any more, or after `patience`. `None` when the user ends it.
+    /// Returns the status once the app is idle or `timeout` has elapsed, or `None` if the user
+    /// interrupts.
     pub async fn wait(
         app: &'a App,
         allowed: &'a [String],
@@ -76,7 +79,7 @@ impl<'a> DrainMonitor<'a> {
         let (started, mut idle_polls) = (Instant::now(), 0);
         loop {
             wait_for_daemon().await?;
-            // A daemon or a member that was just killed answers at a later look.
+            // Retry on errors: the daemon or a member may have just been killed.
             let status = self.poll(client).await;
             idle_polls = if status.as_ref().is_ok_and(|status| !status.is_busy) {
                 idle_polls + 1
@@ -84,7 +87,7 @@ impl<'a> DrainMonitor<'a> {
                 0
             };
             if idle_polls >= IDLE_POLLS || started.elapsed() > timeout {
-                return status.context("it is not known how sagas and deliveries stand");
+                return status.context("failed to get the status of sagas and subscriptions");
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -115,11 +118,12 @@ impl<'a> DrainMonitor<'a> {
         let steps: Vec<&StepView> = saga.steps.iter().filter(|step| is_in_progress(step)).collect();
         let failing: Vec<&StepView> =
             steps.iter().copied().filter(|step| self.has_failed_again(saga, step)).collect();
-        // What is tried on may yet go well.
+        // A step that is being retried may still succeed.
         let is_retrying = steps.iter().any(|step| step.next_ms.is_some())
             || saga.why.as_ref().is_some_and(|reason| reason.contains("finds nobody"));
         let is_stuck = saga.state == "stuck" && (!is_retrying || !failing.is_empty());
-        // Undos that have not failed wait for that of a later nested saga, which is listed itself.
+        // An undo that has not failed is queued behind the undo of a later nested saga, which is
+        // listed separately.
         let nested = steps
             .iter()
             .rposition(|step| step.state == "undoing" && step.action.starts_with("saga "));
@@ -136,7 +140,7 @@ impl<'a> DrainMonitor<'a> {
         let reason = match step.filter(|_| !is_stuck) {
             Some(StepView { name, state, reason, .. }) => {
                 let prefix = if state == "undoing" { "undoing " } else { "" };
-                format!("{prefix}{name} fails on: {}", reason.as_deref().unwrap_or_default())
+                format!("{prefix}{name} keeps failing: {}", reason.as_deref().unwrap_or_default())
             }
             None => saga.why.clone().unwrap_or_default(),
         };
@@ -158,16 +162,16 @@ impl<'a> DrainMonitor<'a> {
         step.attempts > attempts && step.next_ms.is_some() && step.next_ms != next_ms
     }
 
-    /// Whether a step may end while it is watched, without a person or an event.
+    /// Returns whether a step may finish before the deadline without an approval or an event.
     fn can_progress(&self, saga: &SagaView, step: &StepView) -> bool {
         let is_soon = |from_ms: u64, time| from_ms.saturating_add(millis(time)) < self.until_ms;
         let (verb, rest) = step.action.split_once(' ').unwrap_or_default();
         match verb {
-            // A nested saga is listed itself.
+            // A nested saga is listed separately.
             "saga" => false,
             _ if step.state != "running" => true,
             "approval:" | "wait" => false,
-            // It is stuck when its time is over.
+            // The saga becomes stuck at its deadline.
             "expect" => {
                 let spec = self.app.sagas.get(&saga.saga);
                 spec.is_some_and(|spec| is_soon(saga.started_ms, spec.deadline))
@@ -179,7 +183,7 @@ impl<'a> DrainMonitor<'a> {
         }
     }
 
-    /// Whom the manifest names for what a step does now.
+    /// Returns the manifest's target for the step's current call or undo.
     fn step_target(&self, saga: &SagaView, step: &StepView) -> Option<&'a Listener> {
         let steps = &self.app.sagas.get(&saga.saga)?.steps;
         match steps.iter().find(|spec| spec.name == step.name)? {
@@ -197,7 +201,7 @@ impl<'a> DrainMonitor<'a> {
         let keeps_failing =
             entry.dead == 0 && failed.is_some_and(|failed| failed.attempt >= ATTEMPTS_MAX);
         let is_stalled = keeps_failing || !entry.held.is_empty();
-        // Nobody may be there to pull.
+        // A pull subscription may have no consumer.
         status.is_busy |=
             !is_stalled && entry.lag > 0 && (entry.to.is_some() || !entry.in_flight.is_empty());
         let Some(DeliveryFailure { position, reason, attempt, .. }) = failed else {
@@ -214,7 +218,7 @@ impl<'a> DrainMonitor<'a> {
         self.add(RehearsalFinding::Undelivered { subscription, reason }, status);
     }
 
-    /// Adds a finding that is not allowed. Sagas of one name are counted in the first one.
+    /// Adds a finding unless `--allow` names it. Stuck sagas of the same name share one finding.
     fn add(&self, finding: RehearsalFinding, status: &mut DrainStatus) {
         let name = allow_name(&finding);
         if name.as_ref().is_some_and(|name| self.allowed.contains(name)) {
@@ -228,7 +232,7 @@ impl<'a> DrainMonitor<'a> {
 }
 
 impl DrainStatus {
-    /// What has not ended and is no finding, in words.
+    /// Describes the unfinished work that is not a finding.
     pub fn describe_unfinished(&self) -> Option<String> {
         let counted = |count: usize, singular: &str, plural: &str| match count {
             0 => None,
@@ -250,7 +254,7 @@ fn is_in_progress(step: &StepView) -> bool {
     matches!(&*step.state, "ready" | "running" | "undoing")
 }
 
-/// What `--allow` calls a finding that may be meant.
+/// Returns the `--allow` value that suppresses `finding`, if there is one.
 pub fn allow_name(finding: &RehearsalFinding) -> Option<String> {
     match finding {
         RehearsalFinding::Stuck { saga, .. } => Some(format!("saga.{saga}")),
@@ -261,7 +265,8 @@ pub fn allow_name(finding: &RehearsalFinding) -> Option<String> {
     }
 }
 
-/// A reason with the service that was meant, where the daemon knows only the relay.
+/// Replaces the relay's name in `reason` with the real target service, which the daemon does not
+/// know.
 fn replace_relay_name(reason: &str, to: Option<&Listener>) -> String {
     let Some(Listener { service, .. }) = to else { return reason.to_owned() };
     let relay = relay::SERVICE;
@@ -283,13 +288,14 @@ mod tests {
 
     use super::*;
 
-    /// Whether it is waited for after these looks at a saga's step or a subscription, and whether it is a finding.
+    /// Checks successive polls of a saga or subscription. Returns whether it is still awaited and
+    /// whether it is a finding.
     fn check_polls(polls: &[Value]) -> (bool, bool) {
         let manifest = "app = \"a\"\n[service.s]\nrun = \"s\"\n\
             [saga.x]\non = \"a.b\"\nexpect = [\"a.c\"]\nwithin = \"5s\"";
         let app =
             synod_manifest::parse(manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
-        let (app, first) = (&app.expect("a good manifest"), BTreeMap::new());
+        let (app, first) = (&app.expect("valid manifest"), BTreeMap::new());
         let mut monitor =
             DrainMonitor { app, allowed: &[], since_ms: 100, until_ms: 60_000, first_seen: first };
         let mut status = DrainStatus::default();

@@ -1,4 +1,4 @@
-//! Instances that end without having been killed, or asked to.
+//! Detects instances that exit without being killed or stopped.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,19 +13,20 @@ use tokio::time::sleep;
 
 use crate::RehearsalFinding;
 
-/// How often to look for the next daemon.
+/// Delay before reconnecting to the daemon.
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Default)]
 pub struct ExitMonitor {
-    /// By instance, its service and how it failed.
+    /// The service and exit cause of each failed instance, by id.
     failed: RefCell<BTreeMap<String, (String, String)>>,
-    /// Instances that were ready once. One that fails before may only miss another that was killed, and comes again.
+    /// Instances that have been ready. An earlier failure is ignored: it may be due to a killed
+    /// dependency, and the instance is restarted.
     were_ready: RefCell<BTreeSet<String>>,
 }
 
 impl ExitMonitor {
-    /// Notes them, for ever.
+    /// Records failed instances until cancelled.
     pub async fn follow(&self, client: &AdminClient, app: &str) -> Infallible {
         loop {
             if let Ok(mut lines) = client.app(app).watch().await {
@@ -38,12 +39,12 @@ impl ExitMonitor {
         }
     }
 
-    /// Forgets what was noted, such as what failed while the app started.
+    /// Discards the recorded failures, such as those from startup.
     pub fn reset(&self) {
         self.failed.borrow_mut().clear();
     }
 
-    /// One finding for each service of which instances failed that nobody had killed.
+    /// Returns one finding per service with a failed instance that is not in `killed`.
     pub fn findings(&self, killed: &BTreeSet<String>) -> Vec<RehearsalFinding> {
         let exits = self.failed.borrow();
         let unexpected = exits.iter().filter(|(id, _)| !killed.contains(*id)).map(|(_, exit)| exit);
@@ -64,7 +65,7 @@ impl ExitMonitor {
                 if status.ready {
                     self.were_ready.borrow_mut().insert(id.clone());
                 }
-                // A busy machine may fail probes, and kill for want of memory.
+                // Ignore failed probes and OOM kills, which a busy machine can cause.
                 let is_crash = |exit: &&synod_placement::Exit| {
                     exit.failure && matches!(exit.cause, ExitCause::Code(_) | ExitCause::Signal(_))
                 };

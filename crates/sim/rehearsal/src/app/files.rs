@@ -1,7 +1,7 @@
-//! The user's files in the directories that services run in, and whether a rehearsal has changed some.
+//! Detects changes to the user's files in the directories that services run in.
 //!
-//! A program that opens a file, writes and closes it is not found by what it has open. Times and sizes show it afterwards.
-//! They don't say who wrote.
+//! Listing open files misses a program that opens, writes and closes a file. Sizes and modification
+//! times reveal such a write afterwards, but not the writer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
@@ -16,13 +16,13 @@ use synod_sys::process::written_files;
 
 use super::writes::SYSTEM_DIRS;
 
-/// Directories in which tools keep what they can make again, and the files that mark others as such.
+/// Directories of regenerable tool data, by name and by marker file.
 const TOOL_DIRS: [&str; 9] =
     [".cache", ".git", ".gradle", ".hg", ".idea", ".jj", ".next", "__pycache__", "node_modules"];
 const TOOL_DIR_MARKERS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
-/// Deeper levels are left out once so many names were read.
+/// The breadth-first scan stops after this many directory entries.
 const ENTRIES_MAX: usize = 100_000;
-/// So many changed files are named.
+/// Maximum number of files listed in the error.
 const LISTED_MAX: usize = 5;
 
 pub struct UserFiles {
@@ -32,15 +32,16 @@ pub struct UserFiles {
     allowed: Vec<String>,
 }
 
-/// The files at one moment.
+/// The size and modification time of each file at one moment.
 pub struct FileStamps {
     files: BTreeMap<PathBuf, (u64, Option<SystemTime>)>,
-    /// The directories that were found and not read.
+    /// Directories that were skipped because of [`ENTRIES_MAX`].
     unread: BTreeSet<PathBuf>,
 }
 
 impl UserFiles {
-    /// Those beside the manifest and in the directories of its services, but for `others` and what is `allowed`.
+    /// Covers the directories of the manifest and its services, except `ignored` and `allowed`
+    /// paths.
     pub fn new(app: &App, ignored: &[PathBuf], allowed: &[String]) -> Self {
         let canonical = |path: &Path| path.canonicalize().ok();
         let dirs = app.services.values().map(|service| service.dir.as_path());
@@ -48,7 +49,7 @@ impl UserFiles {
         let mut ignored: BTreeSet<PathBuf> =
             ignored.iter().filter_map(|path| canonical(path)).collect();
         ignored.extend(SYSTEM_DIRS.map(PathBuf::from));
-        // What this command prints may go to a file.
+        // This command's own output may be redirected to a file.
         ignored.extend(written_files(std::process::id()));
         Self { roots, ignored, allowed: allowed.to_vec() }
     }
@@ -63,7 +64,7 @@ impl UserFiles {
             entries.sort_by_cached_key(fs::DirEntry::file_name);
             entry_count += entries.len();
             for path in entries.iter().map(fs::DirEntry::path) {
-                // A link to a file stands for that file. Links to directories may lead anywhere.
+                // Follow symlinks to files, but not to directories, which may lead anywhere.
                 let Ok(metadata) = fs::metadata(&path) else { continue };
                 if self.ignored.contains(&path) || self.roots.contains(&path) {
                     continue;
@@ -78,7 +79,7 @@ impl UserFiles {
         FileStamps { files, unread: unread.into_iter().collect() }
     }
 
-    /// Refuses to go on when files were made, changed or removed since `before`.
+    /// Fails if files were created, changed or removed since `before`.
     pub fn ensure_unchanged(&self, before: &FileStamps) -> Result<()> {
         let changed = self.changed(before);
         if changed.is_empty() {
@@ -94,9 +95,10 @@ impl UserFiles {
             listed().map(|file| file.file_name().unwrap_or_default().to_string_lossy());
         let allow: Vec<String> = file_names.map(|name| format!("--allow {name}")).collect();
         let message = format!(
-            "the rehearsal ends, since files of yours changed while the app ran, and stay so: {display}. Keep what a \
-             service writes in a directory that it owns (data = \"...\" in the manifest, and $SYNOD_DATA in the \
-             program). If they may change, or the load or somebody else wrote them, write {}, or allow their directory",
+            "rehearsal stopped: your files changed while the app ran, and were not restored: \
+             {display}. Keep a service's files in a directory that it owns (data = \"...\" in the \
+             manifest, and $SYNOD_DATA in the program). If they may change, or the load or \
+             another program wrote them, pass {}, or allow their directory",
             allow.join(" ")
         );
         Err(Failure::new(FailureKind::Denied, message).into())
@@ -126,10 +128,10 @@ mod tests {
     #[test]
     fn detects_changes_except_ignored() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let root = dir.path().canonicalize().expect("it is there");
+        let root = dir.path().canonicalize().expect("canonicalize root");
         let write = |name: &str, text: &str| {
             let path = root.join(name);
-            fs::create_dir_all(path.parent().expect("it is below the root")).expect("a directory");
+            fs::create_dir_all(path.parent().expect("path has a parent")).expect("a directory");
             fs::write(path, text).expect("a file");
         };
         for name in ["same", "deep/grows", "goes", "live/db", "target/CACHEDIR.TAG"] {
@@ -139,14 +141,14 @@ mod tests {
         let app =
             synod_manifest::parse(manifest, &root.join("app.toml"), &ManifestOptions::default());
         let allowed = ["logs".to_owned(), "./own.db".to_owned()];
-        let files = UserFiles::new(&app.expect("a good manifest"), &[root.join("live")], &allowed);
+        let files = UserFiles::new(&app.expect("valid manifest"), &[root.join("live")], &allowed);
         let before = files.scan();
         for name in
             ["deep/grows", "new", "live/db", "target/x", "__pycache__/x", "logs/x", "own.db-wal"]
         {
             write(name, "12");
         }
-        fs::remove_file(root.join("goes")).expect("it was there");
+        fs::remove_file(root.join("goes")).expect("remove file");
         let expected = ["deep/grows", "goes", "new"].map(|name| root.join(name));
         assert_eq!(files.changed(&before), BTreeSet::from(expected));
     }

@@ -1,4 +1,4 @@
-//! Kills what the intermediary asks for.
+//! Kills processes at the fault proxy's request.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -18,18 +18,17 @@ use tokio::time::{Instant, sleep};
 
 use crate::{KillRequest, KillTarget};
 
-/// How long a process may be missing that is to be killed, such as a daemon that was killed just before.
+/// Time to wait for a victim to appear, such as a daemon that is restarting after an earlier kill.
 const VICTIM_TIMEOUT: Duration = Duration::from_secs(10);
-/// From one look for it to the next.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The processes of one rehearsal, and which of its instances were killed.
+/// Kills a rehearsal's processes and remembers the killed instances.
 pub struct ProcessKiller<'a> {
     app: &'a App,
     client: &'a AdminClient,
     data_dir: &'a DataDir,
     killed: RefCell<BTreeSet<String>>,
-    /// How many members were to be killed.
+    /// Number of attempts to kill a member so far.
     member_kills: Cell<usize>,
     is_disabled: Cell<bool>,
 }
@@ -40,17 +39,17 @@ impl<'a> ProcessKiller<'a> {
         Self { app, client, data_dir, killed, member_kills, is_disabled }
     }
 
-    /// Kills nobody any more, also for calls that wait for it: the app is about to be judged.
+    /// Stops killing, even for pending requests, before the app is checked.
     pub fn disable(&self) {
         self.is_disabled.set(true);
     }
 
-    /// The instances that were killed, by id.
+    /// Returns the ids of the killed instances.
     pub fn killed(&self) -> BTreeSet<String> {
         self.killed.borrow().clone()
     }
 
-    /// Kills whom it is asked to, for ever.
+    /// Handles kill requests until cancelled.
     pub async fn serve(&self, mut kills: mpsc::Receiver<KillRequest>) -> Infallible {
         while let Some(KillRequest { victim, done }) = kills.recv().await {
             let deadline = Instant::now() + VICTIM_TIMEOUT;
@@ -60,13 +59,13 @@ impl<'a> ProcessKiller<'a> {
             {
                 sleep(POLL_INTERVAL).await;
             }
-            // The call may have been given up.
+            // The call may have been cancelled.
             let _ = done.send(());
         }
         std::future::pending().await
     }
 
-    /// Whether there was somebody to kill.
+    /// Returns whether a process was found and killed.
     async fn kill(&self, victim: &KillTarget) -> Result<bool> {
         let process = match victim {
             KillTarget::Daemon => match LockFile::holder(&self.data_dir.lock())? {
@@ -78,13 +77,13 @@ impl<'a> ProcessKiller<'a> {
                 let StoreChoice::Members(size) = StoreChoice::load(self.data_dir)? else {
                     return Ok(false);
                 };
-                // Another one each time.
+                // Rotate through the members.
                 self.member_kills.set(self.member_kills.get() + 1);
                 let members = LocalCluster::new(self.data_dir, size)?.processes()?;
                 members.get(self.member_kills.get() % usize::from(size)).copied()
             }
             KillTarget::Instance(name) => {
-                // A route's calls may reach any of its services; the first one stands for all.
+                // A route may have several services; use the first.
                 let route =
                     self.app.routes.get(name).filter(|_| !self.app.services.contains_key(name));
                 let service =
@@ -107,7 +106,7 @@ impl<'a> ProcessKiller<'a> {
             Some((&report.instance.id, Process::find(pid)?))
         });
         let Some((id, process)) = running.next() else { return Ok(false) };
-        // Before its end can be seen.
+        // Record the kill before the exit can be observed.
         self.killed.borrow_mut().insert(id.clone());
         Ok(process.signal(Signal::KILL)?)
     }

@@ -1,4 +1,4 @@
-//! The copy of an app whose services reach each other through the intermediary.
+//! Rewrites an app so that its services call each other through the fault proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,14 +14,14 @@ use synod_spec::{
 use super::{LOAD, relay};
 use crate::{CallEdge, CallerKind, EdgeUpstream, FaultProxy};
 
-/// What is called by HTTP.
+/// The destination of an HTTP call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CallTarget {
     Route(String),
     Service(String, String),
 }
 
-/// By caller and target, where the intermediary takes their calls.
+/// The proxy's listen address for each caller and target.
 pub struct ProxyRoutes(BTreeMap<(String, CallTarget), SocketAddr>);
 
 impl CallTarget {
@@ -29,14 +29,14 @@ impl CallTarget {
         Self::Service(to.service.clone(), to.port.clone())
     }
 
-    /// Whom its calls are to, as the report says it.
+    /// Returns the callee's name in the report.
     fn name(&self) -> &str {
         match self {
             Self::Route(name) | Self::Service(name, _) => name,
         }
     }
 
-    /// What its upstream is listed by.
+    /// Returns the key in the proxy's upstream map.
     fn key(&self) -> String {
         match self {
             Self::Route(route) => format!("route {route}"),
@@ -46,7 +46,7 @@ impl CallTarget {
 }
 
 impl ProxyRoutes {
-    /// Has the intermediary listen for everyone who may call somebody of the app.
+    /// Opens a proxy listener for every possible caller and target in `app`.
     pub async fn open(app: &App, proxy: &FaultProxy) -> Result<Self> {
         let mut routes = BTreeMap::new();
         for (from, target) in call_edges(app) {
@@ -57,13 +57,15 @@ impl ProxyRoutes {
                 _ => CallerKind::Synod,
             };
             let edge = CallEdge { caller, from: from.clone(), to, target: key };
-            let address = proxy.listen(edge).await.context("no port is free")?;
+            let address =
+                proxy.listen(edge).await.context("failed to open a port for the fault proxy")?;
             routes.insert((from, target), address);
         }
         Ok(Self(routes))
     }
 
-    /// The app whose services know the intermediary's addresses instead of each other's, and whose events pass it, too.
+    /// Returns a copy of `app` whose service calls, event deliveries and saga steps all go through
+    /// the proxy.
     pub fn rewrite_app(&self, app: &App) -> Result<App> {
         let mut rewritten = app.clone();
         for service in rewritten.services.values_mut() {
@@ -97,7 +99,7 @@ impl ProxyRoutes {
         Ok(rewritten)
     }
 
-    /// The variables by which a caller finds the services.
+    /// Returns the service discovery variables for the caller `from`.
     pub fn environment(&self, app: &App, from: &str) -> BTreeMap<String, String> {
         let mut variables = BTreeMap::new();
         for (service, port) in app.services.values().filter_map(first_http) {
@@ -126,7 +128,8 @@ impl ProxyRoutes {
     }
 }
 
-/// Who may call whom: everyone the first port of each service, and what their manifest refers to.
+/// Returns all (caller, target) pairs: any caller may use each service's first port, plus the
+/// targets that the manifest gives it.
 fn call_edges(app: &App) -> BTreeSet<(String, CallTarget)> {
     let make_target = |(service, port): (&Service, &Port)| {
         CallTarget::Service(service.name.clone(), port.name.clone())
@@ -150,7 +153,8 @@ fn call_edges(app: &App) -> BTreeSet<(String, CallTarget)> {
     edges
 }
 
-/// Whom Synod itself calls, and on whose behalf, as the report says it.
+/// Returns the targets that Synod calls for subscriptions and saga steps, each with its caller name
+/// in the report.
 fn listeners(app: &mut App) -> Vec<(String, &mut Listener)> {
     let subscriptions = app.subscriptions.values_mut();
     let subscriptions = subscriptions.filter_map(|subscription| {
@@ -186,13 +190,13 @@ fn is_http(app: &App, target: &CallTarget) -> bool {
     ports.any(|known| known.name == *port && known.protocol == Protocol::Http)
 }
 
-/// The port by which a service is known, if HTTP is spoken there.
+/// Returns the service's first port if that is HTTP.
 fn first_http(service: &Service) -> Option<(&Service, &Port)> {
     let port = service.ports.first().filter(|port| port.protocol == Protocol::Http)?;
     Some((service, port))
 }
 
-/// Where the intermediary sends calls on to: the stable addresses of the app that runs. `None` while some are missing.
+/// Returns the running app's stable addresses as proxy upstreams, or `None` while any is missing.
 pub async fn upstreams(
     app: &App,
     client: &AdminClient,
@@ -211,7 +215,7 @@ pub async fn upstreams(
     }
     let gateway = SocketAddr::from(([127, 0, 0, 1], health.info.gateway_port));
     for route in app.routes.values() {
-        // Any name below it is as good.
+        // Any name matches a wildcard host.
         let host = format!("{}:{}", route.host.replace('*', "rehearsal"), health.info.gateway_port);
         let upstream = EdgeUpstream { address: gateway, host: Some(host) };
         upstreams.insert(CallTarget::Route(route.name.clone()).key(), upstream);
@@ -260,11 +264,11 @@ steps = [
     async fn routes_calls_through_proxy() {
         let app =
             synod_manifest::parse(MANIFEST, Path::new("/a/app.toml"), &ManifestOptions::default());
-        let app = app.expect("a good manifest");
+        let app = app.expect("valid manifest");
         let tasks = Tasks::new();
         let (proxy, _kills) = FaultProxy::new(&tasks);
         let routes = ProxyRoutes::open(&app, &proxy).await.expect("ports are free");
-        let rewritten = routes.rewrite_app(&app).expect("the relay is described");
+        let rewritten = routes.rewrite_app(&app).expect("rewrite app");
         let address_of = |target| routes.0[&("order".to_owned(), target)];
         let order = &rewritten.services["order"];
         let value = |name: &str| order.env[name].to_string();
@@ -282,14 +286,14 @@ steps = [
             order.run[2].to_string(),
             address_of(make_target("payment", "admin")).port().to_string()
         );
-        assert_eq!(value("STOCK_URL"), "mine", "the manifest's own word counts");
-        assert_eq!(value("DB"), "${service.db.sql.url}", "only HTTP is understood");
+        assert_eq!(value("STOCK_URL"), "mine", "explicit variables take precedence");
+        assert_eq!(value("DB"), "${service.db.sql.url}", "only HTTP is proxied");
         assert!(!order.env.contains_key("ORDER_URL") && !order.env.contains_key("DB_URL"));
         assert_eq!(routes.environment(&app, LOAD).len(), 9);
-        let to = rewritten.subscriptions["mail"].to.as_ref().expect("it is told");
+        let to = rewritten.subscriptions["mail"].to.as_ref().expect("push subscription");
         let pay = &rewritten.sagas["checkout"].steps[0];
-        let SagaAction::Call(charge) = &pay.action else { panic!("it calls a service") };
-        let refund = pay.undo.as_ref().expect("it can be undone");
+        let SagaAction::Call(charge) = &pay.action else { panic!("expected a call step") };
+        let refund = pay.undo.as_ref().expect("step has an undo");
         let forwards: Vec<_> =
             rewritten.services["rehearsal"].run.iter().map(ToString::to_string).collect();
         for (index, listener, path, from, target) in [

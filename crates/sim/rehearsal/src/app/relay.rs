@@ -1,7 +1,7 @@
-//! What stands in the app for those who are told of events.
+//! A relay service that stands in for the targets of events and saga steps.
 //!
-//! Events go to services of the app only. So a rehearsal adds one whose instance passes its connections on to the
-//! intermediary, which knows where they belong.
+//! Synod delivers only to services of the app. A rehearsal therefore adds a service that forwards
+//! its connections to the fault proxy, which knows the real targets.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,15 +15,16 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// What it is called in the app.
+/// The relay's service name.
 pub const SERVICE: &str = "rehearsal";
 
-/// The service of an app whose manifest is at `path`. By its port, each way leads to an address.
+/// Returns the relay's service for the manifest at `path`. `forwards` maps its port names to proxy
+/// addresses.
 pub(crate) fn service(path: &Path, forwards: &BTreeMap<String, SocketAddr>) -> Result<Service> {
-    let program = std::env::current_exe().context("the path of this program is not known")?;
+    let program = std::env::current_exe().context("failed to locate the current executable")?;
     let mut run = vec![program.to_string_lossy().into_owned(), "relay".to_owned()];
     run.extend(forwards.iter().map(|(port, address)| format!("{port}={address}")));
-    // What a manifest has where it says no more.
+    // Parse a minimal manifest to get the defaults.
     let ports: Vec<String> = forwards.keys().map(|port| format!("{port} = \"auto\"")).collect();
     let text = format!(
         "app = \"a\"\n[service.{SERVICE}]\nrun = \"x\"\nports = {{ {} }}",
@@ -31,8 +32,9 @@ pub(crate) fn service(path: &Path, forwards: &BTreeMap<String, SocketAddr>) -> R
     );
     let parsed = synod_manifest::parse(&text, path, &ManifestOptions::default());
     let mut app =
-        parsed.map_err(|problems| anyhow!("{SERVICE} can't be described: {problems:?}"))?;
-    let service = app.services.remove(SERVICE).context("it was described just now")?;
+        parsed.map_err(|problems| anyhow!("failed to define service {SERVICE}: {problems:?}"))?;
+    let service =
+        app.services.remove(SERVICE).context("the generated manifest lacks the relay service")?;
     let run = run.iter().map(|word| Template::literal(word)).collect();
     Ok(Service { run, ..service })
 }
@@ -47,7 +49,6 @@ pub async fn run(targets: &[(String, SocketAddr)]) -> Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         forwards.spawn(forward_connections(listener, *address));
     }
-    // It runs until it is told to end.
     while forwards.join_next().await.is_some() {}
     Ok(())
 }
@@ -60,7 +61,7 @@ async fn forward_connections(listener: TcpListener, to: SocketAddr) {
                 let Ok((mut from, _)) = accepted else { continue };
                 connections.spawn(async move {
                     if let Ok(mut to) = TcpStream::connect(to).await {
-                        // Either side may end it in any way.
+                        // Either side may close or reset the connection.
                         let _ = copy_bidirectional(&mut from, &mut to).await;
                     }
                 });

@@ -1,4 +1,4 @@
-//! Files of the user's that a rehearsal would change: what its services write and is no copy.
+//! Detects services that write to the user's real files instead of the rehearsal's copies.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use synod_isolation::is_allowed;
 use synod_operation::{Failure, FailureKind};
 use synod_sys::process::{descendants, written_files};
 
-/// Where files are that no app keeps anything in.
+/// Pseudo file systems, which hold no app data.
 pub(super) const SYSTEM_DIRS: [&str; 3] = ["/dev", "/proc", "/sys"];
 
-/// Refuses an app with a service that has a file open for writing which is no copy, unless that was allowed.
+/// Fails if a service has a file outside `stage` open for writing, unless the file is `allowed`.
 pub async fn ensure_no_outside_writes(
     client: &AdminClient,
     app: &str,
@@ -34,8 +34,9 @@ pub async fn ensure_no_outside_writes(
         let (name, display) = (&service.name, file.display());
         let file_name = file.file_name().unwrap_or_default().to_string_lossy();
         let message = format!(
-            "{name} writes {display}, which is no copy, so the rehearsal ends. Keep what it needs in a directory that \
-             it owns (data = \"...\" in [service.{name}], and $SYNOD_DATA in the program), or let it write there with \
+            "{name} writes {display}, which is outside the rehearsal's copy, so the rehearsal \
+             stopped. Keep its files in a directory that it owns (data = \"...\" in \
+             [service.{name}], and $SYNOD_DATA in the program), or let it write there with \
              --allow {file_name}"
         );
         return Err(Failure::new(FailureKind::Denied, message).into());

@@ -1,4 +1,4 @@
-//! One call through the intermediary: sent on, or done to what it meets.
+//! Forwards one call through the proxy and applies its fault.
 
 use std::error::Error;
 use std::fmt;
@@ -28,53 +28,52 @@ use crate::{
 const UPSTREAM: TaskKind = TaskKind::transient("rehearsal-upstream");
 const TUNNEL: TaskKind = TaskKind::transient("rehearsal-tunnel");
 
-/// Longer bodies are passed on as they come, and meet nothing.
+/// Longer bodies are streamed, without faults.
 const BODY_LEN_MAX: u64 = 1 << 20;
 
-/// How late a call is that is delayed: less than what callers usually wait for.
+/// Duration of a delay fault; shorter than typical client timeouts.
 const DELAY: Duration = Duration::from_millis(700);
 
-/// How long the answer may take that nobody gets.
+/// Timeout for a response that the caller may never receive.
 const BUFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the load waits for a service of which no instance is ready, and how often that is looked for.
+/// Time that the load waits for a service without a ready instance.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// By this header the gateway tells an answer of its own.
+/// Marks responses that the gateway generated itself.
 const CAUSE_HEADER: &str = "x-synod-cause";
 
 type ExchangeBody = Either<Full<Bytes>, Incoming>;
 
-/// The connection ends before an answer.
+/// Closes the caller's connection without a response.
 #[derive(Debug)]
 pub(crate) struct NoResponseError;
 
 impl fmt::Display for NoResponseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the call got no answer")
+        f.write_str("the call got no response")
     }
 }
 
 impl Error for NoResponseError {}
 
-/// A call of an edge.
+/// Handles one call on an edge.
 pub(crate) struct CallExchange<'a> {
     proxy: &'a FaultProxy,
     edge: &'a CallEdge,
 }
 
-/// A call whose body is known, to be sent as often as it takes.
+/// A request with a buffered body, so that it can be sent repeatedly.
 struct BufferedCall {
     head: Parts,
     body: Bytes,
     upstream: EdgeUpstream,
     index: usize,
-    /// What it shares with calls that ask for the same, if it says that it does.
+    /// The hash that retries share; set for unsafe methods with an idempotency key.
     identity: Option<u64>,
 }
 
-/// An answer that was read to its end.
 struct FullResponse {
     head: http::response::Parts,
     body: Bytes,
@@ -91,7 +90,7 @@ impl<'a> CallExchange<'a> {
     ) -> Result<Response<ExchangeBody>, NoResponseError> {
         let mut request = request;
         if request.headers().get(UPGRADE).is_some_and(|to| to == "h2c") {
-            // Only an offer, which some clients make with each call.
+            // The h2c upgrade is optional, and some clients offer it on every call.
             request.headers_mut().remove(UPGRADE);
         }
         let upstream = self.proxy.upstream(&self.edge.target).await.ok_or(NoResponseError)?;
@@ -109,13 +108,14 @@ impl<'a> CallExchange<'a> {
         self.apply_fault(fault, &BufferedCall { head, body, upstream, index, identity }).await
     }
 
-    /// By which number the call is known, what it shares with those that ask for the same, and what it meets.
+    /// Records the call and returns its index, identity and fault, or `None` if the proxy is not
+    /// recording.
     fn record_call(
         &self,
         head: &mut Parts,
         body: &Bytes,
     ) -> Option<(usize, Option<u64>, Option<CallFault>)> {
-        // An event that comes again has the id that it had.
+        // A redelivered event keeps its id.
         let key = head.headers.get("idempotency-key").or_else(|| head.headers.get("ce-id"));
         let key = key.map(|key| String::from_utf8_lossy(key.as_bytes()));
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
@@ -187,7 +187,7 @@ impl<'a> CallExchange<'a> {
         match fault {
             Some(CallFault::SendTwice) => {
                 let first = first?;
-                // What it says is compared.
+                // The second response is only recorded and compared.
                 let _ = self.send_and_buffer(call).await;
                 return Ok(first.into());
             }
@@ -195,7 +195,7 @@ impl<'a> CallExchange<'a> {
             Some(CallFault::KillCaller) => kill(&self.edge.from).await,
             _ => {}
         }
-        // Who puts the app under load is not part of it, and is not to suffer.
+        // The load is not part of the app, so it still gets its response.
         if self.edge.caller == CallerKind::Load {
             first.map(Into::into)
         } else {
@@ -212,7 +212,7 @@ impl<'a> CallExchange<'a> {
         self.forward(call).await
     }
 
-    /// Sends the call and passes the answer on as it comes.
+    /// Forwards the call. Streams the response if its length is large or unknown.
     async fn forward(
         &self,
         call: &BufferedCall,
@@ -227,7 +227,7 @@ impl<'a> CallExchange<'a> {
         self.read_response(call, response).await.map(Into::into)
     }
 
-    /// Sends the call and reads its answer to the end.
+    /// Sends the call and buffers its response.
     async fn send_and_buffer(&self, call: &BufferedCall) -> Result<FullResponse, NoResponseError> {
         let buffered = async { self.read_response(call, self.send_with_retry(call).await?).await };
         timeout(BUFFER_TIMEOUT, buffered).await.map_err(|_| NoResponseError)?
@@ -239,7 +239,7 @@ impl<'a> CallExchange<'a> {
         response: Response<Incoming>,
     ) -> Result<FullResponse, NoResponseError> {
         let (mut head, body) = response.into_parts();
-        let limit = usize::try_from(BODY_LEN_MAX).expect("a megabyte has an address");
+        let limit = usize::try_from(BODY_LEN_MAX).expect("limit fits usize");
         let body = read_body(body, limit).await.map_err(|_| NoResponseError)?;
         let response = RecordedResponse { status: head.status.as_u16(), body: excerpt(&body) };
         self.proxy.record_response(call.index, response);
@@ -252,13 +252,13 @@ impl<'a> CallExchange<'a> {
                 ResponseSummary { status: head.status, location, body: body.clone(), is_final };
             self.proxy.compare(call.index, identity, summary);
         }
-        // It has one length now, however it came.
+        // The buffered body has a known length, even if it arrived chunked.
         head.headers.remove(TRANSFER_ENCODING);
         Ok(FullResponse { head, body })
     }
 
-    /// Sends the call. The load waits for a service that was killed and is not back, as a person would, and so do
-    /// events.
+    /// Sends the call. Calls from the load and from Synod are retried while a killed service
+    /// restarts.
     async fn send_with_retry(
         &self,
         call: &BufferedCall,
@@ -280,7 +280,7 @@ impl<'a> CallExchange<'a> {
         }
     }
 
-    /// Passes on a call that can't be sent twice, with what follows an upgrade.
+    /// Streams a call that cannot be buffered, and tunnels the connection after an upgrade.
     async fn tunnel(
         &self,
         upstream: &EdgeUpstream,
@@ -293,7 +293,7 @@ impl<'a> CallExchange<'a> {
             self.proxy.tasks().spawn(TUNNEL, async move {
                 let (Ok(caller), Ok(callee)) = tokio::join!(caller, callee) else { return };
                 let (mut caller, mut callee) = (TokioIo::new(caller), TokioIo::new(callee));
-                // Either side may end it in any way.
+                // Either side may close or reset the connection.
                 let _ = tokio::io::copy_bidirectional(&mut caller, &mut callee).await;
             });
         }
@@ -319,7 +319,7 @@ impl<'a> CallExchange<'a> {
     }
 }
 
-/// Takes out what is about the connection, unless that becomes another one.
+/// Removes `Expect`, and `Connection` unless the message is an upgrade.
 fn strip_hop_headers(headers: &mut HeaderMap) {
     headers.remove(EXPECT);
     if !headers.contains_key(UPGRADE) {
