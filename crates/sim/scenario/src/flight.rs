@@ -1,8 +1,8 @@
-//! Replaying what a real member was told.
+//! Replays a real member's flight recording.
 //!
-//! A recording that reaches back to the member's opening is run again, step by step, by the same
-//! code, and must go the same way. One that does not still shows what came in last. Of what clients
-//! ask, only the kind is shown: keys and values may be secrets.
+//! A recording that reaches back to the member's start is run again through the same code and must
+//! produce the same outputs. A truncated recording only shows its inputs. Client requests are shown
+//! by kind alone, because keys and values may be secret.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,24 +16,24 @@ use synod_replica::{
 };
 use synod_world::message_label;
 
-/// All who are no members, as one column.
+/// The diagram column that all clients share.
 const CLIENTS: NodeId = 1_000;
 const MEMBER: NodeId = 1;
 
-/// What came of a recording.
+/// The result of replaying a flight recording.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct FlightReplay {
-    /// In one line.
+    /// A one-line summary.
     pub verdict: String,
-    /// Whether it was replayed to its end, the way the member went.
+    /// `false` if the replay failed to start, diverged or panicked.
     pub is_good: bool,
     pub notes: Vec<String>,
     #[serde(skip)]
     pub trace: Trace,
 }
 
-/// Replays a recording, or tells what is in it.
+/// Replays a recording, or only traces its inputs if it is truncated.
 pub fn replay_recording(recording: &FlightRecording) -> FlightReplay {
     let (fresh, _) = recording.opened_with();
     let id = fresh.identity.member;
@@ -41,7 +41,7 @@ pub fn replay_recording(recording: &FlightRecording) -> FlightReplay {
     let mut builder = FlightTraceBuilder::new(id);
     if !recording.is_replayable() {
         recording.steps().iter().for_each(|step| builder.record_step(step, None));
-        let verdict = format!("n{id}: what came in during the last {steps} steps");
+        let verdict = format!("n{id}: inputs of the last {steps} steps");
         let reason = format!(
             "not replayed: {} earlier steps are missing, or the disk was too large to be recorded \
              with them",
@@ -64,16 +64,16 @@ pub fn replay_recording(recording: &FlightRecording) -> FlightReplay {
     let problem = match replayed {
         Ok(Ok(Ok(_))) => None,
         Ok(Ok(Err(divergence))) => Some(format!(
-            "step {} of {steps} went another way than it did on the member: this is another \
-             release, or the member's path depended on more than its inputs",
+            "step {} of {steps} diverged from the recording: either the member ran a different \
+             release, or its behaviour depended on more than its inputs",
             divergence.step + 1
         )),
-        Ok(Err(error)) => Some(format!("it does not open: {error}")),
+        Ok(Err(error)) => Some(format!("failed to open the replica: {error}")),
         Err(_) => Some(format!("step {} of {steps} panics", done + 1)),
     };
     let is_good = problem.is_none();
     let verdict = match problem {
-        None => format!("n{id}: all {steps} steps went the same way again"),
+        None => format!("n{id}: all {steps} steps replayed identically"),
         Some(problem) => {
             builder.push_event(MEMBER, None, TraceEventKind::Violation { label: problem.clone() });
             format!("n{id}: {problem}")
@@ -115,7 +115,7 @@ impl FlightTraceBuilder {
     }
 
     fn peer(&mut self, member: MemberId) -> NodeId {
-        let next = MEMBER + 1 + NodeId::try_from(self.peers.len()).expect("a few peers");
+        let next = MEMBER + 1 + NodeId::try_from(self.peers.len()).expect("peer count fits NodeId");
         *self.peers.entry(member).or_insert(next)
     }
 
@@ -126,7 +126,7 @@ impl FlightTraceBuilder {
         self.push_event(from, cause, TraceEventKind::Sent { to, message, label })
     }
 
-    /// Something that arrived. When it was sent is not known here.
+    /// Records an incoming message. Its send time is unknown, so it is shown as sent on arrival.
     fn receive(&mut self, from: NodeId, label: &str) -> EventId {
         let sent = self.send(from, MEMBER, None, label.to_owned());
         let number = self.sent[&(from, MEMBER)] - 1;
@@ -166,7 +166,7 @@ impl FlightTraceBuilder {
                 return self.push_event(MEMBER, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::LogFull => {
-                let label = "no room for the log".to_owned();
+                let label = "no space for the log".to_owned();
                 return self.push_event(MEMBER, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::SnapshotFailed { ticket, failure } => {
@@ -190,16 +190,16 @@ impl FlightTraceBuilder {
             }
             ReplicaInput::ChangeMembership { .. } => "change the membership",
             ReplicaInput::LeaseKeepAlive { .. } => "renew a lease",
-            ReplicaInput::LeaseKeys { .. } => "the keys of a lease",
-            ReplicaInput::LeaseList { .. } => "all leases",
-            ReplicaInput::LeaseStatus { .. } => "how is a lease",
+            ReplicaInput::LeaseKeys { .. } => "list a lease's keys",
+            ReplicaInput::LeaseList { .. } => "list leases",
+            ReplicaInput::LeaseStatus { .. } => "lease status",
             ReplicaInput::Propose { .. } => "propose",
             ReplicaInput::Read { .. } => "read",
             ReplicaInput::ReadRecords { .. } => "read records",
-            ReplicaInput::Snapshot { .. } => "cut a snapshot",
-            ReplicaInput::TransferLeadership { .. } => "hand leadership over",
-            ReplicaInput::WatchClose { .. } => "end a watch",
-            ReplicaInput::WatchCredit { .. } => "more of a watch",
+            ReplicaInput::Snapshot { .. } => "take a snapshot",
+            ReplicaInput::TransferLeadership { .. } => "transfer leadership",
+            ReplicaInput::WatchClose { .. } => "close a watch",
+            ReplicaInput::WatchCredit { .. } => "watch credit",
             ReplicaInput::WatchOpen { .. } => "watch",
         };
         self.receive(CLIENTS, request)
@@ -208,7 +208,7 @@ impl FlightTraceBuilder {
     fn record_output(&mut self, output: &ReplicaOutput, cause: Option<EventId>) {
         let label = match output {
             ReplicaOutput::Disk(job) => {
-                let label = format!("{} {} begins", lane_name(job.lane), job.ticket);
+                let label = format!("{} {} starts", lane_name(job.lane), job.ticket);
                 self.push_event(MEMBER, cause, TraceEventKind::Disk { label });
                 return;
             }
@@ -216,7 +216,7 @@ impl FlightTraceBuilder {
                 self.push_event(
                     MEMBER,
                     cause,
-                    TraceEventKind::Disk { label: format!("read {ticket} begins") },
+                    TraceEventKind::Disk { label: format!("read {ticket} starts") },
                 );
                 return;
             }
@@ -236,7 +236,7 @@ impl FlightTraceBuilder {
                 self.send(MEMBER, to, cause, message_label(message));
                 return;
             }
-            ReplicaOutput::Reply { result: Ok(_), .. } => "answer".to_owned(),
+            ReplicaOutput::Reply { result: Ok(_), .. } => "response".to_owned(),
             ReplicaOutput::Reply { result: Err(error), .. } => error.to_string(),
             ReplicaOutput::Warn(warning) => warning.to_string(),
             ReplicaOutput::WatchBatch { events, revision, .. } => {
@@ -263,7 +263,7 @@ fn lane_name(lane: DiskLane) -> &'static str {
     }
 }
 
-/// What a step changed.
+/// Describes the changes in term, vote, role and commit index.
 fn status_changes(before: Option<&RaftStatus>, now: &RaftStatus) -> Vec<String> {
     let mut changes = Vec::new();
     if before.is_none_or(|before| (before.term, before.vote) != (now.term, now.vote)) {
@@ -310,11 +310,11 @@ mod tests {
             _: u64,
             _: usize,
         ) -> Result<Vec<u8>, ImageReadError> {
-            Err(ImageReadError { file, reason: "there is none".to_owned(), is_corruption: false })
+            Err(ImageReadError { file, reason: "not found".to_owned(), is_corruption: false })
         }
     }
 
-    /// A lone member that starts, works off its disk jobs and meets some timeouts.
+    /// Records a single member that starts, completes its disk jobs and handles some timeouts.
     fn record_single_member(bytes_max: usize) -> FlightRecording {
         let (options, seed) = (ReplicaOptions::default(), 7);
         let member = MemberId::new(1);
@@ -344,7 +344,7 @@ mod tests {
             outputs = replica.flush(now);
             recorder.flush(now, &outputs);
         }
-        FlightRecording::read(&recorder.recording()).expect("a whole recording")
+        FlightRecording::read(&recorder.recording()).expect("recording parses")
     }
 
     #[test]
@@ -352,7 +352,7 @@ mod tests {
         let replay = replay_recording(&record_single_member(1 << 20));
         assert!(replay.is_good, "{}", replay.verdict);
         let leads = |event: &TraceEvent| matches!(&event.kind, TraceEventKind::State { label } if label.starts_with("leader t"));
-        assert!(replay.trace.events.iter().any(leads), "a lone voter comes to lead");
+        assert!(replay.trace.events.iter().any(leads), "a single voter becomes leader");
     }
 
     #[test]

@@ -1,30 +1,29 @@
-//! Watching a run, and noting what its users notice.
+//! Measures a run from the clients' point of view.
 
 use synod_base::Time;
 use synod_oracle::Oracles;
 use synod_raft::RaftRole;
 use synod_record::{CallOutcome, Observation, Observer, OpId, Script, StoreCall, Violation};
 
-/// Notes what users notice; the oracles watch too. Times are the scenario's: what happens in the
-/// warm-up happens at zero.
+/// Records calls and leader changes, and forwards all observations to the oracles. Times count from
+/// the end of the warm-up; earlier events are at zero.
 pub struct ScenarioMeter {
     warm_up_us: u64,
     pub oracles: Oracles,
-    /// By the call's number.
+    /// Indexed by [`OpId`].
     pub calls: Vec<Option<MeasuredCall>>,
-    /// Who came to lead, in order.
+    /// In order of election.
     pub leaders: Vec<LeaderChange>,
-    /// Revisions of writes that a client knows of, and since when.
+    /// The revision and time of each acknowledged write.
     pub(crate) acknowledged: Vec<(u64, u64)>,
     newest_revision: u64,
 }
 
-/// What became of a call. Times are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MeasuredCall {
     pub kind: CallKind,
     pub(crate) invoked_us: u64,
-    /// The newest acknowledged revision when it was made.
+    /// The newest acknowledged revision when the call was invoked.
     pub(crate) acked_revision: u64,
     pub end: Option<CallCompletion>,
 }
@@ -32,7 +31,7 @@ pub struct MeasuredCall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallCompletion {
     pub at_us: u64,
-    /// The revision it was answered at, if it was done.
+    /// The response's revision, or `None` if the call did not succeed.
     pub(crate) revision: Option<u64>,
 }
 
@@ -64,7 +63,6 @@ impl CallKind {
     }
 }
 
-/// A member began to lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderChange {
     pub at_us: u64,
@@ -84,7 +82,7 @@ impl ScenarioMeter {
         }
     }
 
-    /// Who leads at a time: the last one that came to.
+    /// Returns the leader with the highest term elected by `at_us`.
     pub fn leader_at(&self, at_us: u64) -> Option<u64> {
         let before = self.leaders.iter().filter(|leader| leader.at_us <= at_us);
         before.max_by_key(|leader| leader.term).map(|leader| leader.member)

@@ -1,4 +1,4 @@
-//! What a scenario says: zones, a workload, and a timeline of faults.
+//! Parses a scenario file: zones, a workload, and a timeline of faults.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +11,16 @@ const CLIENTS_MAX: usize = 200;
 const CALLS_MAX: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000;
 
-/// What a scenario says. Times are in microseconds.
+/// A parsed scenario. Times are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scenario {
     pub name: String,
     pub seed: u64,
     pub duration_us: u64,
-    /// So long without a success counts as an outage.
+    /// A longer gap between successful calls counts as an outage.
     pub(crate) unavailable_after_us: u64,
     pub zones: Vec<Zone>,
-    /// One way, from a zone to a zone.
+    /// One-way delays, indexed by source and destination zone.
     pub(crate) zone_delay_us: Vec<Vec<u64>>,
     pub(crate) delay_us: u64,
     pub(crate) jitter_us: u64,
@@ -29,11 +29,11 @@ pub struct Scenario {
     pub(crate) election_timeout_us: u64,
     pub(crate) heartbeat_us: u64,
     pub workload: Workload,
-    /// By time.
+    /// Sorted by time.
     pub(crate) faults: Vec<ScenarioFault>,
 }
 
-/// Members and clients at one place.
+/// Members and clients at one location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone {
     pub name: String,
@@ -41,20 +41,19 @@ pub struct Zone {
     pub clients: u32,
 }
 
-/// What all clients together ask.
+/// The combined load of all clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Workload {
     /// Calls per second.
     pub rate: u64,
     pub(crate) keys: u32,
     pub(crate) timeout_us: u64,
-    /// Shares of the calls, relative to each other.
+    /// Relative weight of puts. The next two fields weight the reads.
     pub(crate) puts: u64,
     pub(crate) gets: u64,
     pub(crate) local_gets: u64,
 }
 
-/// Something that goes wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScenarioFault {
     pub at_us: u64,
@@ -65,15 +64,14 @@ pub struct ScenarioFault {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScenarioFaultKind {
     Crash(Vec<FaultTarget>),
-    /// Members of different groups do not reach each other; whoever is in none is in one more.
+    /// Groups that cannot reach each other. Unlisted members form one more group.
     Partition(Vec<Vec<FaultTarget>>),
     Pause(Vec<FaultTarget>),
 }
 
-/// Whom it hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultTarget {
-    /// Whoever leads then.
+    /// The leader at the time of the fault.
     Leader,
     Member(u32),
     /// All members of the zone; in a partition its clients too.
@@ -81,10 +79,10 @@ pub enum FaultTarget {
 }
 
 impl Scenario {
-    /// Reads a scenario.
+    /// Parses a scenario.
     ///
     /// # Errors
-    /// All that is wrong with it.
+    /// Fails with every problem found in `text`.
     pub fn parse(file: &str, text: &str) -> Result<Self, Vec<TomlProblem>> {
         let reader = ScenarioReader::new(file, text);
         let scenario =
@@ -96,8 +94,8 @@ impl Scenario {
         }
     }
 
-    /// How long the cluster has to find itself before the scenario's time begins: its first election
-    /// is no failure.
+    /// Returns the time that the cluster runs before the scenario starts, so that its first
+    /// election does not count as an outage.
     pub fn warm_up_us(&self) -> u64 {
         self.election_timeout_us * 4
     }
@@ -142,7 +140,7 @@ fn read_scenario(keys: ScenarioTable<'_>) -> Scenario {
     let heartbeat_us = cluster.micros("heartbeat", SECOND / 10);
     if heartbeat_us == 0 || heartbeat_us * 2 > election_timeout_us {
         let message = "must be more than zero and at most half of election-timeout";
-        let help = "followers that hear nothing for an election timeout stand for election";
+        let help = "a follower starts an election if no heartbeat arrives within election-timeout";
         cluster.report("heartbeat", message, Some(help));
     }
     cluster.finish();
@@ -173,7 +171,6 @@ fn read_scenario(keys: ScenarioTable<'_>) -> Scenario {
     scenario
 }
 
-/// A table that may be missing.
 struct OptionalTable<'s>(Option<ScenarioTable<'s>>);
 
 impl<'s> OptionalTable<'s> {
@@ -207,8 +204,10 @@ fn read_zones(keys: &ScenarioTable<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
     let mut delays = Vec::new();
     for (name, zone) in keys.named_tables("zone") {
         if name.value == "leader" || is_member_name(&name.value) {
-            let message =
-                format!("a zone cannot be called {:?}: faults name others so", name.value);
+            let message = format!(
+                "a zone cannot be called {:?}: the name is reserved for fault targets",
+                name.value
+            );
             zone.report("members", message, Some("give the zone another name"));
         }
         let members = zone.number("members", 0..MEMBERS_MAX as u64 + 1).unwrap_or_default();
@@ -239,7 +238,7 @@ fn read_zones(keys: &ScenarioTable<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
             };
             explicit.insert((from, to));
             delay_us[from][to] = *micros;
-            // Said once, it holds both ways.
+            // A delay applies in both directions unless the reverse is given too.
             if !explicit.contains(&(to, from)) {
                 delay_us[to][from] = *micros;
             }
@@ -271,7 +270,8 @@ fn read_workload(
         let message = format!("makes {calls} calls in all, and {CALLS_MAX} is the limit");
         section.report("rate", message, Some("lower it, or the scenario's duration"));
     }
-    // An outage is told from chance only if calls come much more often than it lasts.
+    // An outage can be distinguished from a random gap only if calls are much more frequent than
+    // the threshold.
     let puts_per_outage =
         unavailable_after_us * workload.rate * workload.puts / (shares.max(1) * SECOND);
     if workload.puts > 0 && puts_per_outage < 5 {
@@ -313,7 +313,7 @@ fn read_fault(fault: ScenarioTable<'_>, zones: &[Zone], duration_us: u64) -> Opt
             Some(ScenarioFaultKind::Partition(groups.collect()))
         }
         _ => {
-            let message = "must say exactly one of crash, isolate, partition and pause";
+            let message = "must set exactly one of crash, isolate, partition and pause";
             let help = "such as crash = \"leader\", or partition = [[\"n1\"], [\"n2\", \"n3\"]]";
             fault.report("crash", message, Some(help));
             None
@@ -359,17 +359,21 @@ mod tests {
                         [zone.us]\nmembers = 1\nclients = 1\n";
 
     fn problems(text: &str) -> Vec<String> {
-        let problems = Scenario::parse("s.toml", text).expect_err("something is wrong");
+        let problems = Scenario::parse("s.toml", text).expect_err("invalid scenario");
         problems.iter().map(ToString::to_string).collect()
     }
 
     #[test]
     fn numbers_nodes_by_zone() {
-        let scenario = Scenario::parse("s.toml", VALID_ZONES).expect("it is good");
+        let scenario = Scenario::parse("s.toml", VALID_ZONES).expect("valid scenario");
         assert_eq!(scenario.members_of(0).collect::<Vec<_>>(), [1, 2]);
         assert_eq!(scenario.members_of(1).collect::<Vec<_>>(), [3]);
         assert_eq!(scenario.clients_of(1), 1..2);
-        assert_eq!(scenario.zone_delay_us, [[0, 40_000], [40_000, 0]], "a delay holds both ways");
+        assert_eq!(
+            scenario.zone_delay_us,
+            [[0, 40_000], [40_000, 0]],
+            "delays are symmetric by default"
+        );
     }
 
     #[test]
@@ -386,9 +390,8 @@ mod tests {
             problems(&text),
             [
                 "s.toml:9:1: workload.rte: unknown key, did you mean \"rate\"?",
-                "s.toml:12:7: fault[0].for: \"1 s\" is no duration of at most an hour",
-                "s.toml:13:9: fault[0].crash: there is no zone or member \"ue\", did you mean \
-                 \"eu\"?",
+                "s.toml:12:7: fault[0].for: \"1 s\" is not a duration of at most an hour",
+                "s.toml:13:9: fault[0].crash: unknown zone or member \"ue\", did you mean \"eu\"?",
             ]
         );
     }
@@ -398,7 +401,7 @@ mod tests {
         let slow = format!("unavailable-after = \"20ms\"\n{VALID_ZONES}");
         assert!(problems(&slow)[0].contains("s.toml:1:21: unavailable-after: is too short"));
         assert!(problems("[zone.eu]\nmembers = 3\n")[0].contains("1 to 200 clients, found 0"));
-        assert!(problems("[zone.eu\n")[0].starts_with("s.toml:1:"), "no TOML");
+        assert!(problems("[zone.eu\n")[0].starts_with("s.toml:1:"), "invalid TOML");
         let late =
             format!("duration = \"5s\"\n{VALID_ZONES}[[fault]]\nat = \"9s\"\nfor = \"1s\"\n");
         let late = problems(&late);
@@ -407,7 +410,7 @@ mod tests {
             "{late:?}"
         );
         assert!(
-            late.iter().any(|problem| problem.contains("must say exactly one of crash")),
+            late.iter().any(|problem| problem.contains("must set exactly one of crash")),
             "{late:?}"
         );
     }

@@ -1,6 +1,6 @@
-//! A TOML file that is read key by key, with each mistake named at its place.
+//! Reads a TOML file key by key and reports errors with their positions.
 //!
-//! The manifest's problems are used, so that mistakes in both kinds of file read alike.
+//! Errors use the same [`TomlProblem`] type as the manifest's, so both look alike.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -10,23 +10,22 @@ use std::time::Duration;
 use synod_text::{did_you_mean, parse_duration};
 use synod_toml::{NodeValue, SourceFile, TomlEntry, TomlNode, TomlProblem};
 
-/// The text of a file and what is wrong with it.
+/// A scenario's source text and the problems found so far.
 pub(crate) struct ScenarioReader<'t> {
     source: SourceFile<'t>,
     problems: RefCell<Vec<TomlProblem>>,
 }
 
-/// A table of which keys are asked for; those that nobody asked for are mistakes.
+/// Reads one table. [`Self::finish`] reports keys that were never read as unknown.
 pub(crate) struct ScenarioTable<'s> {
     reader: &'s ScenarioReader<'s>,
     table: &'s TomlNode,
     path: String,
-    /// Where the table itself is written.
     pub(crate) span: Range<usize>,
     known_keys: RefCell<BTreeSet<&'static str>>,
 }
 
-/// A value and where it stands.
+/// A value with its key path and source span.
 #[derive(Clone, Debug)]
 pub(crate) struct LocatedValue<T> {
     pub(crate) value: T,
@@ -39,7 +38,7 @@ impl<'t> ScenarioReader<'t> {
         Self { source: SourceFile::new(file, text), problems: RefCell::default() }
     }
 
-    /// The document, unless it is no TOML.
+    /// Parses the document. On a syntax error, reports it and returns `None`.
     pub(crate) fn document(&self) -> Option<TomlNode> {
         match TomlNode::parse(self.source.text()) {
             Ok(document) => Some(document),
@@ -62,14 +61,13 @@ impl<'t> ScenarioReader<'t> {
         self.problems.borrow_mut().push(problem);
     }
 
-    /// What was wrong, in the order of the text.
+    /// Takes the problems, sorted by position.
     pub(crate) fn take_problems(&self) -> Vec<TomlProblem> {
         let mut problems = self.problems.take();
         problems.sort_by_key(|problem| (problem.span.start, problem.message.clone()));
         problems
     }
 
-    /// The keys of the document itself.
     pub(crate) fn root_table<'s>(&'s self, table: &'s TomlNode) -> ScenarioTable<'s> {
         ScenarioTable {
             reader: self,
@@ -95,7 +93,7 @@ impl<'s> ScenarioTable<'s> {
         node.value_span.clone().unwrap_or_else(|| self.key_span(key))
     }
 
-    /// The item of a key. Lives as long as the document, not only as this.
+    /// Marks `key` as known and returns its value, borrowed from the document.
     fn item(&self, key: &'static str) -> Option<&'s TomlNode> {
         self.known_keys.borrow_mut().insert(key);
         self.table.get(key)
@@ -118,7 +116,7 @@ impl<'s> ScenarioTable<'s> {
         self.reader.report(&span, &self.path_of(key), message, None);
     }
 
-    /// Reports something about a key, or about the table when the key is not there.
+    /// Reports a problem at `key`, or at the table if the key is missing.
     pub(crate) fn report(&self, key: &'static str, message: impl Into<String>, help: Option<&str>) {
         let span = match self.item(key) {
             Some(item) => self.span_of(item, key),
@@ -127,7 +125,7 @@ impl<'s> ScenarioTable<'s> {
         self.reader.report(&span, &self.path_of(key), message, help);
     }
 
-    /// Reports a name that names nothing.
+    /// Reports that `name` is not one of `names`, and suggests the closest.
     pub(crate) fn report_unknown_name<'n>(
         &self,
         name: &LocatedValue<String>,
@@ -135,8 +133,8 @@ impl<'s> ScenarioTable<'s> {
         names: impl Iterator<Item = &'n str> + Clone,
     ) {
         let suggestion = did_you_mean(&name.value, names.clone());
-        let message = format!("there is no {noun} {:?}{suggestion}", name.value);
-        let help = format!("there are: {}", names.collect::<Vec<_>>().join(", "));
+        let message = format!("unknown {noun} {:?}{suggestion}", name.value);
+        let help = format!("valid names: {}", names.collect::<Vec<_>>().join(", "));
         self.reader.report(&name.span, &name.path, message, Some(&help));
     }
 
@@ -150,7 +148,7 @@ impl<'s> ScenarioTable<'s> {
         Some(LocatedValue { value: text.to_owned(), path: self.path_of(key), span })
     }
 
-    /// A whole number in a range.
+    /// Reads an integer within `range`.
     pub(crate) fn number(&self, key: &'static str, range: Range<u64>) -> Option<u64> {
         let item = self.item(key)?;
         let NodeValue::Integer(number) = item.value else {
@@ -168,13 +166,13 @@ impl<'s> ScenarioTable<'s> {
         }
     }
 
-    /// A duration of at most an hour, in microseconds.
+    /// Reads a duration of at most an hour, in microseconds.
     pub(crate) fn micros(&self, key: &'static str) -> Option<u64> {
         let text = self.string(key)?;
         self.reader.micros(&text)
     }
 
-    /// Names, one or a list of them.
+    /// Reads a name or a list of names.
     pub(crate) fn names(&self, key: &'static str) -> Vec<LocatedValue<String>> {
         let Some(item) = self.item(key) else { return Vec::new() };
         if !item.is_inline {
@@ -184,7 +182,7 @@ impl<'s> ScenarioTable<'s> {
         self.names_in(item, &self.path_of(key), key)
     }
 
-    /// A list of groups of names.
+    /// Reads a list of groups of names.
     pub(crate) fn groups(&self, key: &'static str) -> Vec<Vec<LocatedValue<String>>> {
         let Some(item) = self.item(key) else { return Vec::new() };
         let Some(groups) = item.as_array().filter(|_| item.is_inline) else {
@@ -240,7 +238,7 @@ impl<'s> ScenarioTable<'s> {
         Some(self.child(item, self.path_of(key), self.span_of(item, key)))
     }
 
-    /// Every table of an array of tables.
+    /// Reads an array of tables.
     pub(crate) fn tables(&self, key: &'static str) -> Vec<ScenarioTable<'s>> {
         let Some(item) = self.item(key) else { return Vec::new() };
         let Some(tables) = item.as_array().filter(|_| !item.is_inline) else {
@@ -254,7 +252,7 @@ impl<'s> ScenarioTable<'s> {
             .collect()
     }
 
-    /// Tables under any names, in order.
+    /// Reads a table of named tables, in source order.
     pub(crate) fn named_tables(
         &self,
         key: &'static str,
@@ -278,7 +276,7 @@ impl<'s> ScenarioTable<'s> {
         tables
     }
 
-    /// Durations under any names.
+    /// Reads a table of named durations, in microseconds.
     pub(crate) fn named_micros(&self, key: &'static str) -> Vec<(LocatedValue<String>, u64)> {
         let Some(item) = self.item(key) else { return Vec::new() };
         let NodeValue::Table(entries) = &item.value else {
@@ -306,7 +304,7 @@ impl<'s> ScenarioTable<'s> {
         ScenarioTable { reader: self.reader, table, path, span, known_keys: RefCell::default() }
     }
 
-    /// Reports keys that nobody asked for.
+    /// Reports every key that was never read as unknown.
     pub(crate) fn finish(self) {
         let known_keys = self.known_keys.borrow();
         let keys = self.table.entries().iter().map(|entry| entry.key.as_str());
@@ -328,7 +326,7 @@ impl ScenarioReader<'_> {
         let us = us.filter(|duration| *duration <= Duration::from_secs(3_600));
         let us = us.and_then(|duration| u64::try_from(duration.as_micros()).ok());
         if us.is_none() {
-            let message = format!("{:?} is no duration of at most an hour", text.value);
+            let message = format!("{:?} is not a duration of at most an hour", text.value);
             let help = "write a number with a unit, such as \"250us\", \"40ms\", \"1s\" or \"2m\"";
             self.report(&text.span, &text.path, message, Some(help));
         }

@@ -1,4 +1,4 @@
-//! What a scenario costs its users.
+//! Computes a scenario's latency, availability and staleness.
 
 use serde::Serialize;
 use synod_record::Script;
@@ -6,7 +6,7 @@ use synod_record::Script;
 use crate::meter::{CallKind, MeasuredCall, ScenarioMeter};
 use crate::plan::Scenario;
 
-/// What a scenario costs its users. Times are in microseconds of the simulated world.
+/// A scenario's impact on clients. Times are simulated microseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ScenarioReport {
@@ -23,7 +23,6 @@ pub struct ScenarioReport {
     pub reads_unavailable: Unavailability,
     pub leaders: Vec<LeaderRow>,
     pub stale_reads: Staleness,
-    /// What was broken; nothing, if all is well.
     pub violation: Option<String>,
 }
 
@@ -34,9 +33,9 @@ pub struct CallRow {
     pub zone: String,
     pub call: &'static str,
     pub calls: usize,
-    /// Those done within the workload's timeout from when they were due.
+    /// Calls that succeeded within the workload's timeout of their scheduled time.
     pub succeeded: usize,
-    /// From when a call was due, so that waiting behind another counts; of those that succeeded.
+    /// Latency of successful calls. Measured from the scheduled time, so it includes queueing.
     pub latency_us: Option<Percentiles>,
 }
 
@@ -48,7 +47,7 @@ pub struct Percentiles {
     pub max: u64,
 }
 
-/// Times without a success within the scenario.
+/// The periods without a successful call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Unavailability {
@@ -64,7 +63,7 @@ pub struct Outage {
     pub until_us: u64,
 }
 
-/// A member came to lead.
+/// A leader change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct LeaderRow {
@@ -72,7 +71,7 @@ pub struct LeaderRow {
     pub member: String,
     pub zone: String,
     pub term: u64,
-    /// How long after the beginning of the newest fault.
+    /// Time since the start of the latest fault.
     pub after_fault_us: Option<u64>,
 }
 
@@ -83,7 +82,7 @@ pub struct Staleness {
     pub reads: usize,
     pub stale: usize,
     pub age_revisions_max: u64,
-    /// How long the oldest missed write had been acknowledged.
+    /// Time since the oldest missed write was acknowledged.
     pub age_us: Option<Percentiles>,
 }
 
@@ -150,7 +149,7 @@ fn call_rows(scenario: &Scenario, script: &Script, meter: &ScenarioMeter) -> Vec
     rows
 }
 
-/// A client that waits for an answer makes its next call only then.
+/// Counts calls that started late because their client was still waiting for a response.
 fn count_queued_calls(scenario: &Scenario, script: &Script, meter: &ScenarioMeter) -> usize {
     let calls = script.calls.iter().zip(&meter.calls);
     let late = calls.filter(|(call, measured)| {
@@ -162,7 +161,7 @@ fn count_queued_calls(scenario: &Scenario, script: &Script, meter: &ScenarioMete
 fn percentiles(mut values: Vec<u64>) -> Option<Percentiles> {
     values.sort_unstable();
     let max = *values.last()?;
-    // The nearest rank: the least value that so many in a hundred do not exceed.
+    // Nearest-rank method.
     let rank = |percent: usize| values[(values.len() * percent).div_ceil(100).max(1) - 1];
     Some(Percentiles { p50: rank(50), p90: rank(90), p99: rank(99), max })
 }
@@ -211,7 +210,7 @@ fn leader_rows(scenario: &Scenario, meter: &ScenarioMeter) -> Vec<LeaderRow> {
 }
 
 fn staleness(meter: &ScenarioMeter) -> Staleness {
-    // By revision, each with the time from which on a revision as new as that was known.
+    // Pair each revision with the earliest time at which it or a newer one was acknowledged.
     let mut known = meter.acknowledged.clone();
     known.sort_unstable();
     let mut earliest = u64::MAX;
@@ -255,7 +254,7 @@ mod tests {
     fn scenario() -> Scenario {
         let text = "duration = \"10s\"\nunavailable-after = \"1s\"\n[zone.eu]\nmembers = 3\n\
                     clients = 1\n[[fault]]\nat = \"4s\"\nfor = \"1s\"\ncrash = \"n1\"\n";
-        Scenario::parse("s.toml", text).expect("it is good")
+        Scenario::parse("s.toml", text).expect("valid scenario")
     }
 
     fn meter(calls: &[(CallKind, u64, u64, Option<u64>, u64)]) -> ScenarioMeter {
@@ -281,9 +280,9 @@ mod tests {
         assert_eq!((found.longest_us, found.total_us), (second(3), second(3)));
         assert_eq!(found.outages, [Outage { from_us: second(4), until_us: second(7) }]);
         let none = unavailability(&scenario(), &meter(&[put(5, None)]), CallKind::Put);
-        assert_eq!(none.total_us, second(10), "not one success is an outage all along");
+        assert_eq!(none.total_us, second(10), "without a success the whole run is an outage");
         let without_calls = unavailability(&scenario(), &meter(&calls), CallKind::Get);
-        assert_eq!(without_calls.total_us, 0, "what nobody asks for cannot be out of order");
+        assert_eq!(without_calls.total_us, 0, "a call kind that is never used has no outage");
     }
 
     #[test]
@@ -295,7 +294,7 @@ mod tests {
         meter.acknowledged = vec![(4, 100), (7, 300), (6, 500), (5, 600)];
         let found = staleness(&meter);
         assert_eq!((found.reads, found.stale, found.age_revisions_max), (3, 2, 3));
-        // After 4, that something newer exists was known from 300 on: by its revision 7.
+        // Revision 7 was acknowledged at 300, so any older read is stale from then on.
         let ages = Percentiles { p50: 700, p90: 700, p99: 700, max: 700 };
         assert_eq!(found.age_us, Some(ages));
     }

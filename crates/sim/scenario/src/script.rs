@@ -1,11 +1,10 @@
-//! From a scenario to a script.
+//! Compiles a scenario into a script.
 //!
-//! A script's time begins with the warm-up of the cluster, a scenario's after it.
+//! Script time includes the cluster's warm-up; scenario time starts after it.
 //!
-//! Calls are due whether or not earlier ones have ended, as people's requests are: drawn like a
-//! Poisson process from the scenario's seed. A fault on "the leader" needs to know who that will be:
-//! the world is run up to then and looked at. Since the same script gives the same run, the one who
-//! led in that look leads again.
+//! The load is open-loop: calls follow a seeded Poisson process, regardless of whether earlier ones
+//! have finished. To resolve a fault on "the leader", the script is first run up to that fault.
+//! Runs are deterministic, so the same member leads in the full run.
 
 use std::collections::BTreeSet;
 
@@ -18,14 +17,14 @@ use synod_record::{
 
 use crate::plan::{FaultTarget, Scenario, ScenarioFault, ScenarioFaultKind};
 
-/// How long a member lets requests wait for a leader, as real ones do.
+/// Maximum time that a request waits for a leader, as in production.
 const WAIT_MAX_US: u64 = 7_000_000;
 
-/// Clients have these numbers in the network.
+/// The first client's node id in the simulated network.
 const FIRST_CLIENT_ID: u32 = 1_000;
 
-/// The script of a scenario. `leader` runs a script and says who leads at a time of the
-/// scenario.
+/// Compiles `scenario`. `leader_at` runs a script and returns the leader at the given scenario
+/// time.
 pub fn compile(
     scenario: &Scenario,
     mut leader_at: impl FnMut(&Script, u64) -> Option<u32>,
@@ -43,7 +42,7 @@ pub fn compile(
     script
 }
 
-/// The script without what comes after a time.
+/// Returns a copy of `script` that ends at `at_us`.
 fn truncated(script: &Script, at_us: u64) -> Script {
     let mut script = script.clone();
     script.duration_us = at_us.saturating_add(1);
@@ -119,7 +118,7 @@ fn calls(scenario: &Scenario) -> Vec<Timed<ClientCall>> {
         let mut rng = rng.fork(client.into());
         let mut at_us = rng.below(gap_us.max(1));
         while at_us < scenario.duration_us {
-            let key = u32::try_from(rng.below(workload.keys.into())).expect("keys are few");
+            let key = u32::try_from(rng.below(workload.keys.into())).expect("key fits u32");
             let drawn = rng.below(shares.max(1));
             let call = if drawn < workload.puts {
                 serial += 1;
@@ -136,11 +135,11 @@ fn calls(scenario: &Scenario) -> Vec<Timed<ClientCall>> {
     calls
 }
 
-/// How long until the next of events that come at random, `mean` apart.
+/// Samples an exponential distribution with the given mean.
 fn exponential(rng: &mut Xoshiro256, mean: u64) -> u64 {
     const RESOLUTION: u64 = 1 << 32;
     let uniform = (rng.below(RESOLUTION) + 1) as f64 / RESOLUTION as f64;
-    // Cut at twelve means, which one in 160,000 reaches.
+    // Cap at twelve times the mean, which one sample in 160,000 reaches.
     (-uniform.ln() * mean as f64).min(mean as f64 * 12.0) as u64
 }
 
@@ -185,7 +184,8 @@ fn members(scenario: &Scenario, targets: &[FaultTarget], leader: Option<u32>) ->
     members
 }
 
-/// Members are parted by one fault; clients, link by link, from members of other groups.
+/// Returns one partition fault for the members, plus link cuts between each client and the members
+/// of other groups.
 fn partition(
     scenario: &Scenario,
     groups: &[Vec<FaultTarget>],
@@ -220,7 +220,8 @@ mod tests {
 
     fn scenario(faults: &str) -> Scenario {
         let zones = "[zone.eu]\nmembers = 2\nclients = 1\n[zone.us]\nmembers = 1\nclients = 1\n";
-        Scenario::parse("s.toml", &format!("duration = \"10s\"\n{zones}{faults}")).expect("good")
+        Scenario::parse("s.toml", &format!("duration = \"10s\"\n{zones}{faults}"))
+            .expect("valid scenario")
     }
 
     #[test]
@@ -247,7 +248,7 @@ mod tests {
                 .push((script.faults.len(), script.calls.iter().all(|call| call.at_us <= end_us)));
             Some(if at_us < 3_000_000 { 2 } else { 3 })
         });
-        assert_eq!(probes, [(0, true), (1, true)], "each look holds the faults before it");
+        assert_eq!(probes, [(0, true), (1, true)], "each probe run includes the faults before it");
         let faults: Vec<&Fault> = script.faults.iter().map(|fault| &fault.item).collect();
         assert!(matches!(faults[0], Fault::Crash { member: 2, .. }), "{faults:?}");
         assert!(matches!(faults[1], Fault::Pause { member: 1, .. }), "{faults:?}");
@@ -263,7 +264,7 @@ mod tests {
             match &fault.item {
                 Fault::Partition { groups, .. } => assert_eq!(*groups, [[1, 2]]),
                 Fault::Link { from, to, .. } => _ = cut.insert((*from, *to)),
-                other => panic!("{other:?} was not asked for"),
+                other => panic!("unexpected fault {other:?}"),
             }
         }
         let expected = [(3, 1000), (1000, 3), (1, 1001), (1001, 1), (2, 1001), (1001, 2)];

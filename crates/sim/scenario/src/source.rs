@@ -1,4 +1,4 @@
-//! What is replayed: a seed, or a file of one of the kinds that are told apart by how they begin.
+//! Loads the input of `synod lab replay`: a seed, a script or a flight recording.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use synod_operation::{Failure, FailureKind};
 use synod_record::Script;
 use synod_replica::FlightRecording;
 
-/// What is replayed, as it is named on the command line.
+/// The command-line argument of `synod lab replay`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplaySource {
     File(PathBuf),
@@ -17,12 +17,12 @@ pub enum ReplaySource {
 }
 
 impl ReplaySource {
-    /// Digits are a seed; anything else names a file.
+    /// Parses a number as a seed, and anything else as a path.
     pub fn parse(text: &str) -> Self {
         text.parse().map_or_else(|_| Self::File(PathBuf::from(text)), Self::Seed)
     }
 
-    /// What is to be run.
+    /// Reads the file, or generates the seed's script.
     pub fn read(&self, swarm: &Swarm) -> Result<ReplayInput> {
         match self {
             Self::File(path) => read(path),
@@ -31,12 +31,11 @@ impl ReplaySource {
     }
 }
 
-/// What can be run again.
 #[derive(Debug)]
 pub enum ReplayInput {
-    /// What a real member was told.
+    /// A real member's recorded inputs.
     Flight(FlightRecording),
-    /// A world of its own.
+    /// A simulated run.
     Script(Script),
 }
 
@@ -69,15 +68,15 @@ fn read(path: &Path) -> Result<ReplayInput> {
             std::io::ErrorKind::PermissionDenied => FailureKind::Denied,
             _ => FailureKind::Failed,
         };
-        let hint = if kind == FailureKind::NotFound { "; name a seed or a script" } else { "" };
-        Failure::new(kind, format!("cannot read {display_path}: {error}{hint}"))
+        let hint = if kind == FailureKind::NotFound { "; pass a seed or a script" } else { "" };
+        Failure::new(kind, format!("failed to read {display_path}: {error}{hint}"))
     })?;
     match ReplayFormat::detect(&bytes) {
         ReplayFormat::Flight => match FlightRecording::read(&bytes) {
             Ok(recording) => Ok(ReplayInput::Flight(recording)),
             Err(error) => {
                 let message = format!(
-                    "{display_path} is a flight recording that cannot be read ({error}); replay it with \
+                    "failed to decode flight recording {display_path} ({error}); replay it with \
                      the release that the member ran, from an undamaged copy"
                 );
                 Err(Failure::new(FailureKind::Usage, message).into())
@@ -89,8 +88,8 @@ fn read(path: &Path) -> Result<ReplayInput> {
         },
         ReplayFormat::Unknown => {
             let message = format!(
-                "{display_path} is no script and no flight recording; name a seed, a file that `synod lab \
-                 run` has saved, or the flight.recording of a member"
+                "{display_path} is neither a script nor a flight recording; pass a seed, a file \
+                 that `synod lab run` has saved, or the flight.recording of a member"
             );
             Err(Failure::new(FailureKind::Usage, message).into())
         }
