@@ -1,8 +1,9 @@
-//! `cargo xtask torture --apps`: ordinary use of the real program, in orders that nobody thought of.
+//! `cargo xtask torture --apps`: runs ordinary `synod` commands in random interleavings.
 //!
-//! A seed gives [steps](step): commands in three terminals and two projects, edits, and mishaps. All services are
-//! one [program] that writes down what happens to it. A [round] takes the steps, and five [rules] judge its
-//! [history]. Rounds mostly wait, so several run at once, each in a process and on a machine of its own.
+//! A seed generates [steps](step): commands in three terminals and two projects, edits, and faults.
+//! Every service is the same test [program], which journals its lifecycle. A [round] executes the
+//! steps, and five [rules] check its [history]. Rounds mostly wait, so several run concurrently,
+//! each in its own process and sandbox.
 
 mod driver;
 mod generator;
@@ -32,10 +33,10 @@ use crate::sandbox;
 
 const WORKERS_PER_CORE: usize = 3;
 
-/// How many rounds may be spent on shortening one failure.
+/// Maximum number of rounds for shrinking one failure.
 const SHRINK_ATTEMPTS_MAX: usize = 24;
 
-/// Begins the lines with which a round tells what it found.
+/// Prefix of the output lines in which a round reports violations.
 const VIOLATION_PREFIX: &str = "FOUND: ";
 
 pub(crate) fn run(options: &TortureArgs, seed: u64) -> anyhow::Result<ExitCode> {
@@ -58,12 +59,12 @@ pub(crate) fn run(options: &TortureArgs, seed: u64) -> anyhow::Result<ExitCode> 
         }
     };
     if !has_violations {
-        println!("nothing was found");
+        println!("no violations found");
     }
     Ok(ExitCode::from(u8::from(has_violations)))
 }
 
-/// Takes the steps of a file. Says whether that found something.
+/// Runs the steps in `file`. Returns whether a rule was violated.
 fn replay(synod: &Path, dir: &Path, file: &Path) -> anyhow::Result<bool> {
     let read = || step::parse(&fs::read_to_string(file)?);
     let steps = read().with_context(|| file.display().to_string())?;
@@ -71,10 +72,10 @@ fn replay(synod: &Path, dir: &Path, file: &Path) -> anyhow::Result<bool> {
         sandbox::enter()?,
         "--apps needs namespaces for processes and the network: run it as root"
     );
-    let round_dir = dir.join(file.file_stem().context("the file has a name")?);
+    let round_dir = dir.join(file.file_stem().context("--steps must name a file")?);
     let round_dir =
         (0..).map(|count| round_dir.with_extension(count.to_string())).find(|free| !free.exists());
-    let round_dir = round_dir.expect("the numbers have no end");
+    let round_dir = round_dir.expect("the iterator is infinite");
     sandbox::exit_on_interrupt()?;
     let violations = round::run(synod, &round_dir, &steps)?;
     for violation in &violations {
@@ -89,7 +90,7 @@ fn replay(synod: &Path, dir: &Path, file: &Path) -> anyhow::Result<bool> {
     Ok(!violations.is_empty())
 }
 
-/// Rounds of consecutive seeds, until the time is up.
+/// Runs one round per seed until the deadline.
 struct SeedSearch {
     synod: PathBuf,
     dir: PathBuf,
@@ -107,7 +108,7 @@ impl SeedSearch {
         std::thread::scope(|scope| {
             let spawn_worker = |failures| scope.spawn(move || self.run_worker(&failures));
             let workers: Vec<_> = std::iter::repeat_n(failures, count).map(spawn_worker).collect();
-            // Beside the search, which goes on.
+            // Shrink failures here while the workers continue.
             for (number, (seed, violation)) in to_shrink.into_iter().enumerate() {
                 self.shrink_and_report(
                     &self.seed_dir(seed),
@@ -118,11 +119,11 @@ impl SeedSearch {
             }
             workers
                 .into_iter()
-                .try_for_each(|spawn_worker| spawn_worker.join().expect("a lane does not panic"))
+                .try_for_each(|spawn_worker| spawn_worker.join().expect("worker panicked"))
         })?;
-        let known = self.seen.lock().expect("a lane does not panic");
+        let known = self.seen.lock().expect("worker panicked");
         let rounds = self.next_seed.load(Ordering::Relaxed) - first;
-        println!("{rounds} rounds, {} different findings", known.len());
+        println!("{rounds} rounds, {} distinct violations", known.len());
         Ok(!known.is_empty())
     }
 
@@ -130,7 +131,8 @@ impl SeedSearch {
         self.dir.join(format!("apps-{seed}"))
     }
 
-    /// Sends each finding once, which bounds the channel.
+    /// Runs rounds until the deadline. Sends each distinct violation only once, which bounds the
+    /// channel.
     fn run_worker(&self, failures: &mpsc::Sender<(u64, RuleViolation)>) -> anyhow::Result<()> {
         while Instant::now() < self.deadline {
             let seed = self.next_seed.fetch_add(1, Ordering::Relaxed);
@@ -138,7 +140,7 @@ impl SeedSearch {
             let steps = generator::steps(seed);
             let mut violations = self.run_round(&dir, "all", &steps)?;
             violations.retain(|violation| {
-                self.seen.lock().expect("a lane does not panic").insert(violation.clone())
+                self.seen.lock().expect("worker panicked").insert(violation.clone())
             });
             if violations.is_empty() {
                 fs::remove_dir_all(&dir)?;
@@ -165,7 +167,7 @@ impl SeedSearch {
         println!(
             "\n\
              {VIOLATION_PREFIX}{violation}\n\
-             {shrunk}again: cargo xtask torture --apps --steps {}\n",
+             {shrunk}rerun: cargo xtask torture --apps --steps {}\n",
             file.display()
         );
         Ok(())
@@ -198,14 +200,14 @@ impl SeedSearch {
             .collect();
         ensure!(
             output.status.success() || !violations.is_empty(),
-            "the round of {} broke off",
+            "the round for {} exited unexpectedly",
             file.display()
         );
         Ok(violations)
     }
 }
 
-/// Leaves out runs of steps, and then shorter ones, for as long as the rest still fails.
+/// Removes ever smaller chunks of steps as long as the rest still fails.
 fn shrink(
     steps: &[AppStep],
     mut fails: impl FnMut(&[AppStep]) -> anyhow::Result<bool>,

@@ -1,4 +1,5 @@
-//! Writes so much that members begin a new segment of the log, make a snapshot, and forget old entries.
+//! Writes enough data that members start a new log segment, take a snapshot and discard old
+//! entries.
 
 use std::time::Duration;
 
@@ -6,11 +7,11 @@ use synod_remote::{RemoteOptions, RemoteStore};
 use synod_store::{Op, Put, Store, Txn};
 
 const VALUE_BYTES: usize = 512 << 10;
-/// Somewhat more than a segment has, and than makes a snapshot due.
+/// Enough to exceed both the segment size and the snapshot threshold.
 const WRITES: usize = 140;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Writes into a keyspace of its own, and gives up where the cluster can't.
+/// Writes to a dedicated keyspace. Stops silently on an error or timeout.
 pub(crate) async fn write(members: &[(String, String)]) {
     let write = async {
         let store =
@@ -21,13 +22,13 @@ pub(crate) async fn write(members: &[(String, String)]) {
             let (key, value) = (format!("{}", number % 8), vec![number as u8; VALUE_BYTES]);
             let put = Op::Put(Put::new(keyspace, key.as_str(), value));
             let written = store.txn(Txn::new(vec![put])).await?;
-            // Members would remember all of it for an hour.
+            // Compact, or the members would retain this history for an hour.
             if let Some((_, revision)) = written.changed.first() {
                 store.compact(keyspace, *revision).await?;
             }
         }
         Ok::<_, synod_store::Error>(())
     };
-    // Failing is what the fault is about; what matters is seen elsewhere.
+    // Failure is expected under a fault; other checks verify correctness.
     let _ = tokio::time::timeout(TIMEOUT, write).await;
 }

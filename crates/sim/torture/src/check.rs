@@ -1,9 +1,8 @@
-//! The checks of a round: what clients were told against the truth, and against each other.
+//! Checks a round's client history against the committed events, and for internal consistency.
 //!
-//! The store gives every change a revision, and every answer names one. So each answer can be judged
-//! by itself, however long the history is, and the order of revisions must respect the order of calls
-//! that did not overlap ([`responses`], [`order`]). [`register`] trusts no revision: it looks for an
-//! order of the calls that explains the answers.
+//! Every change and every response carries a revision. Each response can therefore be checked
+//! alone, however long the history ([`responses`]), and revisions must respect the real-time order
+//! of calls ([`order`]). [`register`] ignores revisions and searches for a linearization instead.
 
 pub(crate) mod leases;
 pub(crate) mod locks;
@@ -15,7 +14,7 @@ pub(crate) mod watches;
 use crate::committed_log::CommittedLog;
 use crate::history::ClientHistory;
 
-/// What is wrong, as sentences. `prefix` is what the round's keys begin with.
+/// Runs all checks and returns the violations. `prefix` is the round's key prefix.
 pub(crate) fn all(prefix: &str, history: &ClientHistory, log: &CommittedLog) -> Vec<String> {
     let mut violations = responses::check(prefix, &history.ops, log);
     violations.extend(order::check(&history.ops, log));

@@ -1,4 +1,4 @@
-//! Clients of two kinds that ask the same things: etcd's protocol, and Synod's own.
+//! A common client interface over the etcd and native protocols.
 
 mod coordination;
 pub(crate) mod etcd;
@@ -14,18 +14,17 @@ use std::time::Duration;
 
 use crate::history::{INTERNAL_SERIAL, KvCall, KvOutcome, Serial};
 
-/// How long a client waits for an answer before it calls the outcome unknown. Longer than members take
-/// to say so themselves.
+/// After this time a call's outcome is unknown. Longer than the members' own request timeout.
 const CALL_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// What does the asking.
 pub(crate) enum LoadClient {
     Etcd(etcd::EtcdLoadClient),
     Native(native::NativeLoadClient),
 }
 
 impl LoadClient {
-    /// Asks, and waits for the answer as long as a client would.
+    /// Makes a call with a timeout. After an unknown outcome, an etcd client switches to the next
+    /// member.
     pub(crate) async fn call(&mut self, call: &KvCall) -> KvOutcome {
         let response = async {
             match self {
@@ -34,7 +33,7 @@ impl LoadClient {
             }
         };
         let response = tokio::time::timeout(CALL_TIMEOUT, response).await;
-        let outcome = response.unwrap_or_else(|_| KvOutcome::Unknown("no answer".into()));
+        let outcome = response.unwrap_or_else(|_| KvOutcome::Unknown("timed out".into()));
         if let (Self::Etcd(client), KvOutcome::Unknown(_)) = (self, &outcome) {
             client.switch_member();
         }
@@ -42,12 +41,12 @@ impl LoadClient {
     }
 }
 
-/// A value that tells which write it comes from, and is as long as wanted.
+/// Encodes `serial` as a value, padded to `len` bytes.
 fn encode_value(serial: Serial, len: usize) -> String {
     format!("{:.<len$}", format!("{serial};"))
 }
 
-/// Which write a value comes from.
+/// Returns the serial of the write that produced `value`.
 fn decode_serial(value: &[u8]) -> Serial {
     let digits = value.split(|byte| *byte == b';').next().unwrap_or_default();
     std::str::from_utf8(digits)

@@ -1,4 +1,4 @@
-//! The members as processes, and what can be done to each.
+//! Starts, stops and inspects the member processes.
 
 use std::fmt::Debug;
 use std::fs::{self, File};
@@ -21,40 +21,38 @@ use crate::network::MemberNetwork;
 use crate::pbft_setup::{InitialMember, PbftSetup};
 use crate::wall_clock::WallClocks;
 
-/// What a member may take to come up, and a cluster to be well after all faults are over. On a busy
+/// Time for a member to start, or for the cluster to recover after all faults end. On a busy
 /// machine an election takes seconds.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
-/// What a member may take to end when it is asked to.
+/// Time for a member to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often something is looked at that can't be waited for.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 const NATIVE_PORT: u16 = 7979;
-/// Of members beside the three, what is added to these.
+/// Added to the ports of an [`ExtraMember`].
 const EXTRA_PORT_OFFSET: u16 = 1000;
 
-/// What the members run on.
+/// The binary, network, clocks and disk that the members run on.
 pub(crate) struct ClusterEnv {
     pub(crate) synod: PathBuf,
     pub(crate) consensus: ConsensusProtocol,
-    /// How many members there are.
     pub(crate) member_count: usize,
     pub(crate) dir: PathBuf,
     pub(crate) network: MemberNetwork,
     pub(crate) clocks: Option<WallClocks>,
-    /// The disk of the member in the last place.
+    /// The last member's disk.
     pub(crate) disk: Option<SmallDisk>,
 }
 
-/// The members. Dropping them kills them.
+/// A cluster of real processes, which are killed on drop.
 pub(crate) struct ProcessCluster {
     pub(crate) env: ClusterEnv,
     members: Vec<MemberProcess>,
     /// `None` under Raft.
     pbft: Option<PbftSetup>,
-    /// Members that there have ever been.
+    /// Number of members ever created, for naming the next one.
     members_created: usize,
 }
 
@@ -64,7 +62,7 @@ struct MemberProcess {
 }
 
 impl ProcessCluster {
-    /// Starts the members of a new cluster, and waits until they are one.
+    /// Bootstraps a cluster and waits until it is healthy.
     pub(crate) async fn start(env: ClusterEnv) -> anyhow::Result<Self> {
         let member = |index| MemberProcess { name: format!("n{}", index + 1), process: None };
         let members: Vec<MemberProcess> = (0..env.member_count).map(member).collect();
@@ -103,7 +101,7 @@ impl ProcessCluster {
         &self.members[index].name
     }
 
-    /// Where clients reach each member: over the etcd API, and natively.
+    /// Returns each member's etcd and native address.
     pub(crate) fn addresses(&self) -> Vec<(String, String)> {
         let address = |index| self.env.network.address(index);
         (0..self.env.member_count)
@@ -119,7 +117,6 @@ impl ProcessCluster {
         format!("http://{}:{PEER_PORT}", self.env.network.address(index))
     }
 
-    /// Where a member keeps its data.
     pub(crate) fn data_dir(&self, index: usize) -> PathBuf {
         let dir = match &self.env.disk {
             Some(disk) if index + 1 == self.env.member_count => &disk.root,
@@ -136,12 +133,12 @@ impl ProcessCluster {
         self.env.dir.join(format!("{name}.log"))
     }
 
-    /// Starts a member that was there before.
+    /// Starts a stopped member from its data directory.
     pub(crate) fn restart(&mut self, index: usize) -> anyhow::Result<()> {
         self.spawn(index, &[])
     }
 
-    /// Restarts all members as an upgrade does it, each when the last is well.
+    /// Restarts the members one at a time, waiting for a healthy cluster after each.
     pub(crate) async fn rolling_restart(&mut self) -> anyhow::Result<()> {
         for index in 0..self.env.member_count {
             self.stop(index).await?;
@@ -158,7 +155,7 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// Runs a member beside the three, at other ports of a place.
+    /// Starts an additional member on the host of member `index`, using other ports.
     pub(crate) fn spawn_extra(
         &self,
         index: usize,
@@ -198,14 +195,14 @@ impl ProcessCluster {
         if let Some(clocks) = &self.env.clocks {
             clocks.configure(index, &mut command)?;
         }
-        // A group of its own: signals for the run are not for the members, and a kernel that finds a
-        // stopped process in a group without a parent hangs it up.
+        // Use a separate process group: signals for the test must not reach the members, and the
+        // kernel sends SIGHUP to an orphaned group that contains a stopped process.
         command.args(extra_args).process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        command.spawn().with_context(|| format!("{command:?} can't be started"))
+        command.spawn().with_context(|| format!("failed to start {command:?}"))
     }
 
-    /// Sends a signal to a member that runs.
+    /// Signals the member if it is running.
     pub(crate) fn signal(&self, index: usize, signal: Signal) -> anyhow::Result<()> {
         if let Some(process) = &self.members[index].process {
             kill_process(Pid::from_child(process), signal)?;
@@ -213,7 +210,7 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// Ends a member in the midst of whatever it does.
+    /// Kills the member with SIGKILL.
     pub(crate) fn kill(&mut self, index: usize) -> anyhow::Result<()> {
         if let Some(mut process) = self.members[index].process.take() {
             process.kill()?;
@@ -222,8 +219,8 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// Asks a member to end, and waits until it has. One whose disk fails may be ending already, with the
-    /// reason as its last word.
+    /// Sends SIGTERM and waits for the member to exit. A failed exit is accepted only if the last
+    /// log line reports a sync failure.
     pub(crate) async fn stop(&mut self, index: usize) -> anyhow::Result<()> {
         self.signal(index, Signal::TERM)?;
         let name = self.members[index].name.clone();
@@ -233,14 +230,14 @@ impl ProcessCluster {
             if let Some(status) = process.try_wait()? {
                 break status;
             }
-            ensure!(Instant::now() < deadline, "{name} does not end within {STOP_TIMEOUT:?}");
+            ensure!(Instant::now() < deadline, "{name} did not exit within {STOP_TIMEOUT:?}");
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         let last = self.last_log_line(index)?;
         let has_failed_disk = self.env.disk.is_some() && last.contains("sync failed");
         ensure!(
             status.success() || has_failed_disk,
-            "{name} was asked to end and did so with {status}: {last}"
+            "{name} failed with {status} after SIGTERM: {last}"
         );
         self.members[index].process = None;
         Ok(())
@@ -251,12 +248,12 @@ impl ProcessCluster {
         Ok(log.lines().last().unwrap_or_default().to_owned())
     }
 
-    /// The process of a member that runs.
     pub(crate) fn pid(&self, index: usize) -> Option<u32> {
         self.members[index].process.as_ref().map(Child::id)
     }
 
-    /// Members that have ended by themselves, with what they said last.
+    /// Reaps members that exited on their own. Returns each one's index and a message with its last
+    /// log line.
     pub(crate) fn reap_exited(&mut self) -> anyhow::Result<Vec<(usize, String)>> {
         let mut exited = Vec::new();
         for index in 0..self.env.member_count {
@@ -264,27 +261,27 @@ impl ProcessCluster {
             if let Some(status) = process.try_wait()? {
                 self.members[index].process = None;
                 let last = self.last_log_line(index)?;
-                exited.push((index, format!("{} ended with {status}: {last}", self.name(index))));
+                exited.push((index, format!("{} exited with {status}: {last}", self.name(index))));
             }
         }
         Ok(exited)
     }
 
-    /// A client of one member alone.
+    /// Connects to this member only.
     async fn connect_member(&self, index: usize) -> Option<RemoteStore> {
         let timeout = Duration::from_millis(800);
         let options = RemoteOptions { timeout, ..RemoteOptions::new([self.native_address(index)]) };
         RemoteStore::connect(options).await.ok()
     }
 
-    /// How a member stands, if it says so.
+    /// Returns the member's status, or `None` if it does not respond.
     pub(crate) async fn status(&self, index: usize) -> Option<MemberStatus> {
         self.members[index].process.as_ref()?;
         let client = self.connect_member(index).await?;
         tokio::time::timeout(Duration::from_secs(1), client.status()).await.ok()?.ok()
     }
 
-    /// The place of the member that leads.
+    /// Returns the leader's index.
     pub(crate) async fn leader(&self) -> Option<usize> {
         if let Some(pbft) = &self.pbft {
             return pbft.primary().await;
@@ -299,7 +296,7 @@ impl ProcessCluster {
         None
     }
 
-    /// Ends all faults of the ground, and starts who is down.
+    /// Clears network and disk faults, resumes paused members, and restarts stopped ones.
     pub(crate) fn heal(&mut self) -> anyhow::Result<()> {
         self.env.network.heal()?;
         if let Some(disk) = &self.env.disk {
@@ -314,7 +311,8 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// Waits until every member votes, and has applied what was committed when all of them had a say.
+    /// Waits until every member is a voter and has applied the highest commit index seen when all
+    /// first responded.
     pub(crate) async fn wait_until_healthy(&mut self) -> anyhow::Result<()> {
         match self.env.consensus {
             ConsensusProtocol::Pbft => self.wait_for_pbft().await,
@@ -326,7 +324,7 @@ impl ProcessCluster {
         let deadline = Instant::now() + HEALTHY_TIMEOUT;
         let mut target = None;
         loop {
-            let all = self.pbft().expect("it runs PBFT").poll_members().await.members;
+            let all = self.pbft().expect("cluster runs PBFT").poll_members().await.members;
             let voters = all.iter().flat_map(|(_, overview)| overview).filter(|it| it.is_voter);
             let executed: Vec<_> = voters.map(|overview| overview.status.executed).collect();
             if executed.len() == all.len() && self.serves_etcd().await {
@@ -339,7 +337,8 @@ impl ProcessCluster {
         }
     }
 
-    /// A party's etcd front may start later than its native one.
+    /// Returns whether all etcd fronts respond. Under PBFT they may start later than the native
+    /// fronts.
     async fn serves_etcd(&self) -> bool {
         for (address, _) in self.addresses() {
             let mut member = MaintenanceClient::new(connect(&address));
@@ -352,7 +351,7 @@ impl ProcessCluster {
         true
     }
 
-    /// Pauses before the next look, unless there is no hope that the members get well.
+    /// Sleeps for one poll interval. Fails if a member has exited or the deadline has passed.
     async fn wait_for_next_poll(
         &mut self,
         deadline: Instant,
@@ -363,13 +362,13 @@ impl ProcessCluster {
         }
         ensure!(
             Instant::now() < deadline,
-            "{HEALTHY_TIMEOUT:?} after all faults ended the members are not well yet: {seen:#?}"
+            "the cluster is still unhealthy {HEALTHY_TIMEOUT:?} after all faults ended: {seen:#?}"
         );
         tokio::time::sleep(POLL_INTERVAL).await;
         Ok(())
     }
 
-    /// Waits until Raft's members are well, and returns how the members stand.
+    /// Waits until the Raft cluster is healthy, and returns the members' statuses.
     pub(crate) async fn wait_for_raft(&mut self) -> anyhow::Result<Vec<MemberStatus>> {
         let deadline = Instant::now() + HEALTHY_TIMEOUT;
         let mut target = None;
@@ -392,7 +391,7 @@ impl ProcessCluster {
         }
     }
 
-    /// Puts a new, empty member in the place of one that is down and was removed.
+    /// Replaces a stopped, removed member with an empty one that joins through member `via`.
     pub(crate) fn replace(&mut self, index: usize, via: usize) -> anyhow::Result<()> {
         let old = self.data_dir(index);
         self.members_created += 1;
@@ -402,7 +401,7 @@ impl ProcessCluster {
         self.spawn(index, &["--join", &peer])
     }
 
-    /// Runs `synod` with these arguments, and returns what it printed.
+    /// Runs `synod` and returns its stdout.
     pub(crate) async fn synod(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = tokio::process::Command::new(&self.env.synod);
         command.args(arguments).stdin(Stdio::null()).env("NO_COLOR", "1");
@@ -412,7 +411,7 @@ impl ProcessCluster {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Lines of the members' logs that nobody should ever find there.
+    /// Returns the panic messages in the members' logs.
     pub(crate) fn panics(&self) -> anyhow::Result<Vec<String>> {
         let mut violations = Vec::new();
         for entry in fs::read_dir(&self.env.dir)? {
@@ -427,21 +426,21 @@ impl ProcessCluster {
     }
 }
 
-/// A member beside the three. Dropping it kills it.
+/// A member process in addition to the regular ones. Killed on drop.
 pub(crate) struct ExtraMember {
     name: String,
     process: Child,
     log: PathBuf,
-    /// Where its part of the log begins.
+    /// The log's length when this process started.
     log_offset: u64,
 }
 
 impl ExtraMember {
-    /// Waits until it has ended by itself, and returns what it said.
+    /// Waits for the process to exit on its own, and returns its log output.
     pub(crate) async fn wait_for_exit(mut self) -> anyhow::Result<String> {
         let deadline = Instant::now() + HEALTHY_TIMEOUT;
         while self.process.try_wait()?.is_none() {
-            ensure!(Instant::now() < deadline, "{} goes on, though it must end", self.name);
+            ensure!(Instant::now() < deadline, "timed out waiting for {} to exit", self.name);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let output = fs::read(&self.log)?;
@@ -451,7 +450,7 @@ impl ExtraMember {
 
 impl Drop for ExtraMember {
     fn drop(&mut self) {
-        // It may have ended already, which is as good.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -464,7 +463,7 @@ fn file_name(path: &Path) -> String {
 impl Drop for ProcessCluster {
     fn drop(&mut self) {
         for index in 0..self.env.member_count {
-            // It may have ended already, which is as good.
+            // The process may have exited already.
             let _ = self.kill(index);
         }
     }

@@ -1,10 +1,10 @@
-//! The truth: every event of a round, in the order of revisions, as a member's history has it.
+//! A round's committed events, read from a member. The checks use them as ground truth.
 
 use std::collections::BTreeMap;
 
 use crate::history::{INTERNAL_SERIAL, KeyVersion, Serial};
 
-/// All events of some revisions. Keys that were there before are not known.
+/// All events of a range of revisions, in order. Keys written before that range are unknown.
 #[derive(Clone, Debug)]
 pub(crate) struct CommittedLog {
     events: Vec<KeyVersion>,
@@ -13,7 +13,7 @@ pub(crate) struct CommittedLog {
 }
 
 impl CommittedLog {
-    /// The truth from its events, or what is wrong with them by themselves.
+    /// Indexes the events. Fails if they are out of order or a write was applied twice.
     pub(crate) fn new(events: Vec<KeyVersion>) -> Result<Self, String> {
         let mut by_key: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         let mut by_serial = BTreeMap::new();
@@ -29,7 +29,7 @@ impl CommittedLog {
             };
             let first = *by_serial.entry(serial).or_insert(event.modified);
             if first != event.modified {
-                return Err(format!("write {serial} was done twice, at {first} and {newest}"));
+                return Err(format!("write {serial} was applied twice, at {first} and {newest}"));
             }
         }
         Ok(Self { events, by_key, by_serial })
@@ -39,14 +39,13 @@ impl CommittedLog {
         &self.events
     }
 
-    /// The events of one revision.
     pub(crate) fn events_at(&self, revision: u64) -> &[KeyVersion] {
         let from = self.events.partition_point(|event| event.modified < revision);
         let len = self.events[from..].partition_point(|event| event.modified == revision);
         &self.events[from..from + len]
     }
 
-    /// A key as it was at a revision, unless it was absent.
+    /// Returns the key's version at `revision`, or `None` if it was absent.
     pub(crate) fn get_at(&self, key: &str, revision: u64) -> Option<&KeyVersion> {
         let indexes = self.by_key.get(key)?;
         let later = indexes.partition_point(|index| self.events[*index].modified <= revision);
@@ -54,14 +53,14 @@ impl CommittedLog {
         last.serial.is_some().then_some(last)
     }
 
-    /// All keys that begin so, as they were at a revision.
+    /// Returns the versions at `revision` of all keys with `prefix`.
     pub(crate) fn prefix_at(&self, prefix: &str, revision: u64) -> Vec<&KeyVersion> {
         let from = self.by_key.range(prefix.to_owned()..);
         let keys = from.map(|(key, _)| key).take_while(|key| key.starts_with(prefix));
         keys.filter_map(|key| self.get_at(key, revision)).collect()
     }
 
-    /// Where a write stands.
+    /// Returns the revision at which a write was applied.
     pub(crate) fn revision_of(&self, serial: Serial) -> Option<u64> {
         self.by_serial.get(&serial).copied()
     }
@@ -71,7 +70,7 @@ impl CommittedLog {
 pub(crate) mod tests {
     use super::*;
 
-    /// An event; without a serial it deletes.
+    /// Returns a put event, or a deletion if `serial` is `None`.
     pub(crate) fn event(key: &str, serial: impl Into<Option<u64>>, revision: u64) -> KeyVersion {
         let serial = serial.into();
         let (created, version) = if serial.is_some() { (revision, 1) } else { (0, 0) };

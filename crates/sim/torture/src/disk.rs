@@ -1,8 +1,8 @@
-//! A small disk of one member, that can be full, and whose writes can fail.
+//! A small disk for one member, which can fill up or fail writes.
 //!
-//! It is an ext4 in an image, in a pool of memory. Like a thin pool it promises more than it has: what
-//! was never written needs room in the pool, and when there is none, the kernel learns it only as it
-//! writes back. Without the right to mount images the disk is the pool itself, and can be full only.
+//! The disk is a sparse ext4 image on a tmpfs, the *pool*. As with thin provisioning, writing a new
+//! block needs space in the pool, and the kernel notices a full pool only during writeback. Without
+//! permission to mount images, the disk is a plain tmpfs and can only fill up.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,12 +13,13 @@ use rustix::io::Errno;
 
 use crate::sandbox::run;
 
-/// Room for two snapshots and some segments of the log.
+/// Enough for two snapshots and several log segments.
 const DISK_BYTES: u64 = 1 << 30;
-/// What the file system keeps for itself, all at the beginning. It always finds room in the pool.
+/// File system metadata at the start of the image. Preallocated, so that metadata writes never
+/// fail.
 const METADATA_BYTES: u64 = 64 << 20;
 
-/// A disk, which ends with the run's machine.
+/// A mounted disk, which disappears with the sandbox.
 #[derive(Clone, Debug)]
 pub(crate) struct SmallDisk {
     pub(crate) root: PathBuf,
@@ -34,7 +35,7 @@ impl SmallDisk {
         mount_tmpfs(&pool)?;
         let disk = Self { root, pool: Some(pool.clone()) };
         if let Err(error) = disk.make_image(&pool) {
-            eprintln!("no image can be mounted ({error:#}): the small disk is memory");
+            eprintln!("failed to mount a disk image ({error:#}); using tmpfs for the small disk");
             run("umount", [&pool])?;
             mount_tmpfs(&disk.root)?;
             return Ok(Self { pool: None, ..disk });
@@ -55,7 +56,7 @@ impl SmallDisk {
         self.mount_image(pool)
     }
 
-    /// What is deleted makes room in the pool again.
+    /// Mounts with `discard`, so that deleting files frees space in the pool.
     fn mount_image(&self, pool: &Path) -> anyhow::Result<()> {
         let args = ["-o", "loop,discard"].map(Path::new);
         run("mount", args.into_iter().chain([&*pool.join("image"), &*self.root]))
@@ -65,17 +66,17 @@ impl SmallDisk {
         self.pool.is_some()
     }
 
-    /// Takes all room but so many bytes.
+    /// Fills the disk until `free_bytes` remain.
     pub(crate) fn fill(&self, free_bytes: u64) -> anyhow::Result<()> {
         allocate_ballast(&self.root, free_bytes)
     }
 
-    /// Takes all room of the pool: what was never written can't be.
+    /// Fills the pool, so that writeback of new blocks fails.
     pub(crate) fn fill_pool(&self) -> anyhow::Result<()> {
         self.pool.iter().try_for_each(|pool| allocate_ballast(pool, 0))
     }
 
-    /// Gives the room back.
+    /// Undoes [`Self::fill`] and [`Self::fill_pool`].
     pub(crate) fn free(&self) -> anyhow::Result<()> {
         for dir in [Some(&self.root), self.pool.as_ref()].into_iter().flatten() {
             match fs::remove_file(ballast_path(dir)) {
@@ -88,8 +89,7 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// What a restart of the machine does to the disk: the kernel has forgotten what it had cached.
-    /// Nobody may use it meanwhile.
+    /// Remounts the disk to drop the page cache, as a reboot would. The disk must not be in use.
     pub(crate) fn remount(&self) -> anyhow::Result<()> {
         let Some(pool) = &self.pool else { return Ok(()) };
         run("umount", [&self.root])?;
@@ -97,13 +97,13 @@ impl SmallDisk {
     }
 }
 
-/// Unmounts what lies in the folder of a run.
+/// Unmounts the disk and the pool in a run's directory.
 pub(crate) fn unmount(dir: &Path) -> anyhow::Result<()> {
     let (root, pool) = (dir.join("small"), dir.join("pool"));
     if root.exists() {
         run("umount", [&root])?;
     }
-    // The pool is not mounted where it is the disk itself.
+    // In the tmpfs fallback, the pool is not mounted.
     if pool.join("image").exists() {
         run("umount", [&pool])?;
     }
@@ -119,14 +119,14 @@ fn mount_tmpfs(mount_point: &Path) -> anyhow::Result<()> {
 fn allocate_ballast(dir: &Path, free_bytes: u64) -> anyhow::Result<()> {
     let file = File::create(ballast_path(dir))?;
     loop {
-        let disk = statvfs(dir).context("the disk tells how full it is")?;
+        let disk = statvfs(dir).context("failed to query free disk space")?;
         let free = disk.f_bavail * disk.f_frsize;
         if free <= free_bytes {
             return Ok(());
         }
         let len = file.metadata()?.len();
         match fallocate(&file, FallocateFlags::empty(), len, free - free_bytes) {
-            // The member has taken some of it meanwhile.
+            // The member used some space in the meantime; retry.
             Err(Errno::NOSPC) => {}
             other => return Ok(other?),
         }

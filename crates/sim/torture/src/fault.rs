@@ -1,4 +1,4 @@
-//! What is done to the members, one kind a file.
+//! The faults that the nemesis injects, one per module.
 
 mod clock;
 mod crowd;
@@ -28,7 +28,7 @@ pub(crate) enum ClusterFault {
     Clock,
     /// Two members join at once, and are removed again.
     Crowd,
-    /// What a member sends comes late.
+    /// A member's outgoing packets are delayed.
     Delay,
     /// A member's disk is full.
     DiskFull,
@@ -36,49 +36,48 @@ pub(crate) enum ClusterFault {
     FailedSync,
     /// SIGKILL: a member, the leader, or all at once.
     Kill,
-    /// A member is removed for good, and an empty one takes its place.
+    /// A member is removed and replaced by an empty one.
     Membership,
-    /// Members don't hear each other, in both directions or in one.
+    /// Links between members are cut, in one or both directions.
     Partition,
-    /// SIGSTOP: a member stands still for seconds and does not know it.
+    /// SIGSTOP: a member is suspended for a few seconds.
     Pause,
-    /// All members are restarted in order, one after the other.
+    /// All members are restarted gracefully, one at a time.
     Rolling,
     /// A removed member comes back, with its old directory, an edited one or another member's.
     Strangers,
 }
 
 impl ClusterFault {
-    /// The faults that are tried under PBFT.
     pub(crate) const SUPPORTED_BY_PBFT: [Self; 5] =
         [Self::Delay, Self::Kill, Self::Partition, Self::Pause, Self::Rolling];
 
     pub(crate) fn name(self) -> String {
-        self.to_possible_value().expect("none is hidden").get_name().to_owned()
+        self.to_possible_value().expect("no variant is hidden").get_name().to_owned()
     }
 
-    /// Why this fault can't be had here.
+    /// Returns the reason if this fault cannot be injected into `cluster`.
     pub(crate) fn unsupported_reason(self, cluster: &ProcessCluster) -> Option<&'static str> {
         let env = &cluster.env;
         match self {
             _ if env.consensus == ConsensusProtocol::Pbft
                 && !Self::SUPPORTED_BY_PBFT.contains(&self) =>
             {
-                Some("they are tried only under Raft")
+                Some("supported only under Raft")
             }
             Self::Clock if env.clocks.is_none() => Some("install libfaketime"),
             Self::Delay | Self::Partition if !env.network.can_be_cut() => {
-                Some("it takes root, or user namespaces, and iproute2")
+                Some("requires root, or user namespaces, and iproute2")
             }
-            Self::DiskFull if env.disk.is_none() => Some("it takes root, or user namespaces"),
+            Self::DiskFull if env.disk.is_none() => Some("requires root, or user namespaces"),
             Self::FailedSync if !env.disk.as_ref().is_some_and(SmallDisk::can_fail) => {
-                Some("it takes root and loop devices")
+                Some("requires root and loop devices")
             }
             _ => None,
         }
     }
 
-    /// Strikes, holds on for a while, and lets go.
+    /// Injects the fault, keeps it for a while, and heals it.
     pub(crate) async fn inject(self, ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         match self {
             Self::Clock => clock::inject(ctx).await,
@@ -96,7 +95,6 @@ impl ClusterFault {
     }
 }
 
-/// What a fault works with.
 pub(crate) struct FaultContext<'a> {
     pub(crate) cluster: &'a mut ProcessCluster,
     pub(crate) rng: &'a mut Xoshiro256,
@@ -105,13 +103,12 @@ pub(crate) struct FaultContext<'a> {
 }
 
 impl FaultContext<'_> {
-    /// Prints the fault's line.
+    /// Prints a timestamped line for the current fault.
     fn log(&self, message: &str) {
         let at = self.clock.now() as f64 / 1e6;
         println!("{at:7.1} s  {:<12}{message}", self.fault.name());
     }
 
-    /// Lets a while pass.
     async fn sleep_random(&mut self, ms: std::ops::Range<u64>) {
         tokio::time::sleep(self.random_duration(ms)).await;
     }
@@ -122,10 +119,10 @@ impl FaultContext<'_> {
 
     fn random_member(&mut self) -> usize {
         usize::try_from(self.rng.below(self.cluster.env.member_count as u64))
-            .expect("places are few")
+            .expect("index fits usize")
     }
 
-    /// One member; every other time the one that leads.
+    /// Picks the leader half of the time, and a random member otherwise.
     async fn pick_victim(&mut self) -> usize {
         let index = self.random_member();
         match self.rng.below(2) {

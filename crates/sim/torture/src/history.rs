@@ -1,16 +1,17 @@
-//! What clients asked and were told, as the checks read it and the history file keeps it.
+//! The clients' calls and their outcomes, which are checked and saved to the history file.
 
 use std::time::Instant;
 
 use serde::Serialize;
 
-/// Microseconds since the run began. One clock for all clients, so that "before" means something.
+/// Microseconds since the start of the run. All clients share one clock, so their times are
+/// comparable.
 pub(crate) type Micros = u64;
 
-/// A number that is written at most once: it tells which write a value comes from.
+/// A unique number that identifies the write behind a value.
 pub(crate) type Serial = u64;
 
-/// Stands for values that members write by themselves, such as those of the etcd API's locks.
+/// The serial of values that members write themselves, such as etcd lock keys.
 pub(crate) const INTERNAL_SERIAL: Serial = Serial::MAX;
 
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +23,7 @@ impl RunClock {
     }
 
     pub(crate) fn now(self) -> Micros {
-        u64::try_from(self.0.elapsed().as_micros()).expect("a run is shorter than that")
+        u64::try_from(self.0.elapsed().as_micros()).expect("elapsed time fits u64")
     }
 }
 
@@ -30,7 +31,7 @@ impl RunClock {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct KeyVersion {
     pub(crate) key: String,
-    /// `None` says that the key was deleted.
+    /// `None` for a deletion.
     pub(crate) serial: Option<Serial>,
     pub(crate) created: u64,
     pub(crate) modified: u64,
@@ -42,29 +43,29 @@ pub(crate) enum KvCall {
     Delete {
         key: String,
     },
-    /// Reads a key; from the answering member's own state if it may be stale.
+    /// Reads a key; from the member's local state if `may_be_stale`.
     Get {
         key: String,
         may_be_stale: bool,
     },
-    /// Reads all keys that begin so, at one revision.
+    /// Reads all keys with the prefix at one revision.
     GetAll {
         prefix: String,
     },
-    /// Writes while the lock's key is the one that was created at `token`.
+    /// Writes only if the lock's key has the create revision `token`.
     Guarded {
         lock: String,
         token: u64,
         key: String,
         serial: Serial,
     },
-    /// Writes all keys at one revision, with values that are so long.
+    /// Atomically writes a value of `len` bytes to all keys.
     Put {
         keys: Vec<String>,
         serial: Serial,
         len: usize,
     },
-    /// Writes if the key was last modified at `expected`; zero expects none.
+    /// Writes if the key was last modified at `expected`. Zero expects the key to be absent.
     Swap {
         key: String,
         expected: u64,
@@ -74,14 +75,15 @@ pub(crate) enum KvCall {
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) enum KvOutcome {
-    /// Certainly not done.
+    /// The call definitely had no effect.
     Refused(String),
-    /// What was read, at this revision.
+    /// The result of a read.
     #[serde(rename = "Seen")]
     Read { revision: u64, found: Vec<KeyVersion> },
-    /// Nobody knows whether it was done, or will be.
+    /// The call may have been applied, or may still be.
     Unknown(String),
-    /// Whether the condition held or something was there to delete, and the revision if it is told.
+    /// The result of a write. `is_applied` is false if the condition failed or there was nothing to
+    /// delete.
     Written {
         revision: Option<u64>,
         #[serde(rename = "is_done")]
@@ -91,7 +93,7 @@ pub(crate) enum KvOutcome {
 }
 
 impl KvOutcome {
-    /// The newest revision that the client knows by it.
+    /// Returns the revision in the response, if any.
     pub(crate) fn revision(&self) -> Option<u64> {
         match self {
             Self::Refused(_) | Self::Unknown(_) => None,
@@ -101,7 +103,7 @@ impl KvOutcome {
     }
 }
 
-/// A call and its answer.
+/// A call with its timing and outcome.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct OpRecord {
     pub(crate) client: String,
@@ -113,7 +115,7 @@ pub(crate) struct OpRecord {
 }
 
 impl OpRecord {
-    /// What it writes, if it does.
+    /// Returns the serial that the call writes, if any.
     pub(crate) fn serial(&self) -> Option<Serial> {
         match self.call {
             KvCall::Guarded { serial, .. }
@@ -124,50 +126,50 @@ impl OpRecord {
     }
 }
 
-/// What a watcher was sent, over all the streams that it took.
+/// The events that a watcher received, across all its streams.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct WatchRecord {
     pub(crate) client: String,
-    /// Keys from the first on, and before the second.
+    /// A half-open key range.
     pub(crate) range: (String, String),
-    /// The first revision that it must see.
+    /// The first revision that the watcher must see.
     pub(crate) from: u64,
     pub(crate) events: Vec<KeyVersion>,
-    /// When each batch came, and the revision that it ended with.
+    /// The arrival time and last revision of each batch.
     pub(crate) arrivals: Vec<(Micros, u64)>,
-    /// Revisions up to which everything was said to be delivered, and how many events had come then.
+    /// The revision of each progress notification, and the number of events received before it.
     pub(crate) bookmarks: Vec<(u64, usize)>,
-    /// How often it had to go on elsewhere.
+    /// Number of reconnects.
     pub(crate) resumed: u32,
 }
 
-/// A lease, from its grant until its client lost interest.
+/// A lease, from its grant until its client revoked or abandoned it.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct LeaseRecord {
     pub(crate) client: String,
-    /// The one key that is attached to it.
+    /// The only key attached to the lease.
     pub(crate) key: String,
     pub(crate) ttl: Micros,
-    /// When the grant and each renewal that was answered well had been sent.
+    /// Send times of the grant and of each successful renewal.
     pub(crate) renewed: Vec<Micros>,
-    /// When the client asked for its end.
+    /// Send time of the revoke request.
     pub(crate) revoked: Option<Micros>,
 }
 
-/// A lock, as long as its holder may think that it has it.
+/// An interval in which a client may assume that it holds a lock.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct LockRecord {
     pub(crate) client: String,
     pub(crate) lock: String,
-    /// The revision that made the lock's key: later holders have higher ones.
+    /// The fencing token: the create revision of the lock's key. Later holders have higher tokens.
     pub(crate) token: u64,
     pub(crate) from: Micros,
     pub(crate) until: Micros,
-    /// What was written under its protection.
+    /// The writes made under the lock.
     pub(crate) guarded: Vec<Serial>,
 }
 
-/// Everything that the clients of a round know.
+/// The observations of all clients in one round.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct ClientHistory {
     pub(crate) ops: Vec<OpRecord>,

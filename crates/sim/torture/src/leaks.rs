@@ -1,8 +1,8 @@
-//! Steady load without faults, and members that must not grow.
+//! Checks members for memory and file descriptor leaks under steady load without faults.
 //!
-//! Clients, connections, watchers and leases come and go all the time. After each round they all leave,
-//! what they wrote is deleted and compacted, the log is cut, and what a member still holds then is measured: that must be
-//! the same after many rounds as after a few.
+//! Clients, connections, watchers and leases churn continuously. After each round the clients
+//! disconnect, their data is deleted and compacted, the log is truncated, and each member's
+//! resource usage is sampled. Usage must not grow with the number of rounds.
 
 use std::fs;
 use std::sync::Arc;
@@ -26,25 +26,23 @@ use crate::history::{Micros, RunClock};
 use crate::members;
 use crate::network::RAFT_MEMBERS;
 
-/// Between two measurements.
+/// Duration of the load between samples.
 const ROUND: Duration = Duration::from_secs(30);
-/// What a member may take to notice that its clients have gone.
+/// Time for a member to notice that its clients have disconnected.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
-/// Between two guests, who each bring a connection, a watcher and a lease.
+/// Lifetime of each short-lived client.
 const CHURN_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What the last rounds may hold more than the ones before: the allocator's leftovers, not a leak's
-/// steady growth.
+/// Growth that is attributed to the allocator rather than to a leak.
 const MEMORY_SLACK_MIB: f64 = 8.0;
 const MEMORY_SLACK_RATIO: f64 = 0.10;
 const FILES_SLACK: usize = 3;
 
-/// Written in each round, in values of this size: more than a member keeps of its log for others that lag,
-/// so that it always keeps as much when it is measured.
+/// Filler written per round. It exceeds the log that a member retains for lagging peers, so the
+/// retained size is the same at every sample.
 const LOG_MIB: usize = 20;
 const VALUE_BYTES: usize = 1 << 20;
 
-/// What a process holds.
 #[derive(Clone, Copy, Debug)]
 struct ResourceSample {
     memory_mib: f64,
@@ -52,10 +50,10 @@ struct ResourceSample {
     threads: usize,
 }
 
-/// Runs for so long and returns which members have grown.
+/// Runs for `minutes` and reports the members whose usage grew.
 pub(crate) async fn run(minutes: f64, seed: u64, env: ClusterEnv) -> anyhow::Result<Vec<String>> {
     let mut rng = Xoshiro256::new(seed);
-    let mut cluster = ProcessCluster::start(env).await.context("the cluster does not come up")?;
+    let mut cluster = ProcessCluster::start(env).await.context("failed to start the cluster")?;
     let (clock, serials) = (RunClock::start(), Arc::new(AtomicU64::new(1)));
     let mut samples: Vec<[ResourceSample; RAFT_MEMBERS]> = Vec::new();
     println!("{:>7}  {}", "minutes", "    MiB  files  threads".repeat(RAFT_MEMBERS));
@@ -64,7 +62,7 @@ pub(crate) async fn run(minutes: f64, seed: u64, env: ClusterEnv) -> anyhow::Res
         let first = members::newest_revision(&cluster).await? + 1;
         let addresses = cluster.addresses();
         let load = LoadGenerator::start(&addresses, None, first, &mut rng, round);
-        // They never end by themselves.
+        // The churn runs until the timeout cancels it.
         let _ = tokio::time::timeout(ROUND, churn_clients(&addresses)).await;
         let _ = load.finish().await?;
         clear(&addresses[0].0).await?;
@@ -80,11 +78,14 @@ pub(crate) async fn run(minutes: f64, seed: u64, env: ClusterEnv) -> anyhow::Res
         println!("{:7.1}  {}", clock.now() as f64 / 60e6, cells.collect::<String>());
         samples.push(now);
     }
-    ensure!(samples.len() >= 6, "two minutes at least are needed to tell a leak from a warm-up");
+    ensure!(
+        samples.len() >= 6,
+        "at least six rounds are needed to distinguish a leak from warm-up; raise --minutes"
+    );
     Ok((0..RAFT_MEMBERS).filter_map(|index| check_growth(&cluster, index, &samples)).collect())
 }
 
-/// Guests who stay for a moment, and leave without a word.
+/// Repeatedly opens a connection, a lease and a watch, and drops them without cleanup.
 async fn churn_clients(members: &[(String, String)]) {
     let mut number = 0;
     loop {
@@ -98,7 +99,7 @@ async fn churn_clients(members: &[(String, String)]) {
     }
 }
 
-/// Writes as much as a log may keep in memory, then deletes everything and its history.
+/// Fills the retained log, then deletes all keys and compacts the history.
 async fn clear(member: &str) -> anyhow::Result<()> {
     let mut kv = KvClient::new(connect(member));
     for _ in 0..LOG_MIB {
@@ -112,7 +113,7 @@ async fn clear(member: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has the member make a snapshot, since it holds its log in memory from one to the next.
+/// Triggers a snapshot, because a member keeps its log in memory between snapshots.
 async fn truncate_log(member: &str) -> anyhow::Result<()> {
     let mut maintenance = MaintenanceClient::new(connect(member));
     let mut parts = maintenance.snapshot(SnapshotRequest {}).await?.into_inner();
@@ -123,12 +124,14 @@ async fn truncate_log(member: &str) -> anyhow::Result<()> {
 fn sample(cluster: &ProcessCluster) -> anyhow::Result<[ResourceSample; RAFT_MEMBERS]> {
     let mut samples = [ResourceSample { memory_mib: 0.0, files: 0, threads: 0 }; RAFT_MEMBERS];
     for (index, sample) in samples.iter_mut().enumerate() {
-        let pid = cluster.pid(index).context("all members run")?;
+        let pid = cluster.pid(index).context("a member is not running")?;
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
         let number = |name: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(name));
             let digits = line.and_then(|line| line.split_whitespace().next());
-            digits.and_then(|digits| digits.parse::<usize>().ok()).context("the kernel tells all")
+            digits
+                .and_then(|digits| digits.parse::<usize>().ok())
+                .context("failed to parse the member's /proc status")
         };
         *sample = ResourceSample {
             memory_mib: number("RssAnon:")? as f64 / 1024.0,
@@ -139,7 +142,7 @@ fn sample(cluster: &ProcessCluster) -> anyhow::Result<[ResourceSample; RAFT_MEMB
     Ok(samples)
 }
 
-/// Compares the last third with the middle one, by what each held at least and at most.
+/// Compares the median usage in the last third of the samples with that in the middle third.
 fn check_growth(
     cluster: &ProcessCluster,
     index: usize,
@@ -159,7 +162,7 @@ fn check_growth(
     let has_grown = memory(&after) > allowed || files(&after) > files(&before) + FILES_SLACK as f64;
     has_grown.then(|| {
         format!(
-            "{} grows: {:.1} MiB and {} files, after {:.1} MiB and {} files",
+            "{} may leak: {:.1} MiB and {} files, up from {:.1} MiB and {} files",
             cluster.name(index),
             memory(&after),
             files(&after),

@@ -1,14 +1,15 @@
-//! `cargo xtask torture`: what the simulator can't know, tried on real processes.
+//! `cargo xtask torture`: fault testing with real processes.
 //!
-//! The simulator runs the same cores through millions of faults, but it replaces the kernel, the disk,
-//! the sockets and the fronts. Here members run as they do in production, each on its own wires,
-//! while a nemesis kills, pauses, cuts, delays, fills, replaces and restarts them, and clients of both
-//! protocols go on working. Then everything they were told is checked ([`check`]).
+//! The simulator runs the core crates through millions of faults, but it replaces the kernel, the
+//! disk, the sockets and the fronts. Here members run as in production, each in its own network
+//! namespace. A nemesis kills, pauses, partitions, replaces and restarts them, delays their packets
+//! and fills their disks, while clients of both protocols keep working. Then [`check`] verifies
+//! every response.
 //!
-//! The seed decides which faults come when and what clients ask; what meets what is up to the machine. So
-//! a seed repeats a test, not a run, and the history file is what shows a failure.
+//! The seed determines the faults and the client calls, but not their interleaving. A seed
+//! therefore does not reproduce a run exactly; the history file is the evidence of a failure.
 //!
-//! With `--apps` the victims are [`apps`] and the commands that run them.
+//! With `--apps`, it tests [`apps`] and the commands that run them instead.
 
 mod apps;
 mod bulk;
@@ -65,7 +66,8 @@ fn main() -> ExitCode {
 }
 
 fn prepare_and_run(options: &TortureArgs) -> anyhow::Result<ExitCode> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is set")?;
+    let now =
+        SystemTime::now().duration_since(UNIX_EPOCH).context("the system clock is before 1970")?;
     let seed = options.seed.unwrap_or(now.as_secs());
     if options.apps {
         return apps::run(options, seed);
@@ -77,7 +79,7 @@ fn prepare_and_run(options: &TortureArgs) -> anyhow::Result<ExitCode> {
     let initial_binary = options.from.as_ref().unwrap_or(&options.synod);
     let env = create_env(initial_binary, options.consensus, &dir, is_sandboxed, seed)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    // One thread bounds what the clients cost the machine.
+    // Run all clients on one thread to limit their CPU use.
     let clients = tokio::task::LocalSet::new();
     let result = clients.block_on(&runtime, async {
         tokio::select! {
@@ -93,14 +95,18 @@ fn prepare_and_run(options: &TortureArgs) -> anyhow::Result<ExitCode> {
     let violations = result.unwrap_or_else(|error| vec![format!("{error:#}")]);
     if violations.is_empty() {
         remove_run_dir(&dir)?;
-        println!("nothing was found");
+        println!("no violations found");
         return Ok(ExitCode::SUCCESS);
     }
     println!("\nFOUND: {}", violations[0]);
     save_small_disk(&dir)?;
     fs::write(dir.join("found.txt"), violations.join("\n\n"))?;
-    println!("\n{} in all. Data, logs, history and found.txt: {}", violations.len(), dir.display());
-    println!("again: cargo xtask torture --seed {seed} {}", options.rerun_args());
+    println!(
+        "\n{} in total. Data, logs, history and found.txt: {}",
+        violations.len(),
+        dir.display()
+    );
+    println!("rerun: cargo xtask torture --seed {seed} {}", options.rerun_args());
     Ok(ExitCode::FAILURE)
 }
 
@@ -138,7 +144,7 @@ fn create_env(
     Ok(ClusterEnv { synod, consensus, member_count, dir: dir.to_owned(), network, clocks, disk })
 }
 
-/// What lies on the small disk would go with the machine.
+/// Copies the small disk's contents, which would otherwise vanish with the sandbox.
 fn save_small_disk(dir: &Path) -> anyhow::Result<()> {
     let small = dir.join("small");
     if small.exists() {
@@ -147,8 +153,7 @@ fn save_small_disk(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The small disk can't be removed while it is mounted, and goes with the machine: only what it lies on
-/// is left, and that is an empty folder.
+/// Removes the run's directory. The small disk inside it must be unmounted first.
 fn remove_run_dir(dir: &Path) -> anyhow::Result<()> {
     disk::unmount(dir)?;
     fs::remove_dir_all(dir).with_context(|| dir.display().to_string())

@@ -1,4 +1,4 @@
-//! Members against each other: the same history, the same hash, the same digest.
+//! Checks that all members have the same history, hash and digest.
 
 use synod_etcd_proto::etcdserverpb::HashKvRequest;
 use synod_etcd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -8,10 +8,11 @@ use crate::client::watcher::read_history;
 use crate::cluster::ProcessCluster;
 use crate::committed_log::CommittedLog;
 
-/// How often the digests are asked for until all are of one moment.
+/// Attempts to sample all digests at the same applied index.
 const DIGEST_ATTEMPTS: usize = 100;
 
-/// What all members agree on from the revision `first` to `last`, and where they do not.
+/// Compares the members over revisions `first..=last`. Returns the first member's events and any
+/// differences.
 pub(crate) async fn compare(
     cluster: &mut ProcessCluster,
     first: u64,
@@ -23,7 +24,8 @@ pub(crate) async fn compare(
     for (index, (address, _)) in cluster.addresses().iter().enumerate() {
         let events = read_history(address, first, last).await;
         let name = cluster.name(index).to_owned();
-        let events = events.map_err(|error| anyhow::anyhow!("{name} gives no history: {error}"))?;
+        let events = events
+            .map_err(|error| anyhow::anyhow!("failed to read the history of {name}: {error}"))?;
         histories.push((name.clone(), events));
         let request = HashKvRequest { revision: last.cast_signed() };
         let hash = MaintenanceClient::new(connect(address)).hash_kv(request).await?.into_inner();
@@ -35,7 +37,7 @@ pub(crate) async fn compare(
             let index =
                 events.iter().zip(&other_events).take_while(|(one, two)| one == two).count();
             violations.push(format!(
-                "the histories of {name} and {other} part at event {index}: {:?} and {:?}",
+                "the histories of {name} and {other} diverge at event {index}: {:?} and {:?}",
                 events.get(index),
                 other_events.get(index)
             ));
@@ -45,7 +47,8 @@ pub(crate) async fn compare(
         violations.push(format!("the members' hashes at revision {last} differ: {hashes:?}"));
     }
     match cluster.pbft() {
-        // No member lies here, and one that restarts must remember its votes.
+        // All members are honest, and a restarted one must remember its votes, so any evidence is a
+        // bug.
         Some(pbft) => {
             let evidence = pbft.poll_members().await.evidence;
             violations
@@ -58,21 +61,20 @@ pub(crate) async fn compare(
     Ok((log, violations))
 }
 
-/// Compares the digests of everything that members hold, where they have applied the same.
+/// Compares the members' state digests at the same applied index.
 async fn differing_digests(cluster: &mut ProcessCluster) -> anyhow::Result<Option<String>> {
     for _ in 0..DIGEST_ATTEMPTS {
         let all = cluster.wait_for_raft().await?;
         if all.windows(2).all(|pair| pair[0].applied == pair[1].applied) {
             let is_same = all.windows(2).all(|pair| pair[0].digest == pair[1].digest);
             return Ok(
-                (!is_same).then(|| format!("members that applied the same differ: {all:#?}"))
+                (!is_same).then(|| format!("digests differ at the same applied index: {all:#?}"))
             );
         }
     }
     Ok(None)
 }
 
-/// Revision of the newest change.
 pub(crate) async fn newest_revision(cluster: &ProcessCluster) -> anyhow::Result<u64> {
     let (address, _) = &cluster.addresses()[0];
     let request = HashKvRequest { revision: 0 };

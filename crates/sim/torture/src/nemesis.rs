@@ -1,4 +1,4 @@
-//! Who decides what happens to the members: all kinds of faults in turn, in an order from the seed.
+//! Injects every enabled fault in turn, in an order determined by the seed.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,19 +11,18 @@ use crate::cluster::ProcessCluster;
 use crate::fault::{ClusterFault, FaultContext};
 use crate::history::{Micros, RunClock};
 
-/// Faults, and how often each kind has struck.
 pub(crate) struct Nemesis {
     faults: Vec<ClusterFault>,
-    /// What is still to come before everything comes again.
+    /// The faults not yet injected in the current cycle.
     remaining: Vec<ClusterFault>,
     rng: Xoshiro256,
-    /// What the members are to run, unless they do.
+    /// The binary to upgrade to, until the upgrade has run.
     upgrade: Option<PathBuf>,
     pub(crate) counts: BTreeMap<ClusterFault, u32>,
 }
 
 impl Nemesis {
-    /// Leaves out what can't be had here, and says so.
+    /// Creates a nemesis, skipping unsupported faults with a warning.
     pub(crate) fn new(
         wanted: &[ClusterFault],
         cluster: &ProcessCluster,
@@ -41,7 +40,7 @@ impl Nemesis {
         Self { faults, remaining: Vec::new(), rng, upgrade, counts: BTreeMap::new() }
     }
 
-    /// Strikes until the time has come, with pauses in which the cluster may recover, or not quite.
+    /// Injects faults until `until`, with random gaps that may be too short for a full recovery.
     pub(crate) async fn run(
         &mut self,
         cluster: &mut ProcessCluster,

@@ -1,29 +1,26 @@
-//! The wires between members: one network namespace each, joined by a bridge.
+//! The members' network: one namespace each, joined by a bridge.
 //!
-//! Nothing is cut by closing sockets. A cut direction names, in the sender's neighbour table, a card that
-//! nobody has: packets leave and arrive nowhere, and nobody is told.
+//! Links are not cut by closing sockets. Instead, the sender's neighbour table maps the peer to an
+//! unused MAC address, so packets are dropped silently.
 
 use std::process::Command;
 
 use crate::sandbox::run;
 
-/// Members that there can be at a time under Raft.
 pub(crate) const RAFT_MEMBERS: usize = 3;
 
-/// A card that nobody has.
 const BLACKHOLE_MAC: &str = "02:00:00:00:00:01";
 
-/// Where members live.
 #[derive(Clone, Debug)]
 pub(crate) enum MemberNetwork {
-    /// Each in a namespace of its own.
+    /// Each member has its own network namespace.
     Namespaced { member_count: usize, has_netem: bool },
-    /// On loopback, at addresses of this run. It can't be cut.
+    /// Members use loopback addresses specific to this run. Links cannot be cut.
     Loopback { net: [u8; 2] },
 }
 
 impl MemberNetwork {
-    /// Lays the wires.
+    /// Creates the bridge, the namespaces and their veth pairs.
     pub(crate) fn create(member_count: usize) -> anyhow::Result<Self> {
         ip("link add hub type bridge")?;
         ip("addr add 10.0.0.1/24 dev hub")?;
@@ -44,7 +41,6 @@ impl MemberNetwork {
         Ok(Self::Namespaced { member_count, has_netem })
     }
 
-    /// The address of the member in a place.
     pub(crate) fn address(&self, index: usize) -> String {
         match self {
             Self::Namespaced { .. } => address(index),
@@ -52,7 +48,7 @@ impl MemberNetwork {
         }
     }
 
-    /// A command that runs where the member in a place lives.
+    /// Returns a command that runs in the member's network namespace.
     pub(crate) fn command(&self, index: usize, program: &std::path::Path) -> Command {
         match self {
             Self::Namespaced { .. } => {
@@ -71,19 +67,19 @@ impl MemberNetwork {
         matches!(self, Self::Namespaced { .. })
     }
 
-    /// Lets nothing through from one member to another.
+    /// Drops all packets from one member to another.
     pub(crate) fn cut(&self, from: usize, to: usize) -> anyhow::Result<()> {
         let (from, to) = (namespace(from), address(to));
         ip(&format!("-n {from} neigh replace {to} lladdr {BLACKHOLE_MAC} dev wire nud permanent"))
     }
 
-    /// Pulls a member's cable: clients don't reach it either.
+    /// Takes the member's link down, for clients too.
     pub(crate) fn unplug(&self, index: usize) -> anyhow::Result<()> {
         ip(&format!("link set {} down", namespace(index)))
     }
 
-    /// Makes everything that a member sends late. A kernel that can't delay packets gets a narrow wire
-    /// instead, before which they queue.
+    /// Delays the member's outgoing packets. Without netem, limits the bandwidth instead, so that
+    /// packets queue.
     pub(crate) fn delay(&self, index: usize, ms: u64) -> anyhow::Result<()> {
         match self {
             Self::Namespaced { has_netem: true, .. } => {

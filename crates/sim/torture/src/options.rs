@@ -1,4 +1,4 @@
-//! What the command is told.
+//! Command-line arguments.
 
 use std::path::PathBuf;
 
@@ -7,8 +7,8 @@ use clap::{Parser, ValueEnum};
 use crate::consensus::ConsensusProtocol;
 use crate::fault::ClusterFault;
 
-/// Members as real processes, under real faults and load; the histories of the clients are
-/// checked. Exits with 1 when something was found.
+/// Runs members as real processes under faults and load, and checks the clients' histories. Exits
+/// with 1 on a violation.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "cargo xtask torture")]
 pub(crate) struct TortureArgs {
@@ -16,19 +16,19 @@ pub(crate) struct TortureArgs {
     #[arg(long, conflicts_with_all = ["consensus", "faults", "leaks", "from"])]
     pub(crate) apps: bool,
 
-    /// With --apps: takes the steps of this file once, instead of those of seeds
+    /// With --apps: runs the steps in this file once, instead of generating them from seeds
     #[arg(long, value_name = "FILE", requires = "apps", conflicts_with_all = ["minutes", "seed"])]
     pub(crate) steps: Option<PathBuf>,
 
-    /// Three members run Raft, and four run PBFT
+    /// The protocol: Raft with three members, or PBFT with four
     #[arg(long, value_enum, default_value_t, conflicts_with_all = ["leaks", "from"])]
     pub(crate) consensus: ConsensusProtocol,
 
-    /// How long it goes on [default: 5, or 10 with --leaks]
+    /// Duration of the run [default: 5, or 10 with --leaks]
     #[arg(long, value_name = "MINUTES")]
     minutes: Option<f64>,
 
-    /// Decides which faults come when, and what clients ask [default: a new one each time]
+    /// Seed for the faults and the client calls [default: a new one each time]
     #[arg(long)]
     pub(crate) seed: Option<u64>,
 
@@ -44,12 +44,12 @@ pub(crate) struct TortureArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) synod: PathBuf,
 
-    /// The members begin with this `synod`, of an earlier release, and are upgraded under load before anything
-    /// else is done to them
+    /// Starts the members with this earlier release of `synod`, and upgrades them under load before
+    /// the first fault
     #[arg(long, value_name = "FILE", conflicts_with = "leaks")]
     pub(crate) from: Option<PathBuf>,
 
-    /// Where data, logs and histories go; removed when nothing was found
+    /// Directory for data, logs and histories, which are removed if the run passes
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
 }
@@ -67,7 +67,7 @@ impl TortureArgs {
         self.minutes.unwrap_or(if self.leaks { 10.0 } else { 5.0 })
     }
 
-    /// The arguments that decide what a run does, but for the seed.
+    /// Returns the arguments that repeat this run, except the seed.
     pub(crate) fn rerun_args(&self) -> String {
         let faults: Vec<String> = self.faults.iter().map(|fault| fault.name()).collect();
         let faults = match self.leaks {

@@ -1,4 +1,4 @@
-//! What members need to run PBFT: their keys, their roster, and a client's key.
+//! Creates the member keys, client key and roster of a PBFT cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,10 +7,9 @@ use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
 use synod_pbft_client::{PbftClientOptions, PbftClusterStatus, status, write_roster};
 
-/// The fewest of which one may fail.
+/// The smallest cluster that tolerates one faulty member.
 pub(crate) const PBFT_MEMBERS: usize = 4;
 
-/// How long a member may take to say how it stands.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
 
 pub(crate) struct PbftSetup {
@@ -27,7 +26,8 @@ pub(crate) struct InitialMember {
 }
 
 impl PbftSetup {
-    /// Writes keys and roster into `folder`. The members may write too, for their etcd fronts.
+    /// Writes the keys and the roster into `dir`. Members also get write access as clients, which
+    /// their etcd fronts need.
     pub(crate) fn create(dir: &Path, initial_members: Vec<InitialMember>) -> anyhow::Result<Self> {
         let writer =
             |name: &str, key| RosterClient { name: name.into(), key, access: AccessLevel::Write };
@@ -54,7 +54,7 @@ impl PbftSetup {
         Ok(Self { dir: dir.to_owned(), epochs, client_key: client })
     }
 
-    /// Tells `synod server` which party it is.
+    /// Adds the roster and signing key of member `name` to a `synod server` command.
     pub(crate) fn add_server_args(&self, name: &str, command: &mut std::process::Command) {
         command.args(["--consensus", "pbft", "--roster"]).arg(roster_file(&self.dir));
         command.arg("--signing-key").arg(key_file(&self.dir, name));
@@ -64,12 +64,12 @@ impl PbftSetup {
         PbftClientOptions::new(self.epochs.clone(), self.client_key.clone())
     }
 
-    /// The members stand in the order of their places, since that is the order of their names.
+    /// Polls all members. The result is sorted by name, which matches their indexes.
     pub(crate) async fn poll_members(&self) -> PbftClusterStatus {
         cluster_status(self.epochs.clone(), STATUS_TIMEOUT).await
     }
 
-    /// The place of the member that most take for the primary.
+    /// Returns the index of the member that most members report as primary.
     pub(crate) async fn primary(&self) -> Option<usize> {
         let members = self.poll_members().await.members;
         let overviews: Vec<_> = members.iter().flat_map(|(_, overview)| overview).collect();

@@ -1,4 +1,4 @@
-//! What a run did, in a few lines.
+//! Summary statistics of a run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::history::{ClientHistory, KvOutcome, Micros, OpRecord};
 /// Counts over all rounds.
 #[derive(Debug, Default)]
 pub(crate) struct TortureReport {
-    /// Calls that were answered, refused and of unknown outcome, by kind of client.
+    /// Counts of completed, rejected and unknown calls, by client kind.
     calls: BTreeMap<String, [usize; 3]>,
     events: usize,
     resumed: u32,
@@ -21,7 +21,7 @@ pub(crate) struct TortureReport {
 }
 
 impl TortureReport {
-    /// Adds a round that began and ended then.
+    /// Adds a round's history, given its start and end time.
     pub(crate) fn add(&mut self, history: &ClientHistory, (started, ended): (Micros, Micros)) {
         for op in &history.ops {
             let kind = op.client.split('-').next().unwrap_or_default().to_owned();
@@ -41,13 +41,13 @@ impl TortureReport {
     }
 }
 
-/// The longest time without a write that succeeded.
+/// Returns the longest interval without a successful write.
 fn longest_write_gap(ops: &[OpRecord], started: Micros, ended: Micros) -> Duration {
     let is_written = |op: &&OpRecord| {
         op.serial().is_some() && matches!(op.outcome, KvOutcome::Written { is_applied: true, .. })
     };
     let mut times: Vec<Micros> = ops.iter().filter(is_written).map(|op| op.completed).collect();
-    // After that the clients have been asked to stop.
+    // The clients are stopping after `ended`, so ignore later writes.
     times.retain(|time| *time < ended);
     times.extend([started, ended]);
     times.sort_unstable();
@@ -57,22 +57,18 @@ fn longest_write_gap(ops: &[OpRecord], started: Micros, ended: Micros) -> Durati
 
 impl fmt::Display for TortureReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{:<12}{:>9}{:>9}{:>9}", "calls of", "answered", "refused", "unknown")?;
+        writeln!(f, "{:<12}{:>9}{:>9}{:>9}", "client", "ok", "rejected", "unknown")?;
         for (kind, [completed, rejected, unknown]) in &self.calls {
             writeln!(f, "{kind:<12}{completed:>9}{rejected:>9}{unknown:>9}")?;
         }
         let faults: Vec<String> =
             self.faults.iter().map(|(fault, count)| format!("{} {count}", fault.name())).collect();
-        writeln!(
-            f,
-            "watchers saw {} events and went on elsewhere {} times",
-            self.events, self.resumed
-        )?;
+        writeln!(f, "watchers saw {} events and reconnected {} times", self.events, self.resumed)?;
         writeln!(f, "{} leases and {} locks were held", self.leases, self.locks)?;
         writeln!(f, "faults: {}", faults.join(", "))?;
         write!(
             f,
-            "longest time without a write that succeeded: {:.1} s",
+            "longest time without a successful write: {:.1} s",
             self.longest_write_gap.as_secs_f64()
         )
     }

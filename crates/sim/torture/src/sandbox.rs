@@ -1,7 +1,7 @@
-//! A machine of the run's own: namespaces in which it may change the network and mount disks.
+//! Linux namespaces in which the run may change the network and mount disks.
 //!
-//! They end with the run, however it ends, and so does everything in them: processes, mounts, devices.
-//! Root gets them, and on most kernels everybody else, too, as root of a user namespace.
+//! However the run exits, the namespaces are destroyed with their processes, mounts and devices.
+//! Creating them needs root or, on most kernels, a user namespace.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Tells the program that it runs within.
+/// Environment variable that is set inside the sandbox.
 const SANDBOX_ENV: &str = "SYNOD_TORTURE_MACHINE";
 
 pub(crate) const INTERRUPTED: u8 = 130;
@@ -18,14 +18,14 @@ pub(crate) const INTERRUPTED: u8 = 130;
 const NAMESPACES: [&str; 6] =
     ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// Starts this program anew on a machine of its own, and returns only if that can't be had. Then the
-/// run takes place on the real one, without the faults that need root.
+/// Re-executes this program in a sandbox, where the same call returns `true`. Returns `false` if
+/// namespaces are unavailable; the run then uses the host and skips faults that need root.
 pub(crate) fn enter() -> anyhow::Result<bool> {
     if std::env::var_os(SANDBOX_ENV).is_some() {
         prepare()?;
         return Ok(true);
     }
-    let program = std::env::current_exe().context("this program has a path")?;
+    let program = std::env::current_exe().context("failed to locate the current executable")?;
     for extra_args in [&[][..], &["--map-root-user"]] {
         let unshare = || {
             let mut command = Command::new("unshare");
@@ -38,13 +38,14 @@ pub(crate) fn enter() -> anyhow::Result<bool> {
             let arguments = std::env::args_os().skip(1);
             let error =
                 unshare().arg("--").arg(program).args(arguments).env(SANDBOX_ENV, "1").exec();
-            bail!("this program can't be started anew: {error}");
+            bail!("failed to re-execute in a sandbox: {error}");
         }
     }
     Ok(false)
 }
 
-/// The first process of a machine gets only the signals that it handles. Ctrl-C is to end it, and with it all others.
+/// Exits on Ctrl-C, which kills the whole sandbox. PID 1 of a namespace receives only the signals
+/// that it handles.
 pub(crate) fn exit_on_interrupt() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut interrupts = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
@@ -55,7 +56,7 @@ pub(crate) fn exit_on_interrupt() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `ip netns` keeps names in `/run`; ours are nobody else's business.
+/// Brings up loopback and mounts a private `/run`, where `ip netns` stores its names.
 fn prepare() -> anyhow::Result<()> {
     run("mount", ["-t", "tmpfs", "tmpfs", "/run"])?;
     run("ip", ["link", "set", "lo", "up"])
@@ -68,7 +69,7 @@ pub(crate) fn run(
 ) -> anyhow::Result<()> {
     let mut command = Command::new(tool);
     let output = command.args(arguments).stdin(Stdio::null()).output();
-    let output = output.with_context(|| format!("{tool} can't be run"))?;
+    let output = output.with_context(|| format!("failed to run {tool}"))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command:?} failed: {}", stderr.trim());
     Ok(())

@@ -1,4 +1,4 @@
-//! A run: rounds of faults under load, each followed by peace and a look at everything.
+//! Runs rounds of faults under load. After each round, heals the cluster and checks the history.
 
 use std::fs;
 use std::path::Path;
@@ -20,10 +20,10 @@ use crate::options::TortureArgs;
 use crate::report::TortureReport;
 use crate::{check, members};
 
-/// Faults of a round go on for about so long: histories stay short enough to keep and to search.
+/// Approximate length of a round, which keeps histories small enough to store and check.
 const ROUND: Micros = 60_000_000;
 
-/// Tortures a new cluster and returns what was found. What was done stands in the report even then.
+/// Tortures a new cluster and returns the violations. Updates `report` even on failure.
 pub(crate) async fn run(
     options: &TortureArgs,
     seed: u64,
@@ -31,7 +31,7 @@ pub(crate) async fn run(
     report: &mut TortureReport,
 ) -> anyhow::Result<Vec<String>> {
     let mut rng = Xoshiro256::new(seed);
-    let mut cluster = ProcessCluster::start(env).await.context("the cluster does not come up")?;
+    let mut cluster = ProcessCluster::start(env).await.context("failed to start the cluster")?;
     let upgrade = options.from.is_some().then(|| options.synod.canonicalize()).transpose()?;
     let mut nemesis = Nemesis::new(options.faults(), &cluster, upgrade, rng.fork(0));
     let (clock, serials) = (RunClock::start(), Arc::new(AtomicU64::new(1)));
@@ -79,7 +79,7 @@ async fn run_round(
         clock.now() as f64 / 1e6,
         round.number,
         history.ops.len(),
-        if violations.is_empty() { "all in order" } else { "NOT IN ORDER" }
+        if violations.is_empty() { "ok" } else { "FAILED" }
     );
     if !violations.is_empty() {
         save(&cluster.env.dir, &history, &log)?;
@@ -87,7 +87,7 @@ async fn run_round(
     Ok(violations)
 }
 
-/// Ends the members, and under Raft has each directory read as a start would read it.
+/// Stops the members and, under Raft, checks each data directory with `synod doctor`.
 async fn stop_and_inspect(cluster: &mut ProcessCluster) -> anyhow::Result<Vec<String>> {
     let mut violations = Vec::new();
     for index in 0..cluster.env.member_count {
@@ -98,7 +98,7 @@ async fn stop_and_inspect(cluster: &mut ProcessCluster) -> anyhow::Result<Vec<St
         let dir = cluster.data_dir(index).display().to_string();
         let output = cluster.synod(&["doctor", &dir, "--output", "json"]).await?;
         let findings: Vec<serde_json::Value> = serde_json::from_str(&output)?;
-        // A slow disk is no fault of ours.
+        // A slow disk is not a bug in Synod.
         let is_bad =
             |finding: &&serde_json::Value| finding["state"] != "good" && finding["check"] != "disk";
         let bad = findings.iter().filter(is_bad);
@@ -107,7 +107,7 @@ async fn stop_and_inspect(cluster: &mut ProcessCluster) -> anyhow::Result<Vec<St
     Ok(violations)
 }
 
-/// The file that shows what was found: one line for each thing that a client knows, and the truth.
+/// Writes the client history and the committed events to `history.json`.
 fn save(dir: &Path, history: &ClientHistory, log: &CommittedLog) -> anyhow::Result<()> {
     #[derive(Serialize)]
     struct HistoryFile<'a> {
@@ -116,5 +116,6 @@ fn save(dir: &Path, history: &ClientHistory, log: &CommittedLog) -> anyhow::Resu
     }
     let file = fs::File::create(dir.join("history.json"))?;
     let saved = HistoryFile { history, truth: log.events() };
-    serde_json::to_writer(std::io::BufWriter::new(file), &saved).context("the history is not saved")
+    serde_json::to_writer(std::io::BufWriter::new(file), &saved)
+        .context("failed to write history.json")
 }

@@ -1,4 +1,4 @@
-//! Members' wall clocks, which libfaketime lets jump. The machine's own is never touched.
+//! Shifts the members' wall clocks with libfaketime. The host's clock is never changed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Context;
 
-/// Where Debian, Fedora and Arch put the library.
+/// The library's directories on Debian, Fedora and Arch.
 const LIBRARY_DIRS: [&str; 5] = [
     "/usr/lib/x86_64-linux-gnu/faketime",
     "/usr/lib/aarch64-linux-gnu/faketime",
@@ -15,7 +15,7 @@ const LIBRARY_DIRS: [&str; 5] = [
     "/usr/local/lib/faketime",
 ];
 
-/// The library, and the folder with one file for each member that says how far its clock is off.
+/// The library, and a directory with one clock offset file per member.
 #[derive(Clone, Debug)]
 pub(crate) struct WallClocks {
     library: PathBuf,
@@ -23,14 +23,14 @@ pub(crate) struct WallClocks {
 }
 
 impl WallClocks {
-    /// The clocks, if the library is installed.
+    /// Returns `None` if libfaketime is not installed.
     pub(crate) fn find(dir: &Path) -> Option<Self> {
         let files = LIBRARY_DIRS.iter().map(|dir| Path::new(dir).join("libfaketime.so.1"));
         let library = files.into_iter().find(|file| file.is_file())?;
         Some(Self { library, dir: dir.to_owned() })
     }
 
-    /// Gives a member's process its clock. Durations stay true: they come from another one.
+    /// Makes `command` use the member's fake wall clock. The monotonic clock is unaffected.
     pub(crate) fn configure(&self, index: usize, command: &mut Command) -> anyhow::Result<()> {
         if !self.file(index).exists() {
             self.set_offset(index, 0)?;
@@ -43,7 +43,7 @@ impl WallClocks {
         Ok(())
     }
 
-    /// Puts a clock so many seconds off.
+    /// Sets the member's clock offset.
     pub(crate) fn set_offset(&self, index: usize, seconds: i64) -> anyhow::Result<()> {
         let file = self.file(index);
         fs::write(&file, format!("{seconds:+}\n")).with_context(|| file.display().to_string())

@@ -1,4 +1,4 @@
-//! Two projects and three terminals: takes steps on the real program, and writes the history.
+//! Executes steps against the real `synod` binary and records the history.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,11 +18,12 @@ use super::rules::COMMAND_TIMEOUT_MS;
 use super::step::{AppComponent, AppStep, CliCommand, InterruptKind, ProjectId, VictimProcess};
 
 const DAEMON_PAUSE_MS: Millis = 3000;
-/// Long enough for a new daemon to start and to lose its patience.
+/// Long enough for a new daemon to start and time out on the shim.
 const SHIM_PAUSE_MS: Millis = 9000;
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
 
-/// How long to wait for a start, or for a foreground `up` to say "ready". With a broken app neither may come.
+/// Timeout for a process to start, or for a foreground `up` to report readiness. With a broken app,
+/// neither may happen.
 const READY_TIMEOUT_MS: Millis = 8000;
 
 pub(super) struct StepDriver {
@@ -31,11 +32,11 @@ pub(super) struct StepDriver {
     dir: PathBuf,
     supports_data_key: bool,
     journal: File,
-    /// The start of a line that is still being written.
+    /// A journal line that is still being written.
     partial_line: String,
-    /// The command that each busy terminal runs: its number and its process.
+    /// The command index and pid for each busy terminal.
     terminals: BTreeMap<usize, (usize, u32)>,
-    /// When each paused process goes on.
+    /// The resume time of each paused pid.
     paused: BTreeMap<u32, Millis>,
 }
 
@@ -72,7 +73,8 @@ impl StepDriver {
                 })?;
             }
             AppStep::Break(project, _) | AppStep::Edit(project, _) => {
-                // What began in this millisecond began before the edit.
+                // Wait for the next millisecond, so that all earlier events have earlier timestamps
+                // than the edit.
                 let at = now();
                 self.wait(NEVER, |_| now() > at)?;
                 self.history.steps.push((now(), step));
@@ -105,7 +107,7 @@ impl StepDriver {
         Ok(())
     }
 
-    /// Looks until it holds, or for so long. Says whether it held.
+    /// Polls until `condition` holds or `ms` elapse. Returns whether it held.
     pub(super) fn wait(
         &mut self,
         ms: Millis,
@@ -117,7 +119,7 @@ impl StepDriver {
             if condition(self) || now() >= deadline {
                 return Ok(condition(self));
             }
-            // Processes that are not our children announce nothing, so they are polled.
+            // Only children can be waited for, so other processes must be polled.
             std::thread::sleep(POLL_INTERVAL);
         }
     }
@@ -182,7 +184,8 @@ impl StepDriver {
         Ok(())
     }
 
-    /// A failing task is waited for as long as `--wait` says.
+    /// Returns the command's arguments. A broken app gets a short `--wait`, because a failing task
+    /// uses all of it.
     fn arguments(&self, project: ProjectId, kind: CliCommand) -> String {
         let is_broken = |component| self.history.version(project, component, now()).is_broken;
         let wait = if AppComponent::DEPLOYED.into_iter().any(is_broken) { "4s" } else { "25s" };
@@ -240,7 +243,8 @@ impl StepDriver {
         self.dir.join(format!("command-{index}.txt"))
     }
 
-    /// Commands first, then processes, then the journal: what a later one shows has happened by then.
+    /// Updates the history. Reaps commands, then checks processes, then reads the journal, so that
+    /// every event before an observed exit is recorded with it.
     fn poll(&mut self) -> anyhow::Result<()> {
         let ended = processes::reap();
         let open = self.history.processes.iter().filter(|record| record.ended == NEVER);

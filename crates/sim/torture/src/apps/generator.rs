@@ -1,6 +1,7 @@
-//! The steps of a seed.
+//! Generates a round's steps from a seed.
 //!
-//! Each seed leaves out about half of the moves, so that the others meet each other more often (swarm testing).
+//! Each seed disables about half of the actions, so that the others interact more often (swarm
+//! testing).
 
 use synod_base::Xoshiro256;
 
@@ -10,10 +11,11 @@ use super::step::{
 
 const ACTIONS_PER_ROUND: usize = 9;
 
-/// Between two moves. The program's start, end, task and build each last as long as one of them.
+/// Possible delays between actions, on the scale of the test program's startup, shutdown, task and
+/// build times.
 const GAPS_MS: [u64; 6] = [0, 30, 150, 400, 900, 2500];
 
-/// A few steps that people take together.
+/// A short sequence of related steps.
 #[derive(Clone, Copy)]
 enum ActionKind {
     Daemon,
@@ -29,7 +31,7 @@ enum ActionKind {
     Test,
 }
 
-/// With their weights. Every seed has `Deploy` besides.
+/// The optional actions and their weights. `Deploy` is always enabled.
 const OPTIONAL: [(ActionKind, usize); 10] = [
     (ActionKind::Daemon, 2),
     (ActionKind::Down, 3),
@@ -73,7 +75,7 @@ pub(super) fn steps(seed: u64) -> Vec<AppStep> {
 struct StepGenerator {
     rng: Xoshiro256,
     steps: Vec<AppStep>,
-    /// Where the last command was typed.
+    /// The terminal of the last command.
     terminal: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What happened in a round: all that the rules get to see.
+//! The record of a round, which is the only input of the rules.
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -6,10 +6,10 @@ use super::program::ProcessStart;
 use super::project::ComponentVersion;
 use super::step::{AppComponent, AppStep, CliCommand, InterruptKind, ProjectId};
 
-/// A time of the machine's monotonic clock, which all processes share.
+/// Milliseconds on the monotonic clock, which all processes share.
 pub(super) type Millis = u64;
 
-/// The end of what has not ended.
+/// The end time of a command or process that is still running.
 pub(super) const NEVER: Millis = Millis::MAX / 2;
 
 pub(super) fn now() -> Millis {
@@ -21,7 +21,7 @@ pub(super) fn now() -> Millis {
 pub(super) struct AppHistory {
     pub(super) commands: Vec<CommandRecord>,
     pub(super) processes: Vec<ProcessRecord>,
-    /// The edits and mishaps that had somebody to hit.
+    /// The edits, and the faults that had a running target.
     pub(super) steps: Vec<(Millis, AppStep)>,
 }
 
@@ -30,11 +30,11 @@ pub(super) struct CommandRecord {
     pub(super) project: ProjectId,
     pub(super) kind: CliCommand,
     pub(super) started: Millis,
-    /// When a foreground `up` said that the app is ready.
+    /// The time at which a foreground `up` reported the app ready.
     pub(super) ready: Option<Millis>,
     pub(super) interrupts: Vec<(Millis, InterruptKind)>,
     pub(super) ended: Millis,
-    /// None if a signal ended it.
+    /// `None` if the command was killed by a signal.
     pub(super) code: Option<i32>,
     pub(super) output: String,
 }
@@ -47,7 +47,7 @@ pub(super) struct ProcessRecord {
     pub(super) started: Millis,
     pub(super) sigterms: Vec<Millis>,
     pub(super) ended: Millis,
-    /// None if it was killed.
+    /// `None` if the process was killed.
     pub(super) code: Option<u8>,
 }
 
@@ -62,7 +62,7 @@ impl AppHistory {
         })
     }
 
-    /// The versions of a part that were saved until then, oldest first.
+    /// Returns the component's versions saved up to `until`, oldest first.
     pub(super) fn versions(
         &self,
         project: ProjectId,
@@ -83,10 +83,10 @@ impl AppHistory {
         component: AppComponent,
         at: Millis,
     ) -> ComponentVersion {
-        self.versions(project, component, at).pop().expect("each part has a first version")
+        self.versions(project, component, at).pop().expect("each component has a first version")
     }
 
-    /// Whether such a step was taken in that time, both ends included.
+    /// Returns whether a step in `from..=until` satisfies `predicate`.
     pub(super) fn has_step(
         &self,
         from: Millis,
@@ -96,14 +96,14 @@ impl AppHistory {
         self.steps.iter().any(|&(at, step)| (from..=until).contains(&at) && predicate(step))
     }
 
-    /// The build or the check that a command has started.
+    /// Returns the build or check process that `command` started.
     pub(super) fn child(&self, command: usize, component: AppComponent) -> Option<&ProcessRecord> {
         self.processes.iter().find(|process| {
             process.start.component == component && process.start.command == Some(command)
         })
     }
 
-    /// Everything in the order of time, for whoever looks into a failure.
+    /// Formats all events in time order, for debugging.
     pub(super) fn timeline(&self) -> String {
         let mut lines: Vec<(Millis, String)> = Vec::new();
         lines.extend(self.steps.iter().map(|(at, step)| (*at, step.to_string())));
@@ -140,14 +140,14 @@ pub(super) fn describe_exit(code: Option<i32>) -> String {
 }
 
 impl ProcessRecord {
-    /// Whether it ran at some moment of that time.
+    /// Returns whether the process ran at any point of the interval.
     pub(super) fn ran_during(&self, from: Millis, until: Millis) -> bool {
         self.started <= until && self.ended > from
     }
 }
 
 impl CommandRecord {
-    /// When Ctrl-C or TERM came, which ask a command to end in order.
+    /// Returns the times of Ctrl-C and SIGTERM, which request a graceful exit.
     pub(super) fn stop_requests(&self) -> impl Iterator<Item = Millis> {
         self.interrupts
             .iter()
@@ -155,7 +155,7 @@ impl CommandRecord {
             .map(|(at, _)| *at)
     }
 
-    /// Whether it is a foreground `up` that nobody has interrupted.
+    /// Returns whether this is a running, uninterrupted foreground `up`.
     pub(super) fn is_attached(&self) -> bool {
         self.kind == CliCommand::Up && self.interrupts.is_empty() && self.ended == NEVER
     }

@@ -1,13 +1,13 @@
-//! What the commands have asked for, and which of it may still hold.
+//! Derives the possible desired states of an app from its commands.
 //!
-//! A command takes effect at some moment while it runs, and one that failed or was cut off may have had no effect.
-//! So commands that overlap may take effect in either order, and the rules accept each.
+//! A command takes effect at some point while it runs, and a failed or interrupted one may have no
+//! effect. Overlapping commands may therefore apply in either order, and the rules accept both.
 
 use super::history::{AppHistory, CommandRecord, Millis};
 use super::program::BUILD_MS;
 use super::step::{AppComponent, AppStep, CliCommand, ProjectId, VictimProcess};
 
-/// How much later than a command or an instance its effect may show: a paused daemon acts when it goes on.
+/// Maximum delay of an effect after its cause: a paused daemon acts only once it resumes.
 pub(super) const EFFECT_DELAY_MS: Millis = 5000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub(super) enum IntentGoal {
     UpForTest,
 }
 
+/// A change that a command requested. It takes effect between `from` and `until`, or possibly never
+/// unless `is_certain`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CommandIntent {
     pub(super) command: usize,
@@ -29,14 +31,13 @@ pub(super) struct CommandIntent {
     pub(super) is_certain: bool,
 }
 
-/// The wishes for one project.
 pub(super) struct ProjectIntents<'a> {
     pub(super) history: &'a AppHistory,
     pub(super) project: ProjectId,
     pub(super) all: Vec<CommandIntent>,
 }
 
-/// What the wishes allow of an app or a service.
+/// The states that the intents allow for an app or service.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AllowedStates {
     pub(super) present: bool,
@@ -59,7 +60,7 @@ impl<'a> ProjectIntents<'a> {
         Self { history, project, all }
     }
 
-    /// Whether the app, or one of its services, may be there at that time.
+    /// Returns the allowed states of `service`, or of the whole app, at time `at`.
     pub(super) fn allowed(&self, service: Option<AppComponent>, at: Millis) -> AllowedStates {
         let is_relevant = |goal| match goal {
             IntentGoal::Restart(component) | IntentGoal::Stop(component) => {
@@ -83,7 +84,7 @@ impl<'a> ProjectIntents<'a> {
         }
     }
 
-    /// The oldest version of a part that Synod may have wanted at some moment of that time.
+    /// Returns the component's oldest version that may have been desired during the interval.
     pub(super) fn oldest_version(
         &self,
         component: AppComponent,
@@ -96,7 +97,7 @@ impl<'a> ProjectIntents<'a> {
         versions.min().unwrap_or(0)
     }
 
-    /// Whether Synod may have wanted a broken version of any part in that time.
+    /// Returns whether a broken version of any component may have been desired during the interval.
     pub(super) fn may_be_broken(&self, from: Millis, until: Millis) -> bool {
         AppComponent::DEPLOYED.into_iter().any(|component| {
             let oldest = self.oldest_version(component, from, until);
@@ -105,7 +106,7 @@ impl<'a> ProjectIntents<'a> {
         })
     }
 
-    /// The wishes made before `until` that no other has certainly replaced before `from`.
+    /// Returns the intents issued by `until` that were not definitely superseded before `from`.
     fn effective(
         &self,
         is_relevant: impl Fn(IntentGoal) -> bool,
@@ -118,7 +119,8 @@ impl<'a> ProjectIntents<'a> {
         all().filter(|intent| intent.from <= until && intent.until > newest).copied().collect()
     }
 
-    /// A test takes its app down however it ends, unless it loses the daemon or the machine.
+    /// Returns whether `synod test` must have stopped its app by `at`. It always does so on exit,
+    /// unless it loses the daemon or the machine reboots.
     fn has_cleaned_up(&self, up: &CommandIntent, at: Millis) -> bool {
         let is_over =
             self.all.iter().all(|intent| intent.command != up.command || intent.until <= at);
@@ -126,7 +128,7 @@ impl<'a> ProjectIntents<'a> {
     }
 }
 
-/// Whether the daemon was killed or replaced under a command.
+/// Returns whether the daemon was killed or restarted while `command` ran.
 pub(super) fn loses_daemon(history: &AppHistory, command: &CommandRecord) -> bool {
     let is_restart = |other: &&CommandRecord| {
         other.kind == CliCommand::DaemonRestart && !std::ptr::eq(*other, command)
@@ -201,7 +203,8 @@ fn command_intents(
     }
 }
 
-/// Whether the command was interrupted while it built, or waited for another's build. It then changes nothing.
+/// Returns whether the command was interrupted while building or waiting for another build, in
+/// which case it has no effect.
 fn interrupted_during_build(history: &AppHistory, index: usize, command: &CommandRecord) -> bool {
     let Some(at) = command.stop_requests().next() else { return false };
     history.processes_of(command.project, AppComponent::Build).any(|build| {

@@ -1,4 +1,5 @@
-//! The processes of a round. It has a machine of its own, so all that `/proc` lists are its descendants.
+//! Finds and signals a round's processes. The round has its own PID namespace, so `/proc` lists
+//! only the round and its descendants.
 
 use std::fs;
 
@@ -17,7 +18,7 @@ pub(super) fn is_running(pid: u32) -> bool {
     status(pid).is_some_and(|(state, _)| state != 'Z')
 }
 
-/// A process that has just ended needs no signal.
+/// Sends a signal. Ignores errors, since the process may have just exited.
 pub(super) fn signal(pid: u32, signal: Signal) {
     let _ = Pid::from_raw(pid as i32).map(|pid| kill_process(pid, signal));
 }
@@ -26,7 +27,7 @@ pub(super) fn signal_group(pid: u32, signal: Signal) {
     let _ = Pid::from_raw(pid as i32).map(|pid| kill_process_group(pid, signal));
 }
 
-/// All are stopped first, so that none sees another end.
+/// Kills all other processes. Stops them first, so that none observes another's exit.
 pub(super) fn kill_all() {
     loop {
         let others: Vec<u32> =
@@ -40,7 +41,7 @@ pub(super) fn kill_all() {
     }
 }
 
-/// The children and orphans that have ended, with their exit codes.
+/// Reaps exited children and orphans, and returns their pids and exit codes.
 pub(super) fn reap() -> Vec<(u32, Option<i32>)> {
     let ended = std::iter::from_fn(|| wait(WaitOptions::NOHANG).ok().flatten());
     ended.map(|(pid, status)| (pid.as_raw_pid() as u32, status.exit_status())).collect()
@@ -56,7 +57,7 @@ fn has_args(pid: u32, words: &[&str]) -> bool {
     line.split('\0').collect::<Vec<_>>().windows(words.len()).any(|window| window == words)
 }
 
-/// The state's letter and the parent.
+/// Returns the process's state letter and parent pid.
 fn status(pid: u32) -> Option<(char, u32)> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');

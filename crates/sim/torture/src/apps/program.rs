@@ -1,4 +1,5 @@
-//! The test program. It plays every part, and writes its start, its signals and its end into a journal.
+//! The test program, which acts as every component of the test app and journals its start, signals
+//! and exit.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -15,22 +16,23 @@ use super::history::{Millis, now};
 use super::project::{BUILT, ComponentVersion, SOURCE};
 use super::step::{AppComponent, ProjectId};
 
-/// The first argument, by which this program knows that it is to play a part.
+/// The first argument that makes this binary run as the test program.
 pub(crate) const SUBCOMMAND: &str = "play";
 
-/// The variable that names the journal. In `run`, a file that changes would replace the service.
+/// Environment variable with the journal's path. If `run` named the file, each change to it would
+/// replace the service.
 pub(super) const JOURNAL_ENV: &str = "TORTURE_JOURNAL";
 
-/// The variable with the number of the command that a build or a check belongs to.
+/// Environment variable with the index of the command that started a build or check.
 pub(super) const COMMAND_ENV: &str = "TORTURE_COMMAND";
 
 pub(super) const BUILD_MS: Millis = 2000;
 const TASK_MS: Millis = 1200;
 const CHECK_MS: Millis = 2000;
-/// From TERM to the exit.
+/// Delay between SIGTERM and exit.
 const SHUTDOWN_MS: Millis = 700;
 
-/// What a check exits with, and no command of Synod.
+/// The check's exit code, which no Synod command uses.
 pub(super) const CHECK_CODE: u8 = 42;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,7 +45,7 @@ pub(super) struct JournalEntry {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum JournalEvent {
     Ended(u8),
-    /// A service listens from now on, unless its version is broken.
+    /// From this point a service is listening, unless its version is broken.
     Started(ProcessStart),
     Term,
 }
@@ -55,11 +57,12 @@ pub(super) struct ProcessStart {
     pub(super) component: AppComponent,
     pub(super) version: ComponentVersion,
     pub(super) command: Option<usize>,
-    /// Whether another process had its directory or its port.
+    /// Whether another process held this one's directory or port.
     pub(super) is_second_owner: bool,
 }
 
-/// The arguments are project, part, and a version or the file that holds one.
+/// Runs the test program. The arguments are project, component, and a version or a file that
+/// contains one.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     let [project, component, version] = arguments else {
         anyhow::bail!("{SUBCOMMAND} PROJECT PART VERSION")
@@ -137,7 +140,6 @@ async fn work(component: AppComponent, version: ComponentVersion) -> anyhow::Res
     Ok(if component == AppComponent::Check { CHECK_CODE } else { 0 })
 }
 
-/// Stands for the time that real work takes.
 async fn simulate_work(ms: Millis) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }

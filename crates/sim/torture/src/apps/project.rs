@@ -1,4 +1,4 @@
-//! The files of a project: its manifest, and the source of the service that is built.
+//! Writes a test project's manifest and the source of its built service.
 
 use std::fmt;
 use std::fs;
@@ -15,14 +15,15 @@ pub(super) const PROGRAM: &str = "torture-program";
 pub(super) const SOURCE: &str = "api.source";
 pub(super) const BUILT: &str = "api.built";
 
-/// Each save of a part counts one up.
+/// A component's version, which each save increments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ComponentVersion {
     pub(super) number: u32,
     pub(super) is_broken: bool,
 }
 
-/// Writes what differs, each file at once, as an editor does. The first release does not know `data`.
+/// Atomically writes the files that changed, as an editor would. The first release does not support
+/// the `data` key.
 pub(super) fn save(
     dir: &Path,
     project: ProjectId,

@@ -1,4 +1,4 @@
-//! One list of steps, on a machine of its own, and the same closing steps after each.
+//! Runs one list of steps in a sandbox, followed by fixed closing steps.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use super::history::{Millis, now};
 use super::rules::{self, RuleViolation, convergence};
 use super::step::{AppComponent, AppStep, CliCommand, InterruptKind, ProjectId, TERMINALS};
 
-/// How long the apps may take to get where they should be, once no command runs.
+/// Time for the apps to reach their desired state after the last command.
 const CONVERGE_TIMEOUT_MS: Millis = 25_000;
 
 pub(super) fn run(
@@ -18,7 +18,7 @@ pub(super) fn run(
 ) -> anyhow::Result<Vec<RuleViolation>> {
     let mut driver = StepDriver::new(synod, dir)?;
     let mut violations = execute_and_check(&mut driver, steps)?;
-    // Whatever has happened, a mended app comes up, and goes down.
+    // After any history, a fixed app must start and stop.
     let mut fixes = Vec::new();
     for (project, component) in ProjectId::ALL
         .into_iter()
@@ -36,20 +36,20 @@ pub(super) fn run(
     }
     fs::write(dir.join("timeline.txt"), driver.history.timeline())?;
     if !violations.is_empty() {
-        // The machine's end kills the processes, but would leave their cgroups.
+        // Leaving the sandbox kills the processes, but would leak their cgroups.
         driver.execute(AppStep::Reboot)?;
         driver.execute(AppStep::Run(1, ProjectId::Alpha, CliCommand::Down))?;
         driver.execute(AppStep::Run(1, ProjectId::Beta, CliCommand::Down))?;
         driver.execute(AppStep::Settle)?;
     }
-    // A daemon that is still ending would write into the folder while that is removed.
+    // A daemon that is still exiting would write to the directory while it is being removed.
     driver.execute(AppStep::Reboot)?;
     violations.sort();
     violations.dedup();
     Ok(violations)
 }
 
-/// Takes the steps, closes the terminals, and judges.
+/// Executes the steps, closes the terminals, and checks the rules.
 fn execute_and_check(
     driver: &mut StepDriver,
     steps: &[AppStep],

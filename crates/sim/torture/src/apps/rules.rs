@@ -1,4 +1,4 @@
-//! The five rules. Each reads the history alone, and none asks Synod what it thinks.
+//! The five rules. They read only the history and never query Synod.
 
 mod commands;
 pub(super) mod convergence;
@@ -12,10 +12,11 @@ use super::step::ProjectId;
 
 pub(super) use commands::COMMAND_TIMEOUT_MS;
 
-/// What went wrong, in words that are the same whenever that goes wrong.
+/// A violation's message. The same defect always yields the same text, so that violations can be
+/// compared.
 pub(super) type RuleViolation = String;
 
-/// The rules that hold at every moment. The fifth is in [`convergence`].
+/// Checks the rules that must hold at all times. The fifth rule is in [`convergence`].
 pub(super) fn check_invariants(history: &AppHistory, now: u64) -> Vec<RuleViolation> {
     let mut violations = check_single_owner(history);
     for project in ProjectId::ALL {
@@ -28,6 +29,7 @@ pub(super) fn check_invariants(history: &AppHistory, now: u64) -> Vec<RuleViolat
     violations
 }
 
+/// Rule one: a data directory or port has one owner at a time.
 fn check_single_owner(history: &AppHistory) -> Vec<RuleViolation> {
     let conflicting = history.processes.iter().filter(|process| process.start.is_second_owner);
     conflicting

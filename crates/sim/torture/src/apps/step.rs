@@ -1,6 +1,6 @@
-//! What a person or a mishap does to two apps, as one line of text each.
+//! User actions and faults on two apps, with a one-line text form.
 //!
-//! Every step can be taken in every state, so any part of a list of steps is a list of steps.
+//! Every step is valid in every state, so any subsequence of a list of steps can be run.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,23 +12,24 @@ pub(super) const TERMINALS: [usize; 3] = [1, 2, 3];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AppStep {
-    /// Waits some seconds at most, until a program of the part runs.
+    /// Waits a few seconds at most for a process of the component to run.
     Await(ProjectId, AppComponent),
-    /// Saves a version of the part that fails at its start.
+    /// Saves a version of the component that fails on start.
     Break(ProjectId, AppComponent),
-    /// Saves a version of the part that works.
+    /// Saves a working version of the component.
     Edit(ProjectId, AppComponent),
-    /// The part's running program exits with 1.
+    /// Makes the component's running process exit with 1.
     Fail(ProjectId, AppComponent),
     Interrupt(usize, InterruptKind),
     Kill(VictimProcess),
-    /// Stops the victim for some seconds, while the next steps are taken.
+    /// Suspends the victim for a few seconds while later steps continue.
     Pause(VictimProcess),
     /// Kills every process.
     Reboot,
-    /// Waits until the commands have ended, or stay in the foreground with a ready app.
+    /// Waits until every command has exited or is in the foreground with a ready app.
     Settle,
-    /// Types a command in a terminal, once the command before it has ended. A foreground `up` gets Ctrl-C first.
+    /// Runs a command in a terminal once the previous one has exited. A foreground `up` gets Ctrl-C
+    /// first.
     Run(usize, ProjectId, CliCommand),
     /// Milliseconds.
     Wait(u64),
@@ -40,10 +41,10 @@ pub(super) enum ProjectId {
     Beta,
 }
 
-/// What the test program plays.
+/// A role of the test program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum AppComponent {
-    /// A service that is built, and replaced without a gap.
+    /// A service that has a build step and is replaced without downtime.
     Api,
     Build,
     /// The command of `synod test`.
@@ -52,7 +53,7 @@ pub(super) enum AppComponent {
     Db,
     /// A task.
     Migrate,
-    /// A service below a shell, which has a fixed port and needs the task.
+    /// A service that runs under a shell, has a fixed port and needs the task.
     Web,
 }
 
@@ -95,7 +96,7 @@ impl AppComponent {
 }
 
 impl AppStep {
-    /// Every step but the waits.
+    /// Returns every possible step except `Wait`.
     fn all() -> Vec<Self> {
         let mut all = vec![Self::Reboot, Self::Settle];
         let mut victims = vec![VictimProcess::Daemon];
@@ -152,7 +153,7 @@ impl FromStr for AppStep {
         let other = || Self::all().into_iter().find(|step| step.to_string() == line);
         wait()
             .or_else(other)
-            .with_context(|| format!("`{line}` is no step; docs/torture.md lists them"))
+            .with_context(|| format!("`{line}` is not a valid step; docs/torture.md lists them"))
     }
 }
 
@@ -228,6 +229,9 @@ mod tests {
     #[test]
     fn reports_line_of_invalid_step() {
         let error = parse("# a comment\nsettle\n4: alpha$ up\n").unwrap_err();
-        assert!(format!("{error:#}").starts_with("line 3: `4: alpha$ up` is no step"), "{error:#}");
+        assert!(
+            format!("{error:#}").starts_with("line 3: `4: alpha$ up` is not a valid step"),
+            "{error:#}"
+        );
     }
 }

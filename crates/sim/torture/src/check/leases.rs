@@ -1,12 +1,12 @@
-//! A lease lives for its full time after a renewal, wherever the leader is meanwhile.
+//! Checks that a lease lasts its full TTL after a renewal, even across leader changes.
 
 use crate::committed_log::CommittedLog;
 use crate::history::{ClientHistory, LeaseRecord, Micros};
 
-/// Timers count in milliseconds.
+/// Timers have millisecond resolution.
 const TOLERANCE: Micros = 5_000;
 
-/// Judges every lease whose key has gone.
+/// Checks every lease whose key was deleted.
 pub(crate) fn check(history: &ClientHistory, log: &CommittedLog) -> Vec<String> {
     let seen = RevisionTimes::new(history);
     history.leases.iter().filter_map(|record| check_lease(record, &seen, log).err()).collect()
@@ -28,8 +28,8 @@ fn check_lease(
         return Ok(());
     }
     Err(format!(
-        "{}: the lease of {} was renewed at {last} µs for {} µs, and its key was gone at revision {}, \
-         seen at {at} µs already, {} µs too early",
+        "{}: the lease of {} was renewed at {last} µs for {} µs, but its key was deleted at \
+         revision {}, seen at {at} µs, {} µs too early",
         record.client,
         record.key,
         record.ttl,
@@ -38,7 +38,7 @@ fn check_lease(
     ))
 }
 
-/// When somebody first knew of a revision: it had happened by then.
+/// The time at which any client first observed each revision: an upper bound on its commit time.
 struct RevisionTimes(Vec<(Micros, u64)>);
 
 impl RevisionTimes {

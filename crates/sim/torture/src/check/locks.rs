@@ -1,4 +1,4 @@
-//! A lock has one holder at a time, and what it protects knows the later one.
+//! Checks mutual exclusion and fencing of locks.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(crate) fn check(held: &[LockRecord], log: &CommittedLog) -> Vec<String> {
 }
 
 fn check_exclusion(mut held: Vec<&LockRecord>) -> Option<String> {
-    // Some hear of it only when their lease may have ended.
+    // Skip holders that got the response only after their lease may have expired.
     held.retain(|held| held.from < held.until);
     held.sort_unstable_by_key(|held| held.from);
     let pair = held
@@ -28,7 +28,7 @@ fn check_exclusion(mut held: Vec<&LockRecord>) -> Option<String> {
     Some(format!("{} was held by {} and by {}", pair[0].lock, describe(pair[0]), describe(pair[1])))
 }
 
-/// In the order of revisions, nobody writes after someone with a higher token did.
+/// Checks that no guarded write commits after one with a higher fencing token.
 fn check_fencing(held: &[&LockRecord], log: &CommittedLog) -> Option<String> {
     let writes =
         held.iter().flat_map(|held| held.guarded.iter().map(move |serial| (*serial, held)));

@@ -1,14 +1,16 @@
-//! Revisions against time: what was asked after an answer is not older than that answer.
+//! Checks real-time order: a call sent after a response must not see an older revision than that
+//! response.
 //!
-//! With [`responses`](super::responses) this is strict serializability: the order of revisions explains
-//! every answer, and it keeps the order of calls that did not overlap (Herlihy and Wing, 1990).
+//! Together with [`responses`](super::responses) this is strict serializability: revision order
+//! explains every response and respects the order of non-overlapping calls (Herlihy and Wing,
+//! 1990).
 
 use crate::committed_log::CommittedLog;
 use crate::history::{KvCall, KvOutcome, OpRecord};
 
-/// Judges every call against the newest revision that anybody knew when it was sent.
+/// Checks every call against the newest revision that any client had seen when it was sent.
 pub(crate) fn check(ops: &[OpRecord], log: &CommittedLog) -> Vec<String> {
-    // What was sent in the moment of an answer may overlap with it, and goes first.
+    // At equal timestamps the calls may overlap, so sends sort before responses.
     let sent = ops.iter().enumerate().map(|(index, op)| (op.sent, false, index));
     let completed = ops.iter().enumerate().map(|(index, op)| (op.completed, true, index));
     let mut events: Vec<_> = sent.chain(completed).collect();
@@ -33,8 +35,8 @@ pub(crate) fn check(ops: &[OpRecord], log: &CommittedLog) -> Vec<String> {
         if revision < known || is_write && revision == known {
             let before = &ops[known_by];
             violations.push(format!(
-                "{}: {:?} went back in time: it stands at revision {revision}, but before it was sent \
-                 {} had been told of revision {known}, {} µs earlier",
+                "{}: {:?} went back in time: it ran at revision {revision}, but before it was \
+                 sent {} had seen revision {known}, {} µs earlier",
                 op.client,
                 op.call,
                 before.client,

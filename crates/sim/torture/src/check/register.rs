@@ -1,4 +1,4 @@
-//! The simulator's search for an order that explains the answers, on each key alone.
+//! Runs the simulator's linearizability checker on each key.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,15 @@ use synod_record::OpId;
 
 use crate::history::{KeyVersion, KvCall, KvOutcome, OpRecord};
 
-/// Configurations that are looked at per key before the search gives up. [`order`](super::order) has
-/// judged those keys, too.
+/// Search budget per key, in configurations. Keys that exceed it are still covered by
+/// [`order`](super::order).
 const VISITS_MAX: u64 = 200_000;
 
-/// Looks for an order of the calls on each key.
 pub(crate) fn check(ops: &[OpRecord]) -> Vec<String> {
     let mut keys: BTreeMap<&str, Vec<RegisterStep>> = BTreeMap::new();
     for (index, op) in ops.iter().enumerate() {
         let is_known = !matches!(op.outcome, KvOutcome::Unknown(_));
-        // Twice the time leaves room to let what was sent at the moment of an answer go first.
+        // Double the timestamps, so that a send sorts before a response at the same time.
         let returned = if is_known { 2 * op.completed + 1 } else { u64::MAX };
         for (key, effect) in effects(op) {
             let (invoked, id) = (2 * op.sent, OpId(index as u64));
@@ -31,10 +30,10 @@ pub(crate) fn check(ops: &[OpRecord]) -> Vec<String> {
     }
     let violations = keys.iter().filter_map(|(key, steps)| {
         let step = check_linearizable(steps, VISITS_MAX).err()?;
-        let op = &ops[usize::try_from(step.op.0).expect("it was a place")];
+        let op = &ops[usize::try_from(step.op.0).expect("op id is an index")];
         Some(format!(
-            "no order of the {} calls on {key} explains the answers; the search gets past all but \
-             {}'s {:?}, answered {:?}",
+            "the {} calls on {key} are not linearizable; the search fails at {}'s {:?}, which \
+             returned {:?}",
             steps.len(),
             op.client,
             op.call,
@@ -44,7 +43,7 @@ pub(crate) fn check(ops: &[OpRecord]) -> Vec<String> {
     violations.collect()
 }
 
-/// What a call did to each key, as far as its client can tell.
+/// Returns a call's effect on each key, as observed by its client.
 fn effects(op: &OpRecord) -> Vec<(&str, RegisterEffect)> {
     let serial = |found: &[KeyVersion]| found.first().and_then(|found| found.serial);
     match (&op.call, &op.outcome) {
@@ -59,7 +58,8 @@ fn effects(op: &OpRecord) -> Vec<(&str, RegisterEffect)> {
             vec![(key, RegisterEffect::Read(None))]
         }
         (KvCall::Delete { key }, _) => vec![(key, RegisterEffect::Write(None))],
-        // What was expected is a revision, which means nothing here; but the value is known to be new.
+        // The register model has no revisions, so treat the swap as a plain write of its unique
+        // value.
         (
             KvCall::Swap { key, serial, .. },
             KvOutcome::Written { is_applied: true, .. } | KvOutcome::Unknown(_),

@@ -1,15 +1,15 @@
-//! Each answer against the truth at the revision that it names; and each event must be asked for.
+//! Checks each response against the committed state at its revision, and that a call explains each
+//! event.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::committed_log::CommittedLog;
 use crate::history::{KeyVersion, KvCall, KvOutcome, OpRecord};
 
-/// Judges every answer alone.
 pub(crate) fn check(prefix: &str, ops: &[OpRecord], log: &CommittedLog) -> Vec<String> {
     let violations = ops.iter().filter_map(|op| {
         let reason = check_op(op, log).err()?;
-        Some(format!("{}: {:?} was answered {:?}: {reason}", op.client, op.call, op.outcome))
+        Some(format!("{}: {:?} returned {:?}: {reason}", op.client, op.call, op.outcome))
     });
     violations.chain(unexplained(prefix, ops, log)).collect()
 }
@@ -19,7 +19,7 @@ fn check_op(op: &OpRecord, log: &CommittedLog) -> Result<(), String> {
         (_, KvOutcome::Unknown(_)) => Ok(()),
         (_, KvOutcome::Refused(_)) => {
             match op.serial().and_then(|serial| log.revision_of(serial)) {
-                Some(revision) => Err(format!("it was done at revision {revision}")),
+                Some(revision) => Err(format!("the write was applied at revision {revision}")),
                 None => Ok(()),
             }
         }
@@ -38,7 +38,7 @@ fn check_op(op: &OpRecord, log: &CommittedLog) -> Result<(), String> {
                 .iter()
                 .any(|event| event.key == *key && event.serial.is_none());
             match is_applied {
-                true if !is_deleted => Err("nothing was deleted there".into()),
+                true if !is_deleted => Err("nothing was deleted at that revision".into()),
                 false => check_equal(&[], log.get_at(key, *revision)),
                 true => Ok(()),
             }
@@ -48,13 +48,13 @@ fn check_op(op: &OpRecord, log: &CommittedLog) -> Result<(), String> {
             let serial = op.serial().expect("the other calls write");
             match log.revision_of(serial) {
                 at if at == *revision && at.is_some() => check_atomic(&op.call, log, at),
-                Some(at) => Err(format!("it was done at revision {at}")),
-                None => Err("it was acknowledged and is lost".into()),
+                Some(at) => Err(format!("the write was applied at revision {at}")),
+                None => Err("the acknowledged write is lost".into()),
             }
         }
         (KvCall::Swap { key, expected, serial }, KvOutcome::Written { revision, found, .. }) => {
             if log.revision_of(*serial).is_some() {
-                return Err("it was done nevertheless".into());
+                return Err("the write was applied anyway".into());
             }
             if found.first().map_or(0, |found| found.modified) == *expected {
                 return Err("the condition held".into());
@@ -63,20 +63,22 @@ fn check_op(op: &OpRecord, log: &CommittedLog) -> Result<(), String> {
         }
         (KvCall::Guarded { serial, .. }, KvOutcome::Written { .. }) => {
             match log.revision_of(*serial) {
-                Some(revision) => Err(format!("it was done nevertheless, at {revision}")),
+                Some(revision) => {
+                    Err(format!("the write was applied anyway, at revision {revision}"))
+                }
                 None => Ok(()),
             }
         }
-        (call, outcome) => Err(format!("{outcome:?} is no answer to {call:?}")),
+        (call, outcome) => Err(format!("{outcome:?} is not a valid response to {call:?}")),
     }
 }
 
-/// A transaction is done whole.
+/// Checks that a multi-key put wrote all its keys.
 fn check_atomic(call: &KvCall, log: &CommittedLog, revision: Option<u64>) -> Result<(), String> {
     let KvCall::Put { keys, .. } = call else { return Ok(()) };
     let events = log.events_at(revision.unwrap_or_default());
     match keys.iter().find(|key| events.iter().all(|event| event.key != **key)) {
-        Some(key) => Err(format!("{key} was left out")),
+        Some(key) => Err(format!("{key} was not written")),
         None => Ok(()),
     }
 }
@@ -89,10 +91,10 @@ fn check_equal<'a>(
     if found.iter().eq(expected.iter().copied()) {
         return Ok(());
     }
-    Err(format!("the truth at that revision is {expected:?}"))
+    Err(format!("the committed state at that revision is {expected:?}"))
 }
 
-/// Events that nobody can have caused.
+/// Reports events that no call can have caused.
 fn unexplained(prefix: &str, ops: &[OpRecord], log: &CommittedLog) -> Vec<String> {
     let serials: BTreeSet<u64> = ops.iter().filter_map(OpRecord::serial).collect();
     let mut deletions: BTreeMap<&str, usize> = BTreeMap::new();
@@ -117,7 +119,7 @@ fn unexplained(prefix: &str, ops: &[OpRecord], log: &CommittedLog) -> Vec<String
             _ => true,
         },
     });
-    unasked.map(|event| format!("nobody asked for {event:?}")).collect()
+    unasked.map(|event| format!("no call explains {event:?}")).collect()
 }
 
 #[cfg(test)]
@@ -125,7 +127,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::committed_log::tests::event;
 
-    /// A call that was answered at once.
+    /// Returns a call that completes one microsecond after `at`.
     pub(crate) fn op(at: u64, call: KvCall, outcome: KvOutcome) -> OpRecord {
         OpRecord { client: "c".into(), sent: at, completed: at + 1, call, outcome }
     }

@@ -1,4 +1,5 @@
-//! Watchers against the truth: every event of their range once, in order, whole revisions at a time.
+//! Checks that each watcher received every event in its range once, in order, and in whole
+//! revisions.
 
 use crate::committed_log::CommittedLog;
 use crate::history::{KeyVersion, WatchRecord};
@@ -25,7 +26,7 @@ fn check_watcher(record: &WatchRecord, log: &CommittedLog) -> Result<(), String>
         }
     }
     if let Some(missing) = expected.next() {
-        return Err(format!("{name}: {missing:?} never came"));
+        return Err(format!("{name}: {missing:?} was never delivered"));
     }
     if let Some(pair) = record.arrivals.windows(2).find(|pair| pair[1].1 <= pair[0].1) {
         return Err(format!(
@@ -38,7 +39,7 @@ fn check_watcher(record: &WatchRecord, log: &CommittedLog) -> Result<(), String>
     });
     match broken {
         Some((revision, count)) => Err(format!(
-            "{name}: everything up to revision {revision} was said to be there, and then came {:?}",
+            "{name}: a progress notification for revision {revision} was followed by {:?}",
             record.events[*count]
         )),
         None => Ok(()),

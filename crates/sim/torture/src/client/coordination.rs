@@ -1,4 +1,4 @@
-//! What holders of leases and locks ask, in both protocols. `None` stands for everything but a clear yes.
+//! Lease and lock calls in both protocols. `None` means anything but a definite success.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use synod_store::{CompareOp, DeleteRange, KeyCheck, KeyRange, LeaseId, Op, Put, 
 use crate::client::{LoadClient, encode_value, etcd};
 use crate::history::{KvCall, KvOutcome, Serial};
 
-/// How long a holder waits: a lease that is renewed later is of no use.
+/// Short, because a later renewal would be useless.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl LoadClient {
@@ -39,7 +39,7 @@ impl LoadClient {
         lease
     }
 
-    /// Whether the lease has its full time again.
+    /// Renews the lease, and returns whether that succeeded.
     pub(crate) async fn renew(&mut self, lease: LeaseId) -> bool {
         let request = async {
             match self {
@@ -65,7 +65,7 @@ impl LoadClient {
         is_renewed
     }
 
-    /// Ends a lease, or tries to.
+    /// Revokes the lease, ignoring errors.
     pub(crate) async fn revoke(&mut self, lease: LeaseId) {
         let request = async {
             match self {
@@ -81,7 +81,7 @@ impl LoadClient {
         let _ = tokio::time::timeout(CALL_TIMEOUT, request).await;
     }
 
-    /// Writes a key that goes with the lease.
+    /// Writes a key that is attached to the lease.
     pub(crate) async fn attach(&mut self, key: &str, serial: Serial, lease: LeaseId) -> Option<()> {
         let request = async {
             match self {
@@ -104,7 +104,7 @@ impl LoadClient {
         tokio::time::timeout(CALL_TIMEOUT, request).await.ok()?
     }
 
-    /// Takes a lock under a lease: the key that stands for it, and the revision that made the key.
+    /// Acquires a lock under a lease. Returns the lock's key and its create revision.
     pub(crate) async fn lock(
         &mut self,
         name: &str,
@@ -127,7 +127,7 @@ impl LoadClient {
         tokio::time::timeout(CALL_TIMEOUT, request).await.ok()?
     }
 
-    /// Gives a lock up, or tries to.
+    /// Releases the lock, ignoring errors.
     pub(crate) async fn unlock(&mut self, key: &str, token: u64) {
         let request = async {
             match self {
@@ -147,7 +147,8 @@ impl LoadClient {
     }
 }
 
-/// The server waits in the queue. Its answer names the key, and a read the revision that made it.
+/// Acquires a lock through etcd's lock service, which queues on the server. The response has only
+/// the key, so a read fetches its create revision.
 async fn etcd_lock(
     client: &mut etcd::EtcdLoadClient,
     name: &str,

@@ -1,4 +1,4 @@
-//! A client of the etcd API, at one member at a time.
+//! An etcd API client that connects to one member at a time.
 
 use std::time::Duration;
 
@@ -16,10 +16,8 @@ use tonic::{Code, Status};
 use crate::client::{decode_serial, encode_value};
 use crate::history::{KeyVersion, KvCall, KvOutcome};
 
-/// How long a connection may take to stand.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Its members' addresses, and the connection to one of them.
 pub(crate) struct EtcdLoadClient {
     members: Vec<String>,
     current: usize,
@@ -27,13 +25,13 @@ pub(crate) struct EtcdLoadClient {
 }
 
 impl EtcdLoadClient {
-    /// A client that asks the member `at` first.
+    /// Creates a client that starts with the member at `index`.
     pub(crate) fn new(members: &[String], index: usize) -> Self {
         let index = index % members.len();
         Self { channel: connect(&members[index]), members: members.to_vec(), current: index }
     }
 
-    /// Asks another member from now on, over a new connection.
+    /// Switches to the next member, on a new connection.
     pub(crate) fn switch_member(&mut self) {
         self.current = (self.current + 1) % self.members.len();
         self.channel = connect(&self.members[self.current]);
@@ -101,9 +99,9 @@ impl EtcdLoadClient {
     }
 }
 
-/// A connection that is made when it is needed.
+/// Returns a channel that connects lazily.
 pub(crate) fn connect(member: &str) -> Channel {
-    let endpoint = Endpoint::from_shared(format!("http://{member}")).expect("it is an address");
+    let endpoint = Endpoint::from_shared(format!("http://{member}")).expect("valid member address");
     endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy()
 }
 
@@ -159,7 +157,7 @@ fn signed(number: u64) -> i64 {
     number.cast_signed()
 }
 
-/// A version as the wire has it; one of version zero says that the key is gone.
+/// Converts an etcd key-value. Version zero marks a deletion.
 pub(crate) fn key_version(kv: &KeyValue) -> KeyVersion {
     KeyVersion {
         key: String::from_utf8_lossy(&kv.key).into_owned(),
@@ -170,7 +168,8 @@ pub(crate) fn key_version(kv: &KeyValue) -> KeyVersion {
     }
 }
 
-/// What a failure says of the request: etcd's refusals are certain, a broken connection is not.
+/// Classifies an error: etcd's rejections are definite, while a broken connection leaves the
+/// outcome unknown.
 fn error_outcome(status: &Status) -> KvOutcome {
     let message = format!("{:?}: {}", status.code(), status.message());
     match status.code() {

@@ -1,4 +1,4 @@
-//! Clients that hold leases: they renew them for a while, and then revoke or forget them.
+//! A client that renews leases for a while and then revokes or abandons them.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::client::LoadClient;
 use crate::client::load::RoundContext;
 use crate::history::{LeaseRecord, Micros};
 
-/// Short, so that many end within a round. Members grant two seconds at least.
+/// The shortest TTL that members grant, so that many leases expire within a round.
 const TTL_MIN_S: u64 = 2;
 
 /// Holds one lease after the other until the round is over.
@@ -20,7 +20,7 @@ pub(crate) async fn run(
 ) -> Vec<LeaseRecord> {
     let mut all = Vec::new();
     while !round.is_over() {
-        // A key of its own even if the last attempt came to nothing: it may have been written.
+        // Use a new key even after a failed attempt, which may still have written its key.
         let key = format!("{}{name}/{}", round.lease_prefix(), round.serial());
         match hold(&name, &mut client, &mut rng, &round, key).await {
             Some(record) => all.push(record),
@@ -45,7 +45,7 @@ async fn hold(
     let mut record =
         LeaseRecord { client: name.into(), key, ttl, renewed: vec![granted], revoked: None };
     for _ in 0..rng.below(6) {
-        // At times too late.
+        // Some renewals deliberately come after the TTL.
         tokio::time::sleep(Duration::from_micros(ttl / 4 + rng.below(ttl))).await;
         let sent = round.clock.now();
         if client.renew(lease).await {

@@ -1,4 +1,4 @@
-//! The clients of a round: who they are, and what they share.
+//! Starts and stops a round's clients, and collects their history.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,22 +16,22 @@ use crate::history::{
     WatchRecord,
 };
 
-/// Workers of each kind: the clients' whole load stays below half a core.
+/// Workers per protocol. Keeps the total client load below half a core.
 const WORKERS: usize = 5;
-/// What the watchers may take for what is left when everybody else has gone.
+/// Time for the watchers to catch up after the other clients stop.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What all clients of a round share. Clones are the same round.
+/// State shared by a round's clients. Clones refer to the same round.
 #[derive(Clone, Debug)]
 pub(crate) struct RoundContext {
     pub(crate) clock: RunClock,
-    /// Keys of a round begin with its number, so that calls of the last one can't disturb it.
+    /// Part of every key's prefix, so that late calls from the previous round cannot interfere.
     pub(crate) number: usize,
     next_serial: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
     /// The last revision that watchers must see; zero until it is known.
     last_revision: Arc<AtomicU64>,
-    /// Whether watchers are to go home with what they have.
+    /// Set to stop watchers that have not caught up in time.
     is_timed_out: Arc<AtomicBool>,
 }
 
@@ -42,7 +42,7 @@ impl RoundContext {
         Self { clock, number, next_serial, is_over, last_revision, is_timed_out }
     }
 
-    /// What the keys of workers begin with.
+    /// Returns the prefix of the workers' keys.
     pub(crate) fn key_prefix(&self) -> String {
         format!("r{}/k/", self.number)
     }
@@ -55,7 +55,7 @@ impl RoundContext {
         format!("r{}/lock/", self.number)
     }
 
-    /// A number that no other write has.
+    /// Returns a unique serial for a write.
     pub(crate) fn serial(&self) -> Serial {
         self.next_serial.fetch_add(1, Ordering::Relaxed)
     }
@@ -64,7 +64,7 @@ impl RoundContext {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Whether a watcher has come to the round's end, or never will.
+    /// Returns whether a watcher has reached the round's last revision or timed out.
     pub(crate) fn is_watch_done(&self, record: &WatchRecord) -> bool {
         let last = self.last_revision.load(Ordering::Relaxed);
         let is_last =
@@ -73,7 +73,7 @@ impl RoundContext {
     }
 }
 
-/// What a client brings home.
+/// The history that one client task returns.
 enum ClientOutput {
     Locks(Vec<LockRecord>, Vec<OpRecord>),
     Leases(Vec<LeaseRecord>),
@@ -81,7 +81,7 @@ enum ClientOutput {
     Watch(WatchRecord),
 }
 
-/// Clients that are at work.
+/// The running clients of a round.
 pub(crate) struct LoadGenerator {
     round: RoundContext,
     members: Vec<(String, String)>,
@@ -92,8 +92,8 @@ pub(crate) struct LoadGenerator {
 }
 
 impl LoadGenerator {
-    /// Starts the clients. `members` are the addresses for both protocols, `first` is the first revision
-    /// of the round.
+    /// Starts the clients. `members` holds each member's etcd and native address; `first` is the
+    /// round's first revision.
     pub(crate) fn start(
         members: &[(String, String)],
         pbft: Option<PbftClients>,
@@ -117,14 +117,14 @@ impl LoadGenerator {
         load
     }
 
-    /// The addresses of one protocol, from member `at` on.
+    /// Returns the addresses for one protocol, rotated to start at `member`.
     fn addresses(&self, is_etcd: bool, member: usize) -> Vec<String> {
         let pick = |(etcd, native): &(String, String)| if is_etcd { etcd } else { native }.clone();
         let (before, from) = self.members.split_at(member % self.members.len());
         from.iter().chain(before).map(pick).collect()
     }
 
-    /// A client of the etcd API at the member `at`, or a native one.
+    /// Connects an etcd client to `member`, or a native client if it is `None`.
     fn client(&self, member: Option<usize>) -> impl Future<Output = LoadClient> + use<> {
         let addresses = self.addresses(member.is_some(), member.unwrap_or(self.workers.len()));
         let pbft = self.pbft.clone();
@@ -200,29 +200,29 @@ impl LoadGenerator {
         }
     }
 
-    /// Ends the round: everybody stops, one last write tells the watchers that they have everything.
-    /// Returns what they know, and the last revision.
+    /// Stops the clients, makes a final write, and waits for the watchers to see it. Returns the
+    /// history and the last revision.
     ///
     /// # Errors
-    /// When nothing can be written.
+    /// Fails if the final write fails or a client panicked.
     pub(crate) async fn finish(mut self) -> anyhow::Result<(ClientHistory, u64)> {
         let mut history = ClientHistory::default();
         self.round.is_over.store(true, Ordering::Relaxed);
         while let Some(output) = self.workers.join_next().await {
-            history.merge(output.context("a client of ours broke")?);
+            history.merge(output.context("a client task panicked")?);
         }
         let last = self.write_last(&mut history).await?;
         self.round.last_revision.store(last, Ordering::Relaxed);
         let watchers = async {
             while let Some(output) = self.watchers.join_next().await {
-                history.merge(output.context("a watcher of ours broke")?);
+                history.merge(output.context("a watcher task panicked")?);
             }
             Ok::<_, anyhow::Error>(())
         };
         let (timeout, round) = (tokio::time::sleep(CATCH_UP_TIMEOUT), self.round.clone());
         let stop_watchers = async {
             timeout.await;
-            // What they miss is found when their events are checked.
+            // The watch check reports any events that the watchers missed.
             round.is_timed_out.store(true, Ordering::Relaxed);
             std::future::pending::<()>().await;
         };
@@ -251,7 +251,7 @@ impl LoadGenerator {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        bail!("nothing can be written although all members are up")
+        bail!("the final write failed although all members are up")
     }
 }
 

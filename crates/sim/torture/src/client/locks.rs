@@ -1,8 +1,8 @@
-//! Clients that take locks, and write what the lock protects.
+//! A client that acquires locks and makes writes guarded by them.
 //!
-//! A holder may think that it has the lock until it gives it up, or until its lease may have ended. At
-//! times one sleeps past that and writes nevertheless, as a process does that was paused: the lock's
-//! creating revision is the token that keeps such writes out.
+//! A holder may assume that it has the lock until it unlocks or its lease may have expired. Some
+//! holders sleep past that point and write anyway, like a paused process. The lock's create
+//! revision is the fencing token that rejects those writes.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::history::{KvCall, KvOutcome, LockRecord, Micros, OpRecord};
 
 const TTL: Duration = Duration::from_secs(4);
 
-/// Takes the lock `name` again and again until the round is over.
+/// Acquires the lock `name` repeatedly until the round is over.
 pub(crate) async fn run(
     client_name: String,
     name: &'static str,

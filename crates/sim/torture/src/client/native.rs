@@ -1,5 +1,5 @@
-//! A client of the native protocol. It finds another member by itself, and repeats what it may.
-//! Under PBFT it signs, and asks all members.
+//! A native-protocol client, which fails over and retries on its own. Under PBFT it signs requests
+//! and sends them to all members.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,19 +19,18 @@ use crate::client::{decode_serial, encode_value};
 use crate::history::{KeyVersion, KvCall, KvOutcome};
 use crate::pbft_setup::PbftSetup;
 
-/// How long a call waits while no member can be reached.
+/// Maximum time that a call waits for a reachable member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The keyspace that the etcd API shows, so that both kinds of clients meet.
+/// The keyspace behind the etcd API, so that both kinds of client use the same keys.
 const KEYSPACE: &str = "etcd";
 
-/// A connection, and the keyspace it works on.
 pub(crate) struct NativeLoadClient {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) keyspace: KeyspaceId,
 }
 
-/// The verifying clients of a round. Clones are the same.
+/// Creates and tracks a round's PBFT clients. Clones share the list.
 #[derive(Clone)]
 pub(crate) struct PbftClients {
     options: synod_pbft_client::PbftClientOptions,
@@ -47,11 +46,15 @@ impl PbftClients {
         Self { options, clients: Rc::default() }
     }
 
-    /// No member lies here, so a client that names one has found a bug.
+    /// Reports members that a client caught lying. All members are honest here, so each report is a
+    /// bug.
     pub(crate) fn accusations(&self) -> Vec<String> {
         let liars: BTreeSet<_> =
             self.clients.borrow().iter().flat_map(PbftClient::faulty_members).collect();
-        liars.iter().map(|name| format!("{name} has signed another result than others")).collect()
+        liars
+            .iter()
+            .map(|name| format!("{name} signed a different result than the other members"))
+            .collect()
     }
 
     async fn connect(&self) -> Result<Arc<dyn Store>, Error> {
@@ -62,7 +65,7 @@ impl PbftClients {
 }
 
 impl NativeLoadClient {
-    /// Connects, as often as it takes.
+    /// Connects, retrying until it succeeds.
     pub(crate) async fn connect(members: &[String], pbft: Option<&PbftClients>) -> Self {
         loop {
             let options = RemoteOptions { timeout: CONNECT_TIMEOUT, ..RemoteOptions::new(members) };
@@ -73,7 +76,7 @@ impl NativeLoadClient {
                 }
             };
             if let Ok(store) = store
-                // It exists already; its quota stays.
+                // The keyspace already exists, so this does not change its quota.
                 && let Ok(keyspace) = store.create_keyspace(KEYSPACE, 0).await
             {
                 return Self { store, keyspace };
@@ -155,7 +158,6 @@ fn write_outcome(response: &TxnResponse, is_applied: bool) -> KvOutcome {
     KvOutcome::Written { revision, is_applied, found }
 }
 
-/// The new version that an event brings.
 pub(crate) fn event_version(event: &Arc<Event>) -> KeyVersion {
     key_version(&event.kv)
 }
@@ -170,7 +172,7 @@ fn key_version(kv: &KeyValue) -> KeyVersion {
     }
 }
 
-/// Only one error leaves open what happened; the port promises that nothing did otherwise.
+/// Classifies an error. The `Store` trait guarantees that every error but `Unknown` had no effect.
 fn error_outcome(error: &Error) -> KvOutcome {
     match error {
         Error::Unknown { .. } => KvOutcome::Unknown(error.to_string()),

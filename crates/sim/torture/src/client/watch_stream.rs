@@ -1,4 +1,4 @@
-//! One stream of the etcd API's watches, with one watcher that asks now and then how far it is.
+//! An etcd watch stream with a single watcher that periodically requests progress notifications.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use tonic::{Status, Streaming};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(700);
 
-/// A watcher's stream. Dropping it leaves.
+/// Dropping the stream closes the watch.
 pub(crate) struct EtcdWatchStream {
     responses: Streaming<WatchResponse>,
-    /// Ends the requests with the stream: as long as one side of it is in use, it is not closed.
+    /// Ends the request stream on drop. The gRPC stream stays open while either direction is in
+    /// use.
     _close_tx: oneshot::Sender<()>,
 }
 
 impl EtcdWatchStream {
-    /// Asks a member for a watcher.
     pub(crate) async fn open(create: WatchCreateRequest, member: Channel) -> Result<Self, Status> {
         let request = |union| WatchRequest { request_union: Some(union) };
         let create = request(RequestUnion::CreateRequest(create));
@@ -37,7 +37,7 @@ impl EtcdWatchStream {
         Ok(Self { responses: response.into_inner(), _close_tx: close_tx })
     }
 
-    /// The next response; `None` when there will be no more.
+    /// Returns the next response, or `None` at the end of the stream.
     pub(crate) async fn message(&mut self) -> Result<Option<WatchResponse>, Status> {
         self.responses.message().await
     }

@@ -1,4 +1,4 @@
-//! Watchers that go on at another member when their stream breaks, from the revision they had.
+//! Watchers that resume from their last revision on another member when their stream fails.
 
 use std::time::Duration;
 
@@ -14,19 +14,18 @@ use crate::client::native::{self, PbftClients};
 use crate::client::watch_stream::EtcdWatchStream;
 use crate::history::{KeyVersion, WatchRecord};
 
-/// A stream that says nothing for so long is given up. Something is written all the time.
+/// Writes are continuous, so a stream that is idle for this long is abandoned.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How a watcher behaves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WatcherBehavior {
-    /// The pause after each batch, while there is load.
+    /// Delay after each batch until the round is over.
     pub(crate) batch_delay: Duration,
-    /// Whether it now and then leaves, to come back elsewhere.
+    /// Whether to reconnect to another member at random intervals.
     pub(crate) switches_members: bool,
 }
 
-/// Watches over the etcd API until the round's last revision has come.
+/// Watches over the etcd API until the round's last revision arrives.
 pub(crate) async fn run_etcd(
     mut record: WatchRecord,
     members: Vec<String>,
@@ -53,7 +52,8 @@ pub(crate) async fn run_etcd(
             true => Duration::from_millis(200 + rng.below(5_000)),
             false => Duration::MAX,
         };
-        // What came is kept; what was on its way comes again, elsewhere.
+        // Cancel safe: received events are already recorded, and the next member resends those in
+        // flight.
         let _ = tokio::time::timeout(lifetime, follow(&mut stream, &mut record, behavior, &round))
             .await;
         record.resumed += 1;
@@ -61,7 +61,7 @@ pub(crate) async fn run_etcd(
     record
 }
 
-/// Asks for what is missing.
+/// Builds a request that resumes the watch.
 fn create_request(record: &WatchRecord) -> WatchCreateRequest {
     WatchCreateRequest {
         key: record.range.0.clone().into(),
@@ -71,14 +71,14 @@ fn create_request(record: &WatchRecord) -> WatchCreateRequest {
     }
 }
 
-/// The first revision that is missing.
+/// Returns the first revision that has not been received.
 fn next_revision(record: &WatchRecord) -> u64 {
     let after_events = record.arrivals.last().map_or(0, |(_, revision)| revision + 1);
     let after_bookmarks = record.bookmarks.last().map_or(0, |(revision, _)| revision + 1);
     record.from.max(after_events).max(after_bookmarks)
 }
 
-/// Takes what comes until the stream ends, falls silent or has brought everything.
+/// Records responses until the stream ends, times out or reaches the last revision.
 async fn follow(
     stream: &mut EtcdWatchStream,
     record: &mut WatchRecord,
@@ -111,7 +111,7 @@ async fn follow(
 }
 
 fn decode(event: &[u8]) -> KeyVersion {
-    let event = Event::decode(event).expect("the member sends events");
+    let event = Event::decode(event).expect("valid watch event");
     etcd::key_version(&event.kv.unwrap_or_default())
 }
 
@@ -155,7 +155,7 @@ pub(crate) async fn run_native(
     record
 }
 
-/// A watcher of everything that comes.
+/// Opens a watch on all keys from the current revision.
 pub(crate) async fn watch_all(member: &str) -> Option<EtcdWatchStream> {
     let range = ("\0".to_owned(), "\0".to_owned());
     let record = WatchRecord { range, ..WatchRecord::default() };
@@ -168,8 +168,10 @@ pub(crate) async fn watch_all(member: &str) -> Option<EtcdWatchStream> {
     .ok()
 }
 
-/// Every event from a revision on to another, as one member has them. It asks for one revision more, so
-/// that an event which is lost where a watch begins is missed by the watchers alone, and found.
+/// Reads one member's events in revisions `from..=last`.
+///
+/// Starts one revision early. Otherwise a bug that drops a watch's first event would affect this
+/// read too, and go undetected.
 pub(crate) async fn read_history(
     member: &str,
     from: u64,
@@ -194,7 +196,7 @@ pub(crate) async fn read_history(
             Ok(Ok(Some(response))) => return Err(response.cancel_reason),
             Ok(Ok(None)) => return Err("the stream ended".into()),
             Ok(Err(status)) => return Err(status.to_string()),
-            Err(_) => return Err("the stream fell silent".into()),
+            Err(_) => return Err("the stream timed out".into()),
         }
     }
     events.retain(|event| (from..=last).contains(&event.modified));

@@ -1,4 +1,4 @@
-//! A client that reads and writes keys that others write, too.
+//! A client that reads and writes keys shared with other clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use crate::client::LoadClient;
 use crate::client::load::RoundContext;
 use crate::history::{KvCall, KvOutcome, OpRecord};
 
-/// Few enough for clients to meet, and enough for histories that can be searched.
+/// Few enough that clients conflict, and enough to keep each key's history checkable.
 const KEYS: u64 = 40;
-/// The pause between two calls, on average. It bounds what the load costs the machine.
+/// Mean delay between calls, which limits CPU use.
 const MEAN_DELAY_MS: u64 = 80;
 
-/// Asks one thing after the other until the round is over.
+/// Makes sequential random calls until the round is over.
 pub(crate) async fn run(
     name: String,
     mut client: LoadClient,
@@ -54,7 +54,7 @@ fn random_call(
         68..80 if key != other => {
             KvCall::Put { keys: vec![key, other], serial: round.serial(), len: 0 }
         }
-        // Some are long, so that messages and batches of all sizes travel.
+        // Some values are large, to vary message and batch sizes.
         _ => {
             let len = if rng.below(20) == 0 { 16 << 10 } else { 100 };
             KvCall::Put { keys: vec![key], serial: round.serial(), len }
@@ -62,7 +62,7 @@ fn random_call(
     }
 }
 
-/// Remembers when the key was last modified, for the next swap.
+/// Records the key's modification revision for the next swap.
 fn record_revision(mod_revisions: &mut BTreeMap<String, u64>, call: &KvCall, outcome: &KvOutcome) {
     let modified = match (call, outcome) {
         (KvCall::Put { keys, .. }, KvOutcome::Written { revision, .. }) => {

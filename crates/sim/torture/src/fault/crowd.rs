@@ -1,4 +1,4 @@
-//! Two members that join at the same time, as a script starts them. Both get a vote, and are removed again.
+//! Joins two members concurrently, waits until both are voters, and removes them again.
 
 use std::time::{Duration, Instant};
 
@@ -35,13 +35,19 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         if names.iter().all(is_voter) {
             break;
         }
-        ensure!(Instant::now() < deadline, "two that joined at once have no votes: {listed}");
+        ensure!(
+            Instant::now() < deadline,
+            "timed out waiting for both new members to become voters: {listed}"
+        );
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     for (name, extra) in names.iter().zip(extras) {
         ctx.cluster.synod(&["member", "--endpoint", &endpoint, "remove", name]).await?;
         let output = extra.wait_for_exit().await?;
-        ensure!(output.contains("was removed from the cluster"), "{name} ended so: {output}");
+        ensure!(
+            output.contains("was removed from the cluster"),
+            "{name} exited with unexpected output: {output}"
+        );
         std::fs::remove_dir_all(dir.join(name))?;
     }
     ctx.cluster.wait_until_healthy().await.map(drop)

@@ -1,4 +1,4 @@
-//! SIGKILL. What the kernel has taken is kept, as when a process crashes.
+//! Kills one or all members with SIGKILL. The page cache survives, as in a process crash.
 
 use super::FaultContext;
 

@@ -1,4 +1,4 @@
-//! A machine that is lost for good, and a new one that gets everything from the others.
+//! Replaces a permanently lost member with an empty one, which catches up from its peers.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use crate::network::RAFT_MEMBERS;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
-    // A change is refused while it would cost the quorum.
+    // A membership change is rejected if it would lose the quorum.
     ctx.cluster.wait_until_healthy().await?;
     let victim = ctx.pick_victim().await;
     match ctx.rng.below(2) {
@@ -19,7 +19,7 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     replace(ctx, victim).await
 }
 
-/// Removes a member that is down, and has a new one take its place.
+/// Removes a stopped member and starts its replacement.
 pub(super) async fn replace(ctx: &mut FaultContext<'_>, victim: usize) -> anyhow::Result<()> {
     let other = (victim + 1) % RAFT_MEMBERS;
     let old = ctx.name(victim);
@@ -32,7 +32,7 @@ pub(super) async fn replace(ctx: &mut FaultContext<'_>, victim: usize) -> anyhow
         let url = ctx.cluster.peer_url(victim);
         ctx.cluster.synod(&[&member_command(&["add", "--learner"])[..], &[&url]].concat()).await?;
     }
-    // Afterwards the others have no entries any more that go back to the beginning.
+    // Make the peers compact their logs, so that the new member needs a snapshot.
     bulk::write(&ctx.cluster.addresses()).await;
     ctx.cluster.replace(victim, other)?;
     let new = ctx.name(victim);
@@ -43,12 +43,12 @@ pub(super) async fn replace(ctx: &mut FaultContext<'_>, victim: usize) -> anyhow
     ctx.cluster.wait_until_healthy().await.map(drop)
 }
 
-/// A learner is refused its vote until it has caught up.
+/// Retries the promotion, which is rejected until the learner has caught up.
 async fn promote(ctx: &FaultContext<'_>, command: &[&str]) -> anyhow::Result<()> {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     while let Err(error) = ctx.cluster.synod(command).await {
         if Instant::now() > deadline {
-            return Err(error.context("a learner gets no vote"));
+            return Err(error.context("timed out promoting the learner"));
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

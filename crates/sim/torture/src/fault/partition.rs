@@ -1,4 +1,4 @@
-//! Wires that let nothing through.
+//! Cuts network links between members.
 
 use super::FaultContext;
 
@@ -15,23 +15,23 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         }
         1 => {
             others.iter().try_for_each(|other| network.cut(victim, *other))?;
-            format!("{name} is not heard by the others")
+            format!("{name} cannot send to the others")
         }
         2 => {
             others.iter().try_for_each(|other| network.cut(*other, victim))?;
-            format!("{name} does not hear the others")
+            format!("{name} cannot receive from the others")
         }
         3 => {
             network.cut(victim, others[0])?;
             network.cut(others[0], victim)?;
-            format!("{name} and {} are apart", ctx.name(others[0]))
+            format!("{name} and {} are partitioned", ctx.name(others[0]))
         }
         _ => {
             for other in others {
                 network.cut(victim, other)?;
                 network.cut(other, victim)?;
             }
-            format!("{name} and the others are apart; clients reach all")
+            format!("{name} and the others are partitioned; clients reach all")
         }
     };
     ctx.log(&message);

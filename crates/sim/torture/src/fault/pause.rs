@@ -1,4 +1,4 @@
-//! SIGSTOP and SIGCONT: a leader that was paused may not answer from what it knew.
+//! Suspends a member with SIGSTOP. A resumed leader must not serve reads from stale state.
 
 use rustix::process::Signal;
 

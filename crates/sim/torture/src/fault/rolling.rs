@@ -1,4 +1,4 @@
-//! A restart of the whole cluster as an upgrade does it.
+//! Restarts the members one at a time, as in an upgrade.
 
 use super::FaultContext;
 

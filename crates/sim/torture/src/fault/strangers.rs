@@ -1,5 +1,5 @@
-//! A member that was removed comes back beside the one that took its place: with its old directory, with an
-//! edited one, or with a copy of another member's. It must end, and nobody else.
+//! Restarts a removed member next to its replacement: with its old directory, an edited one, and a
+//! copy of another member's. The removed member must exit, and all others must keep running.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,13 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
     ctx.cluster.wait_until_healthy().await?;
     let index = ctx.pick_victim().await;
     let (name, other) = (ctx.name(index), (index + 1) % RAFT_MEMBERS);
-    let id = ctx.cluster.status(index).await.context("it was well")?.id.to_string();
+    let id = ctx
+        .cluster
+        .status(index)
+        .await
+        .context("failed to get the status of a healthy member")?
+        .id
+        .to_string();
     let saved_dir = ctx.cluster.env.dir.join("removed");
     ctx.cluster.stop(index).await?;
     copy_dir(&ctx.cluster.data_dir(index), &saved_dir)?;
@@ -25,25 +31,31 @@ pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         let output =
             ctx.cluster.spawn_extra(index, &name, &saved_dir, &[])?.wait_for_exit().await?;
         let is_expected = output.contains("was removed from the cluster");
-        ensure!(is_expected, "{name} came back with {variant} and ended so: {output}");
+        ensure!(
+            is_expected,
+            "{name} came back with {variant} and exited with unexpected output: {output}"
+        );
         fs::write(&file, forge_incarnations(&incarnations, &id)?)?;
     }
     fs::remove_dir_all(&saved_dir)?;
     copy_dir(&ctx.cluster.data_dir(other), &saved_dir)?;
     ctx.log(&format!("{name} comes back with a copy of {}'s directory", ctx.name(other)));
     let output = ctx.cluster.spawn_extra(index, &name, &saved_dir, &[])?.wait_for_exit().await?;
-    // A copy of a log that goes on meanwhile may have a hole.
+    // A copy of a log that is being written may have a gap.
     let is_expected = output.contains("runs already") || output.contains("can't be opened");
-    ensure!(is_expected, "{name} came back with a copy and ended so: {output}");
+    ensure!(
+        is_expected,
+        "{name} came back with a copy and exited with unexpected output: {output}"
+    );
     fs::remove_dir_all(&saved_dir)?;
     ctx.cluster.wait_until_healthy().await.map(drop)
 }
 
-/// What the member `own` knows of others, with another incarnation for each of them.
+/// Changes every incarnation in the file's text except that of `own_id`.
 fn forge_incarnations(incarnations: &str, own_id: &str) -> anyhow::Result<String> {
     let edit = |line: &str| {
         let (id, incarnation) =
-            line.split_once(' ').with_context(|| format!("{line:?} is no member"))?;
+            line.split_once(' ').with_context(|| format!("invalid incarnation line {line:?}"))?;
         let incarnation = u64::from_str_radix(incarnation, 16)?;
         let incarnation = if id == own_id { incarnation } else { incarnation.wrapping_add(5) };
         Ok(format!("{id} {incarnation:016x}\n"))

@@ -1,4 +1,4 @@
-//! Rule four: each command ends in time, with the right code.
+//! Rule four: each command exits in time, with the correct code.
 
 use super::RuleViolation;
 use crate::apps::history::{CommandRecord, Millis, NEVER, describe_exit};
@@ -8,7 +8,7 @@ use crate::apps::intents::{
 use crate::apps::program::CHECK_CODE;
 use crate::apps::step::{AppComponent, AppStep, CliCommand, VictimProcess};
 
-/// More than the longest `--wait` that a command is given, with two builds and a pause before it.
+/// Exceeds the longest `--wait` plus two builds and a pause.
 pub(crate) const COMMAND_TIMEOUT_MS: Millis = 45_000;
 
 pub(super) fn check(intents: &ProjectIntents<'_>, now: Millis) -> Vec<RuleViolation> {
@@ -39,7 +39,8 @@ fn is_late(command: &CommandRecord, now: Millis) -> bool {
     command.ended.min(now) > due + COMMAND_TIMEOUT_MS
 }
 
-/// The codes of docs/cli.md: those of the undisturbed command, and those that each disturbance adds.
+/// Returns the exit codes that docs/cli.md allows: the normal ones, plus those for each fault or
+/// concurrent command.
 fn allowed_codes(
     intents: &ProjectIntents<'_>,
     index: usize,
@@ -96,7 +97,7 @@ fn postcondition_holds(
                 .processes_of(project, component)
                 .any(|process| process.ran_during(command.ended, command.ended))
     };
-    // Synod may not have heard yet of an instance that has just failed.
+    // Synod may not have noticed an instance that just failed.
     let runs = |component, started_after| {
         let oldest = intents.oldest_version(component, command.ended, command.ended);
         has_concurrent(&|goal| goal == IntentGoal::Stop(component))
@@ -119,7 +120,7 @@ fn postcondition_holds(
     }
 }
 
-/// The wishes of other commands that may have taken effect while this one ran.
+/// Returns other commands' intents that may have taken effect while `command` ran.
 fn concurrent_intents<'a>(
     intents: &'a ProjectIntents<'_>,
     index: usize,

@@ -1,11 +1,11 @@
-//! Rule five: in the end runs what the last command said.
+//! Rule five: the running processes eventually match the last command.
 
 use super::RuleViolation;
 use crate::apps::history::{AppHistory, Millis, NEVER, ProcessRecord};
 use crate::apps::intents::ProjectIntents;
 use crate::apps::step::{AppComponent, AppStep, CliCommand, ProjectId};
 
-/// Whether no command can have any further effect.
+/// Returns whether all commands have finished taking effect.
 pub(crate) fn is_quiescent(history: &AppHistory, now: Millis) -> bool {
     let is_quiet = |project| {
         ProjectIntents::new(history, project).all.iter().all(|intent| intent.until <= now)
@@ -13,7 +13,7 @@ pub(crate) fn is_quiescent(history: &AppHistory, now: Millis) -> bool {
     ProjectId::ALL.into_iter().all(is_quiet)
 }
 
-/// What differs now from all that the commands allow.
+/// Reports each component whose current state no order of the commands explains.
 pub(crate) fn check(history: &AppHistory, now: Millis) -> Vec<RuleViolation> {
     let mut violations = Vec::new();
     for project in ProjectId::ALL {
@@ -60,7 +60,7 @@ fn mismatch(
     }
 }
 
-/// After a reboot, only a command that needs the daemon may bring the apps back.
+/// Checks that after a reboot, only a command that needs the daemon restarts the apps.
 pub(super) fn check_starts_after_reboot(history: &AppHistory) -> Vec<RuleViolation> {
     let reboots = history.steps.iter().filter(|(_, step)| *step == AppStep::Reboot);
     let has_unrequested_start = |&(at, _): &(Millis, AppStep)| {

@@ -1,4 +1,5 @@
-//! Rules two and three: no signal that no verb meant, TERM once, and the last ready instance goes only when it must.
+//! Rule two: a process gets only signals that a command intended, and SIGTERM at most once. Rule
+//! three: the last ready instance stops only when it must.
 
 use super::RuleViolation;
 use crate::apps::history::{Millis, NEVER, ProcessRecord};
@@ -23,7 +24,7 @@ pub(super) fn check_signals(intents: &ProjectIntents<'_>) -> Vec<RuleViolation> 
     violations
 }
 
-/// Instances that were known to be ready, and were ended for a successor that could not take over.
+/// Reports ready instances that were stopped before their successor could take over.
 pub(super) fn check_availability(intents: &ProjectIntents<'_>) -> Vec<RuleViolation> {
     let is_gap = |process: &&ProcessRecord| {
         let Some(&at) = process.sigterms.first() else { return false };
@@ -76,7 +77,7 @@ fn project_processes<'a>(
     intents.history.processes.iter().filter(|process| process.start.project == intents.project)
 }
 
-/// Whether it lost its shim or its machine.
+/// Returns whether the process lost its shim or was killed by a reboot.
 fn was_hit_by_fault(intents: &ProjectIntents<'_>, process: &ProcessRecord) -> bool {
     let shim = AppStep::Kill(VictimProcess::Shim(intents.project, process.start.component));
     intents
@@ -91,20 +92,20 @@ fn is_term_intended(intents: &ProjectIntents<'_>, process: &ProcessRecord, at: M
     }
 }
 
-/// The wishes that may have ended an instance at that time.
+/// Returns the intents that could explain stopping the instance at time `at`.
 fn stop_reasons(
     intents: &ProjectIntents<'_>,
     process: &ProcessRecord,
     at: Millis,
 ) -> Vec<CommandIntent> {
     let component = process.start.component;
-    // The instance was decided on before its program started.
+    // The daemon scheduled the instance some time before its process started.
     let decided = process.started.saturating_sub(EFFECT_DELAY_MS);
     let oldest = intents.oldest_version(component, decided, process.started);
     let is_reason = |intent: &&CommandIntent| match intent.goal {
         IntentGoal::Down => true,
         IntentGoal::Restart(target) | IntentGoal::Stop(target) => target == component,
-        // A task that is under way finishes first.
+        // An update lets a running task finish.
         _ => {
             component != AppComponent::Migrate
                 && intents.history.version(intents.project, component, intent.until).number > oldest
@@ -115,7 +116,8 @@ fn stop_reasons(
     overlapping.filter(is_reason).copied().collect()
 }
 
-/// The program ends well within its grace, so only an impatient person may have it killed.
+/// Returns whether a user's interrupts justify a SIGKILL. Nothing else does, since the test program
+/// exits well within its grace period.
 fn is_kill_intended(intents: &ProjectIntents<'_>, process: &ProcessRecord) -> bool {
     match process.start.component {
         AppComponent::Build => return parent_interrupt_count(intents, process) > 0,

@@ -1,4 +1,4 @@
-//! Each rule accepts a small history, and objects when one thing in it is changed.
+//! Checks that each rule accepts a small valid history and rejects a variation of it.
 
 use super::{COMMAND_TIMEOUT_MS, check_invariants, convergence};
 use crate::apps::history::{AppHistory, CommandRecord, Millis, NEVER, ProcessRecord};
@@ -11,7 +11,7 @@ use crate::apps::step::{AppStep, CliCommand};
 const LATER: Millis = 20_000;
 const END: Millis = 100_000;
 
-/// Alpha has come up.
+/// Returns a history in which project alpha is running.
 fn running() -> AppHistory {
     let mut history = AppHistory::default();
     push_command(&mut history, Alpha, CliCommand::UpDetached, 1000, 0);
@@ -23,7 +23,7 @@ fn running() -> AppHistory {
     history
 }
 
-/// Each command lasts a second.
+/// Appends a command that takes one second.
 fn push_command(
     history: &mut AppHistory,
     project: ProjectId,
