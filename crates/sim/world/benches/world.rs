@@ -1,9 +1,9 @@
-//! Runs per second of five members and two thousand calls, with lost and repeated messages and six
+//! Measures runs per second with five members, 2,000 calls, lost and duplicated messages and six
 //! crashes: `cargo bench -p synod-world`.
 //!
-//! What a run costs is its steps, not its calls: calls that come together share messages and
-//! writes. *Spread* is ten clients over six seconds, two of them watching everything; *dense* is
-//! sixty clients within one second.
+//! The cost of a run depends on its steps, because concurrent calls share messages and writes.
+//! *Spread* has ten clients over six seconds, two of which watch all keys. *Dense* has sixty
+//! clients within one second.
 
 #[path = "../tests/it/scripts.rs"]
 mod scripts;
@@ -40,7 +40,7 @@ fn script(seed: u64, clients: u32, watchers: u32, duration_us: u64) -> Script {
         }
     }
     for index in 0..6 {
-        let member = 1 + u32::try_from((seed + index) % 5).expect("few");
+        let member = 1 + u32::try_from((seed + index) % 5).expect("member number fits in u32");
         let keep = if index % 2 == 0 { CrashRetention::Subset } else { CrashRetention::All };
         let fault = Fault::Crash { member, keep, down_us: duration_us / 30 };
         script.faults.push(Timed { at_us: duration_us * (index + 1) / 7, item: fault });

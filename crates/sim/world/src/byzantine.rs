@@ -1,16 +1,16 @@
-//! The world of PBFT: members of which some lie.
+//! Simulates a PBFT cluster with Byzantine members, called *liars*.
 //!
-//! Every member is the production [`Pbft`](synod_pbft::Pbft), liars too. A liar's messages pass
-//! through its lies on their way out, and its lies may send more. The oracles watch the honest members
-//! only. Time, network, clocks, scripts and traces are those of the store's world.
+//! Every member runs the production [`Pbft`](synod_pbft::Pbft). A liar's outgoing messages are
+//! altered, and extra ones are injected. The oracles check only honest members. Clocks, network,
+//! scripts and traces are shared with the Raft simulator.
 //!
 //! | part | files |
 //! |---|---|
-//! | the run | `cluster`, `stage`, `settings`, `faults`, `judge`, `labels` |
+//! | the run | `cluster`, `context`, `settings`, `faults`, `convergence`, `labels` |
 //! | a member | `host`, `driver`, `disk`, `registers`, `keys` |
-//! | those around it | `clients`, `operator` |
-//! | the adversary | `liars`, `twins`, `faulty_client` |
-//! | what must hold | `oracles` |
+//! | the workload | `clients`, `operator` |
+//! | the adversary | `adversary`, `twins`, `faulty_client` |
+//! | the invariants | `oracles` |
 
 mod adversary;
 mod clients;

@@ -1,13 +1,13 @@
-//! A member's clocks: one for timers, which only drifts, and one on the wall, which may say anything.
+//! A member's clocks: a monotonic clock that only drifts, and a wall clock that can also jump.
 
 use synod_base::Time;
 
-/// The wall time of the true beginning: members' wall clocks show times a person would recognise.
+/// The wall time at the start of a run, chosen so that dates look realistic.
 const WALL_ORIGIN: u64 = 1_700_000_000_000_000_000;
 
 const MILLION: u128 = 1_000_000;
 
-/// One member's clocks.
+/// Converts the simulator's true time to one member's local time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SimClock {
     rate_ppm: i32,
@@ -15,19 +15,19 @@ pub(crate) struct SimClock {
 }
 
 impl SimClock {
-    /// Clocks with this rate and offset. A rate at which time would stand still is taken for a tenth
-    /// of the true one.
+    /// Creates a clock with this drift and offset. It runs at no less than a tenth of the true
+    /// speed.
     pub(crate) fn new(rate_ppm: i32, offset_us: i64) -> Self {
         let rate_ppm = rate_ppm.max(-900_000);
         Self { rate_ppm, offset_ns: offset_us.saturating_mul(1000) }
     }
 
-    /// What the timers' clock shows.
+    /// Returns the monotonic time.
     pub(crate) fn local(self, true_time: Time) -> Time {
         Time::from_nanos(scale(true_time.as_nanos(), self.speed_ppm(), MILLION))
     }
 
-    /// The first true time at which the timers' clock shows at least `local`.
+    /// Returns the first true time at which the monotonic clock reaches `local`.
     pub(crate) fn to_true_time(self, local: Time) -> Time {
         let mut nanos = scale(local.as_nanos(), MILLION, self.speed_ppm());
         while self.local(Time::from_nanos(nanos)) < local {
@@ -36,13 +36,13 @@ impl SimClock {
         Time::from_nanos(nanos)
     }
 
-    /// What the wall clock shows.
+    /// Returns the wall time.
     pub(crate) fn wall(self, true_time: Time) -> Time {
         let wall = WALL_ORIGIN + self.local(true_time).as_nanos();
         Time::from_nanos(wall.saturating_add_signed(self.offset_ns))
     }
 
-    /// The wall clock is set anew.
+    /// Shifts the wall clock.
     pub(crate) fn jump(&mut self, by_us: i64) {
         self.offset_ns = self.offset_ns.saturating_add(by_us.saturating_mul(1000));
     }

@@ -1,4 +1,4 @@
-//! Members' disks at work, and the messages that wait for them.
+//! Runs members' disk jobs and releases the messages that wait for them.
 
 use std::collections::VecDeque;
 
@@ -82,7 +82,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Messages that waited for this job, or an earlier one, leave.
+    /// Sends the messages that waited for this job or an earlier one.
     pub(crate) fn release_held(&mut self, number: u32, ticket: Ticket, cause: Option<EventId>) {
         let member = self.member(number);
         member.durable = member.durable.max(ticket);

@@ -1,8 +1,8 @@
-//! A member's disk: it executes jobs in time, and fails as disks do.
+//! A simulated disk drive with latency and failures.
 //!
-//! The operations of a job run one by one; between them lie the syncs, which take their time. A
-//! loss of power finds some operations done, some done and not synced, and the rest not begun. The
-//! two lanes go on independently, as two threads with their own files would.
+//! A job's operations run in order, and only syncs take time. A crash can therefore leave
+//! operations durable, unsynced or not started. The two lanes advance independently, like two
+//! threads with separate files.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,33 +14,31 @@ use synod_wal::{DiskOp, FileName, ModelDisk, SyncFailureMode};
 
 use crate::keyed_rng::{KeyedRngs, RngDomain, exponential};
 
-/// How much longer a slow sync takes.
 const SLOW_SYNC_FACTOR: u64 = 100;
 
-/// How long it takes until a reading is answered.
 pub(crate) const READ_LATENCY_US: u64 = 50;
 
-/// A disk and what is to be done on it.
+/// A disk and its pending jobs.
 #[derive(Debug, Default)]
 pub(crate) struct SimDrive {
     pub(crate) model: ModelDisk,
     log: LaneQueue,
     snapshot: LaneQueue,
     pending_reads: VecDeque<PendingDiskRead>,
-    /// Syncs begun, over all restarts: names them.
+    /// The number of syncs started, across restarts. Keys each sync's RNG.
     syncs: u64,
-    /// Syncs do not return before.
+    /// No sync completes before this time.
     stuck_until: Time,
-    /// The next sync fails, what the kernel does then, and how long the member is to be down.
+    /// Makes the next sync fail: the kernel's handling of the pages, and the member's downtime in
+    /// microseconds.
     next_sync_failure: Option<(SyncFailureMode, u64)>,
-    /// There is no room before.
     full_until: Time,
-    /// So many operations that need room find some nevertheless.
+    /// The number of operations that still succeed on the full disk.
     spared: u32,
-    /// How it failed last in this life of the member.
+    /// The latest failure since the member started.
     failure: Option<DriveFailure>,
-    /// Snapshots, and files of records, that lack what could not be written, and from where on: the writer does not go
-    /// on with them behind that.
+    /// Snapshot and record files with a failed write, and its offset. Writes beyond that offset
+    /// fail too.
     unfinished: BTreeMap<FileName, u64>,
 }
 
@@ -49,7 +47,7 @@ struct LaneQueue {
     jobs: VecDeque<(DiskJob, Option<EventId>)>,
     /// The next operation of the first job.
     op: usize,
-    /// It is a sync that was begun.
+    /// Whether that operation is a sync in progress.
     is_syncing: bool,
 }
 
@@ -63,28 +61,34 @@ struct PendingDiskRead {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DriveFailure {
-    /// There was no room.
     Full,
-    /// A page was to be written in part, and the rest of it can't be read.
+    /// A partial write hit an unreadable page.
     UnreadablePage,
-    /// A sync failed; the member is to be down for this long.
-    Sync { down_us: u64 },
+    /// A sync failed, and the member stays down for `down_us`.
+    Sync {
+        down_us: u64,
+    },
 }
 
-/// How far a lane got.
+/// The result of advancing a lane.
 #[derive(Debug)]
 pub(crate) enum LaneProgress {
     /// A job is done.
-    Done { ticket: Ticket, issued: Option<EventId> },
+    Done {
+        ticket: Ticket,
+        issued: Option<EventId>,
+    },
     /// An operation of this job failed.
-    Failed { ticket: Ticket, failure: synod_replica::DiskJobFailure },
-    /// There is nothing to do.
+    Failed {
+        ticket: Ticket,
+        failure: synod_replica::DiskJobFailure,
+    },
     Idle,
-    /// Look again then.
+    /// The lane is blocked until this time.
     Wait(Time),
 }
 
-/// Where and when a disk works.
+/// The current time and settings for a drive operation.
 #[derive(Clone, Copy)]
 pub(crate) struct DriveContext<'a> {
     pub(crate) now: Time,
@@ -94,20 +98,20 @@ pub(crate) struct DriveContext<'a> {
 }
 
 impl SimDrive {
-    /// Takes a job. Returns whether the lane was idle and is to be advanced.
+    /// Queues a job. Returns whether the lane was idle, in which case the caller must advance it.
     pub(crate) fn submit(&mut self, job: DiskJob, issued: Option<EventId>) -> bool {
         let queue = self.lane(job.lane);
         queue.jobs.push_back((job, issued));
         queue.jobs.len() == 1
     }
 
-    /// Goes on with a lane as far as it gets without waiting, up to the end of a job.
+    /// Runs a lane until it must wait or a job ends.
     pub(crate) fn advance(&mut self, ctx: DriveContext<'_>, lane: DiskLane) -> LaneProgress {
         let mut queue = std::mem::take(self.lane(lane));
         let advance = self.run_job(ctx, &mut queue);
         if matches!(advance, LaneProgress::Failed { .. }) {
-            // The rest of the job is not done. Nor is what waits behind it in the log: a member that
-            // halts asks for nothing more; one that does not is served as if nothing had happened.
+            // Drop the rest of the job, and on the log lane all queued jobs. A member that halts
+            // submits nothing more. Later jobs of a member that does not halt run normally.
             let mut jobs = std::mem::take(&mut queue.jobs);
             jobs.pop_front();
             queue = LaneQueue::default();
@@ -126,7 +130,7 @@ impl SimDrive {
             if let DiskOp::Sync { file: file @ FileName::Records { .. } } = op
                 && self.unfinished.contains_key(file)
             {
-                let reason = "there was no room for an earlier write";
+                let reason = "no space left for an earlier write";
                 return self.fail(job.ticket, op, DriveFailure::Full, reason);
             }
             if is_sync && !queue.is_syncing {
@@ -175,7 +179,7 @@ impl SimDrive {
             queue.is_syncing = false;
             queue.op += 1;
         }
-        let (job, issued) = queue.jobs.pop_front().expect("it was looked at");
+        let (job, issued) = queue.jobs.pop_front().expect("queue is not empty");
         queue.op = 0;
         LaneProgress::Done { ticket: job.ticket, issued }
     }
@@ -219,7 +223,7 @@ impl SimDrive {
         }
     }
 
-    /// Whether the operation needs room that is not there.
+    /// Returns whether the operation needs more space than is free.
     fn is_full(&mut self, ctx: DriveContext<'_>, op: &DiskOp, end: u64) -> bool {
         let capacity = ctx.params.capacity_bytes;
         if ctx.now >= self.full_until && capacity == 0 {
@@ -236,19 +240,18 @@ impl SimDrive {
         is_full && !is_spared
     }
 
-    /// Notes that a part of a file is to be read.
+    /// Queues a read.
     pub(crate) fn read(&mut self, ticket: Ticket, file: FileName, offset: u64, len: usize) {
         self.pending_reads.push_back(PendingDiskRead { ticket, file, offset, len });
     }
 
-    /// What was asked for longest.
+    /// Completes the oldest pending read.
     pub(crate) fn finish_read(&mut self) -> Option<(Ticket, Option<Bytes>)> {
         let PendingDiskRead { ticket, file, offset, len } = self.pending_reads.pop_front()?;
         Some((ticket, self.model.read(file, offset, len).map(Bytes::from)))
     }
 
-    /// The member is gone: what was to be done is forgotten, and of what was not synced only what
-    /// `keep` says is left.
+    /// Drops all pending jobs, and unsynced writes according to `keep`.
     pub(crate) fn crash(&mut self, keep: CrashRetention, rng: &mut Xoshiro256) {
         self.log = LaneQueue::default();
         self.snapshot = LaneQueue::default();
@@ -256,10 +259,10 @@ impl SimDrive {
         self.failure = None;
         self.unfinished.clear();
         match keep {
-            // The process dies, the machine goes on: what was written is found again, and is no
-            // more durable than before. A loss of power may still take it.
+            // Only the process dies. Its writes stay in the page cache, where a later power loss
+            // may still drop them.
             CrashRetention::All => {
-                // Whatever it has taken for written since, the kernel may have forgotten.
+                // The kernel may evict pages that a failed sync marked as clean.
                 if self.model.has_unwritten() {
                     let share = [0, 500_000, 1_000_000][usize::try_from(rng.below(3)).unwrap_or(0)];
                     self.model.evict(|| rng.chance(share));
@@ -283,7 +286,7 @@ impl SimDrive {
         }
     }
 
-    /// Everything written becomes durable, as when the machine is shut down.
+    /// Makes all writes durable, as a clean shutdown does.
     pub(crate) fn sync_all(&mut self) {
         self.model.crash(|| true);
     }
@@ -292,7 +295,6 @@ impl SimDrive {
         self.failure
     }
 
-    /// Whether a lane has nothing to do.
     pub(crate) fn is_idle(&self, lane: DiskLane) -> bool {
         let queue = match lane {
             DiskLane::Log => &self.log,
@@ -301,7 +303,6 @@ impl SimDrive {
         queue.jobs.is_empty()
     }
 
-    /// Until when the disk has no room.
     pub(crate) fn full_until(&self) -> Time {
         self.full_until
     }
@@ -310,7 +311,7 @@ impl SimDrive {
         self.stuck_until = self.stuck_until.max(until);
     }
 
-    /// There is no room before, but for so many operations.
+    /// Makes the disk full until `until`, except for the first `spared` operations.
     pub(crate) fn fill(&mut self, until: Time, spared: u32) {
         self.full_until = self.full_until.max(until);
         self.spared = spared;
@@ -320,7 +321,7 @@ impl SimDrive {
         self.next_sync_failure = Some((unwritten, down_us));
     }
 
-    /// Ends everything that ails the disk, as far as it lies ahead.
+    /// Clears all active and pending faults.
     pub(crate) fn heal(&mut self) {
         self.stuck_until = Time::ZERO;
         self.full_until = Time::ZERO;
@@ -350,7 +351,7 @@ fn target_file(op: &DiskOp) -> Option<FileName> {
     }
 }
 
-/// Up to which byte the operation needs its file to reach.
+/// Returns the file length that the operation requires.
 fn required_len(op: &DiskOp) -> Option<u64> {
     match op {
         DiskOp::Create { len, .. } => Some(*len),

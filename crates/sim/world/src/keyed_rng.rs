@@ -1,13 +1,13 @@
-//! Chance without a stream: every choice that the script leaves open follows from the script's seed
-//! and the name of what is chosen.
+//! Keyed randomness: each random choice derives from the script's seed and a key that identifies
+//! the choice.
 //!
-//! A stream of random numbers would tie everything to everything: one message less, and every later
-//! one has another fate. Here the 17th message from n1 to n2 has its own dice, whatever else
-//! happens. That is what lets a failing script be made smaller piece by piece.
+//! With one shared random stream, removing a message would change every later choice. Here the 17th
+//! message from n1 to n2 has its own RNG, independent of all other events, so a failing script can
+//! be shrunk step by step.
 
 use synod_base::Xoshiro256;
 
-/// What a choice is about: the first part of its name.
+/// The first part of a key: the kind of choice.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
 pub(crate) enum RngDomain {
@@ -20,14 +20,14 @@ pub(crate) enum RngDomain {
     StepTime,
     Sync,
     Unwritten,
-    // The numbers decide what seeds mean, so the order is not alphabetical.
+    // Do not reorder the variants: their values determine each seed's run.
     Damage,
     Lie,
     Side,
     Work,
 }
 
-/// The dice of a run.
+/// Derives an independent RNG for each key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyedRngs {
     seed: u64,
@@ -38,12 +38,12 @@ impl KeyedRngs {
         Self { seed }
     }
 
-    /// The dice of the thing with this name.
+    /// Returns the RNG for this key.
     pub(crate) const fn rng(self, domain: RngDomain, first: u64, second: u64) -> Xoshiro256 {
         Xoshiro256::new(self.number(domain, first, second))
     }
 
-    /// A number for the thing with this name.
+    /// Returns a pseudorandom number for this key.
     pub(crate) const fn number(self, domain: RngDomain, first: u64, second: u64) -> u64 {
         let mut mixed = self.seed ^ (domain as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed = mix(mixed ^ first.wrapping_mul(0xd6e8_feb8_6659_fd93));
@@ -57,8 +57,8 @@ const fn mix(mut x: u64) -> u64 {
     x ^ (x >> 32)
 }
 
-/// A number with an exponential distribution of this mean. Integers only: floating logarithms may
-/// differ from one machine to the next.
+/// Samples an exponential distribution. Uses only integers, because floating-point logarithms may
+/// differ between machines.
 pub(crate) fn exponential(rng: &mut Xoshiro256, mean: u64) -> u64 {
     if mean == 0 {
         return 0;
@@ -66,8 +66,8 @@ pub(crate) fn exponential(rng: &mut Xoshiro256, mean: u64) -> u64 {
     let uniform = rng.next_u64() | 1;
     let zeros = uniform.leading_zeros();
     let mantissa = if zeros == 63 { 0 } else { (uniform << (zeros + 1)) >> 48 };
-    // -log2 of uniform / 2^64, and then -ln, in 16-bit fixed point. The logarithm of the mantissa
-    // is taken for linear, which is off by less than a tenth.
+    // Compute -log2(uniform / 2^64), then -ln, in 16-bit fixed point. The mantissa's logarithm is
+    // approximated linearly, with an error below 0.1.
     let log2 = (u64::from(zeros + 1) << 16) - mantissa;
     let ln = u128::from((log2 * 45_426) >> 16);
     u64::try_from((u128::from(mean) * ln) >> 16).unwrap_or(u64::MAX)

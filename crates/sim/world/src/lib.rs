@@ -1,19 +1,17 @@
-//! The deterministic world: a whole cluster with its network, disks, clocks and clients in one
-//! thread, decided by one script.
+//! A deterministic, single-threaded simulator of a cluster with its network, disks, clocks and
+//! clients.
 //!
-//! [`run`] plays a [`Script`]. Members are the production code
-//! ([`synod_replica::Replica`]), opened from simulated disks; all that surrounds them is here. Time
-//! is a queue of happenings. What the script leaves open, such as each message's delay, follows
-//! from the script's seed and the name of the thing, so that a script can be edited without
-//! changing the rest of the run.
+//! [`run`] executes a [`Script`]. Members run the production code ([`synod_replica::Replica`]) on
+//! simulated disks, and an event queue advances time. Choices that the script leaves open, such as
+//! a message's delay, derive from the seed and a key for that choice, so editing a script leaves
+//! the rest of the run unchanged.
 //!
-//! The world carries faults out, but never more than a cluster must bear: what is lost for good
-//! stays within a minority. It looks at members only from outside; what they may not do is for the
-//! [`Observer`]s to say. By itself it reports what nobody else can see: a
-//! panic, a halt without cause, a refused disk that is well, a loop that never rests, and a cluster
-//! that does not recover.
+//! The simulator injects only faults that a cluster must tolerate: permanent loss is limited to a
+//! minority. [`Observer`]s check the members' behaviour. The simulator itself reports the failures
+//! that they cannot see: a panic, an unexplained halt, a healthy disk that is rejected, a busy
+//! loop, and a cluster that does not recover.
 //!
-//! PBFT has a world of its own in `byzantine`, with the same time, network and scripts.
+//! PBFT has a separate simulator in `byzantine`, which shares the clocks, network and scripts.
 
 mod byzantine;
 mod clock;

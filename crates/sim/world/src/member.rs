@@ -1,4 +1,4 @@
-//! A member's place in the world: its disk, its clocks, and what is on its way into and out of it.
+//! The simulator's state for one member: its disk, clocks, and queued inputs and outputs.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,49 +14,48 @@ use crate::node::{NodeInput, SimNode, SimNodeStatus};
 
 pub(crate) struct SimMember<G: SimNode> {
     pub(crate) number: u32,
-    /// The running member; boxed, for it is taken out for each step.
+    /// The running process. Boxed because each step moves it out.
     pub(crate) node: Option<Box<G>>,
     pub(crate) drive: SimDrive,
     pub(crate) clock: SimClock,
     pub(crate) is_founder: bool,
-    /// It never comes back.
+    /// Whether the member is permanently gone.
     pub(crate) is_lost: bool,
-    /// Counts stops, so that what concerns an earlier life is recognised.
+    /// Incremented on every stop, so that events for an earlier process are ignored.
     pub(crate) generation: u32,
     pub(crate) start_count: u64,
     pub(crate) inbox: Vec<(NodeInput<G>, Option<EventId>)>,
-    /// A step is on its way.
     pub(crate) is_step_scheduled: bool,
-    /// How long a step takes, and how long things gather before one.
+    /// The duration of a step, and of the batching delay before it.
     pub(crate) step_time: Duration,
-    /// It is busy with its last step before.
+    /// The end of the latest step.
     pub(crate) busy_until: Time,
-    /// It is not scheduled before.
     pub(crate) paused_until: Time,
-    /// Its timers fire late by so much, until then.
+    /// The delay of its timers in microseconds, and the time at which that fault ends.
     pub(crate) timer_delay: (u64, Time),
-    /// The timer that is set, in true time.
+    /// The deadline of the pending timer, in true time.
     pub(crate) timer: Option<Time>,
     /// Messages that wait for the disk.
     pub(crate) held: VecDeque<DeferredMessage<G>>,
     /// The newest log job that was reported done.
     pub(crate) durable: Ticket,
-    /// How it stood when it was last looked at.
+    /// The status when the member last stopped.
     pub(crate) last_status: SimNodeStatus,
-    /// Who belonged to the cluster when it was last looked at.
+    /// The membership when the member last stopped.
     pub(crate) membership: Option<Membership>,
-    /// Its disk was damaged; it is whole again once it has applied this entry and misses none.
+    /// Set while its disk is damaged. It has recovered once it has applied this entry and misses
+    /// none.
     pub(crate) damaged: Option<LogIndex>,
-    /// A snapshot that has rotted while the member was up.
+    /// A snapshot that was corrupted while the member was running.
     pub(crate) corrupt_snapshot: Option<FileName>,
-    /// The damage of this down time could not be repaired by the member alone.
+    /// Whether it may refuse to start, because it cannot repair its damage alone.
     pub(crate) may_refuse: bool,
-    /// It was the only voter once. Until it has a snapshot that says otherwise, it takes itself for
-    /// that when it starts, and starts with no damage.
+    /// Whether it was ever the only voter. Until a snapshot records otherwise, it assumes on
+    /// startup that it still is, and refuses to start with any damage.
     pub(crate) was_sole_voter: bool,
-    /// It holds another member's disk.
+    /// The member whose disk it currently has.
     pub(crate) swapped_with: Option<u32>,
-    /// It lies to these members until then.
+    /// The members that get falsified messages, and the time at which that fault ends.
     pub(crate) deceived: (Vec<u32>, Time),
 }
 
@@ -107,12 +106,12 @@ impl<G: SimNode> SimMember<G> {
         self.node.is_some()
     }
 
-    /// Whether a snapshot that has rotted is still there.
+    /// Returns whether the corrupted snapshot is still on disk.
     pub(crate) fn has_corrupt_snapshot(&self) -> bool {
         self.corrupt_snapshot.is_some_and(|file| self.drive.model.files().contains(&file))
     }
 
-    /// Stops the member; what was only in memory is gone.
+    /// Stops the member and drops its in-memory state.
     pub(crate) fn stop(&mut self) {
         if let Some(node) = self.node.take() {
             self.last_status = node.status();
@@ -127,12 +126,12 @@ impl<G: SimNode> SimMember<G> {
         self.paused_until = Time::ZERO;
     }
 
-    /// How it stands, or stood when it was stopped.
+    /// Returns the current status, or the last one if the member is down.
     pub(crate) fn status(&self) -> SimNodeStatus {
         self.node.as_ref().map_or(self.last_status, |node| node.status())
     }
 
-    /// Who belongs to the cluster, as it has it or had it.
+    /// Returns the current membership, or the last one if the member is down.
     pub(crate) fn membership(&self) -> Option<&Membership> {
         self.node.as_ref().map_or(self.membership.as_ref(), |node| node.membership())
     }

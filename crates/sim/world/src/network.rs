@@ -1,8 +1,8 @@
-//! The network: which messages arrive, when, and how often.
+//! The simulated network, which delays, drops and duplicates messages.
 //!
-//! Every link counts its messages, each way. A message's fate follows from its sender, receiver and
-//! number, unless the script writes it down or the link is cut or clogged. Delays are whole
-//! microseconds, so that a fate can be written down exactly as it was.
+//! Each direction of a link numbers its messages. A message's delivery derives from its sender,
+//! receiver and number, unless the script fixes it or the link is cut or clogged. Delays are whole
+//! microseconds, so that a script can reproduce them exactly.
 
 use std::collections::BTreeMap;
 
@@ -13,28 +13,27 @@ use synod_record::{
 
 use crate::keyed_rng::{KeyedRngs, RngDomain, exponential};
 
-/// Clients' numbers begin here.
+/// The node id of the first client.
 pub(crate) const FIRST_CLIENT: NodeId = 1000;
 
-/// Why a message does not arrive whose bytes have changed on the way.
-pub(crate) const CHECKSUM_MISMATCH: &str = "garbled, as its checksum tells";
+/// The drop reason of a message that was corrupted in transit.
+pub(crate) const CHECKSUM_MISMATCH: &str = "checksum mismatch";
 
-/// How much later a replayed message may come. As often as not it comes much sooner, when what it
-/// was about is still going on.
+/// The maximum delay of a replay. Most replays arrive much sooner, while the message is still
+/// relevant.
 const REPLAY_DELAY_MAX_US: u64 = 3_000_000;
 
-/// All links.
 #[derive(Debug)]
 pub(crate) struct SimNetwork {
     rngs: KeyedRngs,
     params: NetworkParams,
     message_faults: BTreeMap<MessageKey, MessageFault>,
-    /// Row by row: the links from one node to all others.
+    /// A `width` by `width` matrix with one row per sender.
     links: Vec<SimLink>,
     members: usize,
     width: usize,
     partitions: Vec<Partition>,
-    /// Links that are cut for good: in liveness mode, those that lead out of the core.
+    /// Whether any link is permanently cut. Liveness mode does this outside the core quorum.
     has_severed_links: bool,
 }
 
@@ -51,28 +50,27 @@ struct SimLink {
 
 #[derive(Debug)]
 struct Partition {
-    /// The group of each member; those in none are in group zero.
+    /// The group of each member; zero for unlisted members.
     groups: Vec<u32>,
     until: Time,
 }
 
-/// What is to become of a message that was sent.
+/// The network's decision about a sent message.
 #[derive(Clone, Debug)]
 pub(crate) struct DeliveryPlan {
-    /// How manieth on its link, from zero.
+    /// The message's index on its link.
     pub(crate) number: u64,
-    /// Each of its arrivals.
     pub(crate) arrivals: Arrivals,
-    /// Why it does not arrive, when it does not.
+    /// Only meaningful if `arrivals` is empty.
     pub(crate) drop_reason: &'static str,
 }
 
-/// When a message arrives, in microseconds after it was sent.
+/// A message's arrival times, in microseconds after it was sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Arrivals {
     first: [u64; 3],
     len: usize,
-    /// More than three come only from scripts written by hand.
+    /// Overflow storage. Only handwritten scripts have more than three arrivals.
     more: Vec<u64>,
 }
 
@@ -92,8 +90,8 @@ impl Arrivals {
 }
 
 impl SimNetwork {
-    /// A network of at most so many members, numbered from 1, and clients, numbered from
-    /// [`FIRST_CLIENT`].
+    /// Creates a network for up to `members` members, numbered from 1, and `clients` clients,
+    /// numbered from [`FIRST_CLIENT`].
     pub(crate) fn new(
         rngs: KeyedRngs,
         params: NetworkParams,
@@ -117,7 +115,8 @@ impl SimNetwork {
         }
     }
 
-    /// Sends a message. One of a `is_stream` is neither repeated nor replayed, as TCP sees to.
+    /// Plans a message's delivery. With `is_stream`, it is never duplicated or replayed, as over
+    /// TCP.
     pub(crate) fn send(
         &mut self,
         now: Time,
@@ -136,7 +135,7 @@ impl SimNetwork {
             && let Some(MessageFault::Arrives { after_us }) =
                 self.message_faults.get(&MessageKey { from, to, number })
         {
-            let mut delivery = lost("lost as the script has it");
+            let mut delivery = lost("dropped by the script");
             let times = if is_stream { 1 } else { after_us.len() };
             after_us.iter().take(times).for_each(|after| delivery.arrivals.push(*after));
             return delivery;
@@ -173,7 +172,8 @@ impl SimNetwork {
         delivery
     }
 
-    /// The dice that damage this message, if it is to be damaged in case it is a chunk of a snapshot.
+    /// Returns an RNG for damaging the message if it is selected. Only snapshot chunks are
+    /// affected.
     pub(crate) fn damage(&self, message: MessageKey) -> Option<Xoshiro256> {
         let ppm = self.params.chunk_damage_ppm;
         if ppm == 0 {
@@ -232,7 +232,7 @@ impl SimNetwork {
         }
     }
 
-    /// Keeps members of different groups apart for a while.
+    /// Separates the members of different groups until `until`.
     pub(crate) fn partition(&mut self, groups: &[Vec<u32>], until: Time) {
         let mut group_of = vec![0; self.members + 1];
         for (number, group) in (1..).zip(groups) {
@@ -245,7 +245,7 @@ impl SimNetwork {
         self.partitions.push(Partition { groups: group_of, until });
     }
 
-    /// Whether anything sent now would get from one to the other.
+    /// Returns whether the link is neither cut, clogged nor partitioned.
     pub(crate) fn reaches(&self, now: Time, from: NodeId, to: NodeId) -> bool {
         let link = self.links[self.link_index(from, to)];
         let is_cut = self.has_severed_links && link.is_severed
@@ -264,7 +264,7 @@ impl SimNetwork {
         })
     }
 
-    /// Ends everything that ails the network.
+    /// Clears all network faults.
     pub(crate) fn heal(&mut self) {
         let params = &mut self.params;
         params.loss_ppm = 0;
@@ -278,7 +278,7 @@ impl SimNetwork {
         }
     }
 
-    /// Cuts one direction of a link for good.
+    /// Cuts one direction of a link permanently.
     pub(crate) fn sever(&mut self, from: NodeId, to: NodeId) {
         self.has_severed_links = true;
         let index = self.link_index(from, to);

@@ -1,4 +1,4 @@
-//! What runs in the world: a protocol's members, and the clients that know how to speak to them.
+//! Traits that plug a protocol's members and clients into the simulator.
 
 pub(crate) mod context;
 
@@ -14,17 +14,17 @@ use crate::drive::SimDrive;
 use crate::keyed_rng::KeyedRngs;
 use crate::node::context::{MemberObserver, SimContext};
 
-/// A protocol. The value is one running member.
+/// One running member of a simulated protocol.
 pub(crate) trait SimNode: Sized {
-    /// What members tell each other.
+    /// A message between members.
     type Message: Clone;
-    /// What clients ask members.
+    /// A message from a client to a member.
     type Request: Clone;
-    /// What members tell clients.
+    /// A message from a member to a client.
     type Response: Clone;
     type Clients: SimClients<Self>;
 
-    /// Opens a member from its disk. What it wants done comes with the first flush.
+    /// Opens a member from its disk. The first flush returns the effects of opening.
     fn open(
         setup: &NodeSetup<'_>,
         observer: &mut MemberObserver<'_>,
@@ -32,7 +32,7 @@ pub(crate) trait SimNode: Sized {
         disk: &ModelDisk,
     ) -> Result<Self, NodeOpenError>;
 
-    /// Takes an input. `now` is the member's own time for timers, `wall` that on the wall.
+    /// Handles an input. `now` and `wall` come from the member's own monotonic and wall clocks.
     fn handle(
         &mut self,
         observer: &mut MemberObserver<'_>,
@@ -41,7 +41,7 @@ pub(crate) trait SimNode: Sized {
         input: NodeInput<Self>,
     );
 
-    /// Puts out what all inputs since the last flush have led to.
+    /// Appends the effects of all inputs since the last flush.
     fn flush(
         &mut self,
         observer: &mut MemberObserver<'_>,
@@ -49,36 +49,36 @@ pub(crate) trait SimNode: Sized {
         effects: &mut Vec<NodeEffect<Self>>,
     );
 
-    /// When [`NodeInput::Timeout`] is due, in the member's own time.
+    /// Returns the local time at which [`NodeInput::Timeout`] is due.
     fn next_timeout(&self) -> Option<Time>;
 
     fn status(&self) -> SimNodeStatus;
 
-    /// Who belongs to the cluster, as this member has it; `None` where that never changes.
+    /// Returns the member's latest membership, or `None` if the protocol's membership is fixed.
     fn membership(&self) -> Option<&Membership>;
 
-    /// The newest one of these that nobody can take back.
+    /// Returns the latest committed membership.
     fn committed_membership(&self) -> Option<&Membership> {
         self.membership()
     }
 
-    /// Its Raft; `None` under another protocol.
+    /// Returns `None` for protocols other than Raft.
     fn raft(&self) -> Option<&Raft> {
         None
     }
 
-    /// The message as Raft's; `None` under another protocol.
+    /// Returns `None` for protocols other than Raft.
     fn raft_message(_message: &Self::Message) -> Option<&synod_raft::RaftMessage> {
         None
     }
 
-    /// The newest revision of the state that it has.
+    /// Returns the newest applied revision.
     fn revision(&self) -> Revision;
 
-    /// What it and its disk have come to, for the final scan; `None` where there is none.
+    /// Returns the state of the member and its disk, if the protocol has a final scan.
     fn end_state(&self, drive: &SimDrive) -> Option<MemberEndState>;
 
-    /// The files of records of another cluster that begins with what this disk has, or why it can't.
+    /// Restores a new cluster from this disk and returns its record files.
     fn restored_record_files(
         _drive: &SimDrive,
         _script: &Script,
@@ -86,24 +86,24 @@ pub(crate) trait SimNode: Sized {
         None
     }
 
-    /// The cluster that is forced from this disk, or why it can't be; `None` where there is nothing to force.
+    /// Forces a new cluster from this disk. Returns `None` if the disk has no data.
     fn force(_disk: ModelDisk, _script: &Script) -> Option<Result<Successor, String>> {
         None
     }
 
-    /// The same for the cluster that is restored from a backup of this disk.
+    /// Restores a new cluster from a backup of this disk. Returns `None` if there is no snapshot.
     fn restore(_disk: &ModelDisk, _script: &Script) -> Option<Result<Successor, String>> {
         None
     }
 
-    /// The member's notes name this entry as committed.
+    /// Marks an entry as committed according to the member's saved peer progress.
     fn recall_committed(&mut self, _committed: LogPosition) {}
 
-    /// Tells the observer of a message that leaves.
+    /// Notifies the observer of an outgoing message.
     fn on_released(observer: &mut MemberObserver<'_>, to: MemberId, message: &Self::Message);
 
-    /// Reads a message whose bytes have changed on the way. The checksum around it refuses it, but
-    /// whatever comes, reading it must not panic.
+    /// Decodes a corrupted copy of the message. The checksum would reject it, but decoding must
+    /// never panic.
     fn decode_corrupted(_message: &Self::Message, _rng: &mut Xoshiro256) {}
 
     /// Damages the message, if it is a chunk of a snapshot. Returns whether it did.
@@ -111,19 +111,20 @@ pub(crate) trait SimNode: Sized {
         false
     }
 
-    /// Makes a message say something else, as a liar would.
+    /// Alters a message as a Byzantine member would.
     fn falsify(_message: &mut Self::Message) {}
 
-    /// Whether the network may repeat the packet. Where it may not, packets go as over TCP.
+    /// Returns whether the network may duplicate the packet. Other packets arrive at most once, as
+    /// over TCP.
     fn may_duplicate(packet: &Packet<Self>) -> bool;
 
-    /// A few numbers of the packet mixed into one, for the hash of the run.
+    /// Returns the packet's contribution to the run's hash.
     fn fingerprint(packet: &Packet<Self>) -> u64;
 
-    /// The packet in a few words.
+    /// Returns a short trace label for the packet.
     fn label(packet: &Packet<Self>) -> String;
 
-    /// What changed between two moments, in a few words each.
+    /// Returns a trace label for each difference between two statuses.
     fn change_labels(before: &SimNodeStatus, after: &SimNodeStatus) -> Vec<String> {
         after.changes_since(before)
     }
@@ -133,10 +134,10 @@ pub(crate) trait SimNode: Sized {
 pub(crate) trait SimClients<G: SimNode> {
     fn new(script: &Script) -> Self;
 
-    /// The client makes its call; it has no other under way.
+    /// Starts a call. The client must be idle.
     fn on_call(&mut self, ctx: &mut SimContext<'_, G>, op: OpId, call: &StoreCall, retries: bool);
 
-    /// A packet for the client. Whether its call ended is in [`is_idle`](Self::is_idle).
+    /// Handles a response. Afterward, [`is_idle`](Self::is_idle) shows whether the call finished.
     fn on_response(
         &mut self,
         ctx: &mut SimContext<'_, G>,
@@ -145,44 +146,43 @@ pub(crate) trait SimClients<G: SimNode> {
         response: G::Response,
     );
 
-    /// A timer that the client set.
+    /// Handles a timer that the client set.
     fn on_timer(&mut self, ctx: &mut SimContext<'_, G>, client: NodeId, timer: u64);
 
-    /// Whether the client has no call under way.
+    /// Returns whether the client has no call in flight.
     fn is_idle(&self, client: NodeId) -> bool;
 
-    /// Whether nothing is to come for any client, given the newest revision of the store.
+    /// Returns whether all calls have finished and all watches have reached revision `newest`.
     fn is_quiescent(&self, newest: Revision) -> bool;
 
-    /// Whether a client asked for this to be decided.
+    /// Returns whether any client proposed this value.
     fn was_proposed(&self, value: u64) -> bool;
 
-    /// What is still waited for, for people.
+    /// Describes the pending calls and watches, for a liveness violation.
     fn describe_pending(&self) -> String;
 }
 
-/// What a member is opened with.
+/// The parameters for opening a member.
 pub(crate) struct NodeSetup<'a> {
     pub(crate) script: &'a Script,
     pub(crate) rngs: KeyedRngs,
     pub(crate) member: MemberId,
-    /// How often the member was opened before.
+    /// The number of earlier starts.
     pub(crate) start_count: u64,
-    /// Whether it was there from the beginning.
+    /// Whether the member is one of the initial voters.
     pub(crate) is_founder: bool,
-    /// Where clients find members.
+    /// The initial number of voters.
     pub(crate) members: u32,
 }
 
-/// A member did not start from what its disk holds.
+/// A member failed to start from its disk.
 #[derive(Debug)]
 pub(crate) struct NodeOpenError {
     pub(crate) reason: String,
-    /// It can no longer tell its term and vote.
+    /// Whether the member has lost its term and vote.
     pub(crate) has_lost_vote: bool,
 }
 
-/// Something that happens to a member.
 #[derive(Debug)]
 pub(crate) enum NodeInput<G: SimNode> {
     Request { client: NodeId, request: G::Request },
@@ -195,10 +195,10 @@ pub(crate) enum NodeInput<G: SimNode> {
     Timeout,
 }
 
-/// Something that a member wants done.
+/// An output of a member, which the simulator executes.
 #[derive(Debug)]
 pub(crate) enum NodeEffect<G: SimNode> {
-    /// The group has agreed on this, once and for all.
+    /// The group has chosen this value.
     Decided {
         value: u64,
     },
@@ -227,11 +227,11 @@ pub(crate) enum NodeEffect<G: SimNode> {
     },
 }
 
-/// Something on its way through the network.
+/// A message in the simulated network.
 #[derive(Debug)]
 pub(crate) enum Packet<G: SimNode> {
     Request(G::Request),
-    /// Boxed, for it changes hands often.
+    /// Boxed because it is moved often.
     Message(Box<G::Message>),
     Response(G::Response),
 }
@@ -246,7 +246,7 @@ impl<G: SimNode> Clone for Packet<G> {
     }
 }
 
-/// What an operator asks of a member.
+/// An operator's request to a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AdminAction {
     Change(MembershipChange),
@@ -258,16 +258,16 @@ pub(crate) enum AdminAction {
 pub(crate) struct SimNodeStatus {
     pub(crate) role: &'static str,
     pub(crate) is_leader: bool,
-    /// A quorum has confirmed lately that it leads.
+    /// Whether a quorum has recently confirmed its leadership.
     pub(crate) has_authority: bool,
     pub(crate) term: Term,
     pub(crate) vote: Option<MemberId>,
     pub(crate) commit: LogIndex,
     pub(crate) applied: LogIndex,
     pub(crate) last: LogIndex,
-    /// Its disk has the whole log.
+    /// Whether its whole log is durable.
     pub(crate) is_durable: bool,
-    /// It knows of entries that it may have lost and has not got back.
+    /// Whether it may have lost entries that it has not yet recovered.
     pub(crate) is_damaged: bool,
 }
 

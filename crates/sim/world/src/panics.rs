@@ -1,4 +1,4 @@
-//! Panics of members become findings instead of noise.
+//! Catches members' panics, so that they are reported as violations instead of printed.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -10,9 +10,8 @@ thread_local! {
     static MESSAGE: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// A panic that was caught.
 pub(crate) struct CaughtPanic {
-    /// What it said, and where.
+    /// The panic's message and location.
     pub(crate) message: String,
     payload: Box<dyn Any + Send>,
 }
@@ -27,7 +26,7 @@ pub(crate) fn catch(f: impl FnOnce()) -> Result<(), CaughtPanic> {
                 let payload = info.payload();
                 let text = payload.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
-                let text = text.unwrap_or("for no reason given");
+                let text = text.unwrap_or("no panic message");
                 let location = info.location().map_or(String::new(), |location| {
                     let file = location.file().rsplit('/').take(3).collect::<Vec<_>>();
                     let file = file.into_iter().rev().collect::<Vec<_>>().join("/");
@@ -45,7 +44,7 @@ pub(crate) fn catch(f: impl FnOnce()) -> Result<(), CaughtPanic> {
     result.map_err(|payload| CaughtPanic { message: MESSAGE.take(), payload })
 }
 
-/// Lets a panic go on that is none of a member's.
+/// Resumes a panic that did not come from a member.
 pub(crate) fn resume(caught: CaughtPanic) -> ! {
     eprintln!("the simulator itself panicked: {}", caught.message);
     panic::resume_unwind(caught.payload)

@@ -1,7 +1,7 @@
-//! Single-decree Paxos as a guest: the smallest protocol that the world runs.
+//! Runs single-decree Paxos, the simulator's smallest protocol.
 //!
-//! Clients ask members to have their value chosen and are told which one was. Two members that
-//! choose differently, or choose what nobody asked for, are a violation.
+//! Clients propose values and receive the chosen one. It is a violation if two members choose
+//! different values, or a value that no client proposed.
 
 use std::time::Duration;
 
@@ -23,22 +23,20 @@ use crate::node::{
     NodeEffect, NodeInput, NodeOpenError, NodeSetup, Packet, SimClients, SimNode, SimNodeStatus,
 };
 
-/// A member that agrees on one value.
 #[derive(Debug)]
 pub(crate) struct PaxosSimNode {
     core: synod_paxos::PaxosNode,
     outputs: Vec<PaxosOutput>,
-    /// Who waits for the value.
+    /// Clients that wait for a value to be chosen.
     waiting_clients: Vec<NodeId>,
-    /// Who is to be told it.
+    /// Clients that get the chosen value on the next flush.
     clients_to_notify: Vec<NodeId>,
     failure: Option<String>,
-    /// A crash has left a file being made. Its name must be gone for good before it is used again,
-    /// or a crash could put what it held in the memory's place.
+    /// Whether a crash left a temporary file. It must be durably removed before its name is reused,
+    /// or another crash could replace the acceptor's state with its contents.
     has_leftover: bool,
 }
 
-/// Have this value chosen.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProposeRequest(u64);
 
@@ -213,7 +211,7 @@ impl SimNode for PaxosSimNode {
     }
 }
 
-/// The acceptor's memory goes into a file that is replaced whole.
+/// Returns the operations that atomically replace the acceptor's state file.
 fn persist_ops(acceptor: &AcceptorState) -> Vec<DiskOp> {
     let (from, to) = (FileName::FormatDraft, FileName::Format);
     vec![
@@ -229,7 +227,6 @@ fn serial(value: &[u8]) -> u64 {
     value.try_into().map_or(u64::MAX, u64::from_le_bytes)
 }
 
-/// The clients.
 #[derive(Debug)]
 pub(crate) struct PaxosClients {
     clients: Vec<PaxosClient>,
@@ -241,7 +238,7 @@ pub(crate) struct PaxosClients {
 #[derive(Clone, Debug, Default)]
 struct PaxosClient {
     call: Option<(OpId, u64, bool)>,
-    /// Attempts so far, over all calls: names a timer.
+    /// The number of attempts over all calls. Also identifies the current timer.
     attempts: u64,
 }
 
@@ -252,7 +249,7 @@ impl PaxosClients {
         proposer.attempts += 1;
         let timer = proposer.attempts;
         let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(client), timer);
-        let to = u32::try_from(1 + rng.below(self.members)).expect("a few members");
+        let to = u32::try_from(1 + rng.below(self.members)).expect("member number fits in u32");
         ctx.schedule_after_us(self.timeout_us, SimEvent::ClientTimer { client, timer });
         ctx.send(client, to, Packet::Request(ProposeRequest(serial)), None);
     }
@@ -289,7 +286,8 @@ impl SimClients<PaxosSimNode> for PaxosClients {
         call: &StoreCall,
         retries: bool,
     ) {
-        let client = ctx.script.calls[usize::try_from(op.0).expect("a place")].item.client;
+        let client =
+            ctx.script.calls[usize::try_from(op.0).expect("call index fits in usize")].item.client;
         ctx.trace(FIRST_CLIENT + client, None, || TraceEventKind::Invoked {
             label: format!("{call:?}"),
         });
@@ -349,6 +347,6 @@ impl SimClients<PaxosSimNode> for PaxosClients {
 
     fn describe_pending(&self) -> String {
         let waiting = self.clients.iter().filter(|client| client.call.is_some()).count();
-        format!("; {waiting} calls wait")
+        format!("; {waiting} calls are pending")
     }
 }

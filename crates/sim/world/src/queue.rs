@@ -1,27 +1,27 @@
-//! What is going to happen, in order of time.
+//! The simulator's event queue, ordered by time.
 //!
-//! A radix heap: time only goes forward, so a thing need not be compared with others, only put
-//! by the highest bit in which its time differs from the present. It is looked at again when that
-//! bit's turn comes, at most once for each lower bit. Things of one instant stay in the order in
-//! which they were put in: they always move together.
+//! This is a radix heap. Time only moves forward, so an item is bucketed by the highest bit in
+//! which its time differs from the current time. When its bucket is the lowest, the item is
+//! redistributed, at most once per lower bit. Items with equal times always move together, so they
+//! keep their insertion order.
 
 use std::collections::VecDeque;
 
 use synod_base::Time;
 
-/// Bits of a time.
+/// One bucket per bit of a timestamp.
 const BUCKETS: usize = 64;
 
-/// Happenings by time; those of one instant in the order in which they were put in.
+/// A priority queue by time. Items with equal times are popped in insertion order.
 #[derive(Debug)]
 pub(crate) struct EventQueue<T> {
-    /// The time of what came out last.
+    /// The time of the last popped item.
     now: u64,
-    /// What happens at this very time.
+    /// The items due at `now`.
     due: VecDeque<T>,
-    /// What differs from it first in bit `n`, at place `n`.
+    /// Bucket `n` holds the items whose time first differs from `now` in bit `n`.
     buckets: Vec<Vec<(u64, T)>>,
-    /// A bit for each bucket that holds something.
+    /// A bitmap of the non-empty buckets.
     occupied: u64,
     len: usize,
 }
@@ -37,7 +37,7 @@ impl<T> EventQueue<T> {
         }
     }
 
-    /// Puts something in. What is late already happens now.
+    /// Adds an item. A time in the past is treated as now.
     pub(crate) fn push(&mut self, at: Time, item: T) {
         self.len += 1;
         self.insert(at.as_nanos().max(self.now), item);
@@ -56,7 +56,7 @@ impl<T> EventQueue<T> {
         self.len
     }
 
-    /// Goes on to the next time at which something happens.
+    /// Advances `now` to the earliest queued time.
     fn advance(&mut self) {
         if self.occupied == 0 {
             return;
@@ -64,11 +64,12 @@ impl<T> EventQueue<T> {
         let bit = self.occupied.trailing_zeros() as usize;
         self.occupied &= !(1 << bit);
         let mut items = std::mem::take(&mut self.buckets[bit]);
-        self.now = items.iter().map(|(at, _)| *at).min().expect("it holds something");
+        self.now = items.iter().map(|(at, _)| *at).min().expect("bucket is not empty");
         for (at, item) in items.drain(..) {
             self.insert(at, item);
         }
-        // Its room is used again: nothing came back to it, for all now agree with the present there.
+        // Reuse the allocation. No item returned to this bucket, because all now match `now` in
+        // this bit.
         self.buckets[bit] = items;
     }
 

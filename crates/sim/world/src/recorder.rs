@@ -1,9 +1,8 @@
-//! What is kept of a run: always a hash, and the story when someone will look.
+//! Records a run: always its hash, and its trace on request.
 
 use synod_base::Time;
 use synod_record::{EventId, NodeId, ScriptedMessageFault, Trace, TraceEvent, TraceEventKind};
 
-/// The hash of everything that happened so far, and perhaps the story.
 #[derive(Debug)]
 pub(crate) struct RunRecorder {
     hash: u64,
@@ -30,7 +29,6 @@ impl RunRecorder {
         self.hash
     }
 
-    /// Whether the story is told.
     pub(crate) fn is_tracing(&self) -> bool {
         self.recorded.is_some()
     }
@@ -43,7 +41,7 @@ impl RunRecorder {
         self.recorded
     }
 
-    /// Adds to the story, if it is told.
+    /// Appends an event to the trace, if tracing is enabled.
     pub(crate) fn trace(
         &mut self,
         at: Time,
@@ -52,7 +50,7 @@ impl RunRecorder {
         kind: impl FnOnce() -> TraceEventKind,
     ) -> Option<EventId> {
         let events = &mut self.recorded.as_mut()?.trace.events;
-        let id = EventId(u32::try_from(events.len()).expect("stories are short"));
+        let id = EventId(u32::try_from(events.len()).expect("event count fits in u32"));
         events.push(TraceEvent { at, node, cause, kind: kind() });
         Some(id)
     }

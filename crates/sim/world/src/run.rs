@@ -1,68 +1,65 @@
-//! What comes out of a run.
+//! The results of a run.
 
 use synod_base::Time;
 use synod_record::{EndState, ScriptedMessageFault, Trace, Violation};
 
-/// Whether the story of a run is kept.
+/// Selects whether a run records a trace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RecordingMode {
     /// Only the hash: fast.
     #[default]
     Off,
-    /// Every message, state and fault, with causes, and each message's fate.
+    /// Every message, state and fault, with causes and arrival times.
     Trace,
 }
 
-/// What came out of a run.
 #[derive(Debug)]
 pub struct RunResult {
-    /// What must not have happened, if it did: the run ends with it.
+    /// The violation that ended the run, if any.
     pub violation: Option<Violation>,
     /// A hash of everything that happened, in order. The same script gives the same hash.
     pub trace_hash: u64,
-    /// The story, when it was recorded.
+    /// The trace, if recorded.
     pub trace: Option<Trace>,
-    /// Every message's actual fate, when it was recorded. With these as the script's fates and all
-    /// dials off, the run is the same.
+    /// Every message's actual delivery, if recorded. A script with these and no random network
+    /// faults reproduces the run.
     pub message_faults: Vec<ScriptedMessageFault>,
-    /// How much happened.
     pub stats: RunStats,
-    /// What was reached.
     pub end: EndState,
 }
 
-/// How much happened in a run.
+/// Counters of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunStats {
     /// Steps of members: flushes, each with one or more inputs.
     pub steps: u64,
-    /// Inputs that members took.
+    /// Inputs handled by members.
     pub inputs: u64,
-    /// Everything that was scheduled and happened.
+    /// Simulator events processed.
     pub events: u64,
-    /// Messages sent, of members and clients.
+    /// Messages sent by members and clients.
     pub messages: u64,
-    /// Disk syncs begun.
+    /// Disk syncs started.
     pub syncs: u64,
     /// Calls that ended, whatever the outcome.
     pub calls: u64,
     /// Calls whose outcome stayed unknown.
     pub unknown: u64,
-    /// Calls that certainly were not done.
+    /// Calls that definitely had no effect.
     pub failed: u64,
     /// Times that a member lost power or was stopped.
     pub crashes: u64,
     /// Times that acknowledged bytes were damaged.
     pub damages: u64,
-    /// Messages between members that were garbled on the way, and refused.
+    /// Messages between members that were corrupted in transit and rejected.
     pub garbled: u64,
-    /// Members that said after damage that they can't start, and were replaced.
+    /// Members that refused to start after damage and were replaced.
     pub refused: u64,
     /// Members that lost their disk.
     pub wipes: u64,
-    /// Faults of the script that were left out: they would have been more than a cluster must bear,
-    /// or concerned nobody.
+    /// Scripted faults that were skipped, because they exceeded the cluster's fault tolerance or
+    /// did not apply.
     pub skipped: u64,
-    /// The time that passed in the world.
+    /// The elapsed simulated time.
     pub simulated: Time,
 }

@@ -1,6 +1,6 @@
-//! Places for things on their way, so that the queue stays small.
+//! Stores packets in flight, so that queued events stay small.
 
-/// Things by number; numbers are used again.
+/// Items by index. Freed indices are reused.
 #[derive(Debug)]
 pub(crate) struct Slab<T> {
     slots: Vec<Option<T>>,
@@ -18,12 +18,11 @@ impl<T> Slab<T> {
             return index;
         }
         self.slots.push(Some(item));
-        u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 things are on their way")
+        u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 items are stored")
     }
 
-    /// Takes the thing with this number.
     pub(crate) fn remove(&mut self, index: u32) -> T {
-        let item = self.slots[index as usize].take().expect("each thing is taken once");
+        let item = self.slots[index as usize].take().expect("slot is occupied");
         self.free.push(index);
         item
     }

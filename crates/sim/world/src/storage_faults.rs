@@ -1,12 +1,14 @@
-//! Where stored bytes may be damaged: the storage fault atlas.
+//! Chooses stored bytes to damage (a storage fault atlas).
 //!
-//! A cluster can repair what a minority lost, and only if the loser can know that it lost
-//! something. So damage of any kind stays within a minority of the voters
-//! ([`can_lose`](crate::world::World::can_lose)). Beyond that only entries are damaged, and only
-//! while the leader's disk has a good copy of each. In either case the log itself must prove that
-//! the bytes were durable: each frame names the place where its batch began, and everything before
-//! was synced then; and the ring names the end of what was acknowledged. What neither proves is left
-//! alone; nobody can tell its rot from a write that never finished.
+//! A cluster can repair only a minority's loss, and only if the affected member can detect it.
+//! Arbitrary damage is therefore limited to a minority of the voters
+//! ([`can_lose`](crate::world::World::can_lose)). Beyond that, only log entries are damaged, and
+//! only while the leader's disk has an intact copy of each.
+//!
+//! In both cases the log must prove that the bytes were durable. Each frame records the start of
+//! its batch, before which everything was synced, and the ring file records the end of the
+//! acknowledged data. Other bytes are left alone, because their corruption is indistinguishable
+//! from a torn write.
 
 use synod_base::{ClusterId, LogIndex, Xoshiro256};
 use synod_record::CrashRetention;
@@ -16,28 +18,28 @@ use crate::keyed_rng::RngDomain;
 use crate::node::SimNode;
 use crate::world::World;
 
-/// Bytes that a disk writes whole or not at all.
+/// The unit of atomic writes, in bytes.
 const SECTOR: usize = 512;
 
-/// Bytes that can be read together or not at all.
+/// The unit of read errors, in bytes.
 const PAGE: usize = 4096;
 
-/// The cluster that runs belong to.
+/// The cluster id of every simulated run.
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(0x5eed);
 
-/// A place that may be damaged.
+/// A byte range that may be damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct DamageSite {
     file: FileName,
     start: usize,
     end: usize,
-    /// Only an entry: everything else that proves the log is whole.
+    /// Whether the range is a log entry, as opposed to metadata or a snapshot.
     is_entry: bool,
 }
 
 impl<G: SimNode> World<'_, G> {
-    /// The member loses power, and a few acknowledged bytes rot; now and then the whole file that
-    /// says whose disk it is.
+    /// Crashes the member and corrupts a few durable bytes, or occasionally deletes its identity
+    /// file.
     pub(crate) fn corrupt_bytes(&mut self, number: u32, site_seed: u64, down_us: u64) -> bool {
         self.damage(number, site_seed, down_us, |disk, sites, rng| {
             let allows_any_site = sites.iter().any(|site| !site.is_entry);
@@ -48,13 +50,13 @@ impl<G: SimNode> World<'_, G> {
             let site = choose_site(sites, rng)?;
             let len = (site.end - site.start).min(1 + random_index(rng, 64));
             let start = site.start + random_index(rng, site.end - site.start - len + 1);
-            let mask = u8::try_from(1 + rng.below(255)).expect("it is a byte");
+            let mask = u8::try_from(1 + rng.below(255)).expect("mask fits in a byte");
             disk.flip_bits(site.file, start as u64, len, mask);
             Some(site.is_entry)
         })
     }
 
-    /// The member loses power, and a page of acknowledged bytes can't be read any more.
+    /// Crashes the member and makes a page of durable bytes unreadable.
     pub(crate) fn make_page_unreadable(
         &mut self,
         number: u32,
@@ -68,14 +70,15 @@ impl<G: SimNode> World<'_, G> {
         })
     }
 
-    /// The member loses power, and a file of its log is gone: one that the ring proves to have been there.
+    /// Crashes the member and deletes a log segment whose existence the ring file proves.
     pub(crate) fn lose_segment(&mut self, number: u32, site_seed: u64, down_us: u64) -> bool {
         self.damage(number, site_seed, down_us, |disk, sites, rng| {
             let (proven, _) = acknowledged_end(CLUSTER, &disk.content(FileName::Ring)?)?;
             let is_proven = |file: &FileName| {
                 matches!(*file, FileName::Segment { sequence, .. } if sequence <= proven)
             };
-            // A file holds more than entries, so it may go only where those other frames may be damaged.
+            // A segment also holds metadata frames, so it may be deleted only if those may be
+            // damaged.
             let others = sites.iter().filter(|site| !site.is_entry);
             let files: Vec<FileName> = others.map(|site| site.file).filter(is_proven).collect();
             let file = if rng.chance(500_000) { files.last() } else { choose(&files, rng) };
@@ -84,7 +87,7 @@ impl<G: SimNode> World<'_, G> {
         })
     }
 
-    /// A few bytes of the newest snapshot rot, and the member knows nothing of it.
+    /// Silently corrupts a byte of a running member's newest snapshot.
     pub(crate) fn corrupt_snapshot(&mut self, number: u32, site_seed: u64) -> bool {
         let mut rng = self.ctx.rngs.rng(RngDomain::StorageFault, u64::from(number), site_seed);
         let member = self.member(number);
@@ -95,14 +98,14 @@ impl<G: SimNode> World<'_, G> {
         if len == 0 {
             return false;
         }
-        let mask = u8::try_from(1 + rng.below(255)).expect("it is a byte");
+        let mask = u8::try_from(1 + rng.below(255)).expect("mask fits in a byte");
         disk.flip_bits(file, random_index(&mut rng, len) as u64, 1, mask);
         member.corrupt_snapshot = Some(file);
         self.ctx.stats.damages += 1;
         true
     }
 
-    /// The member loses power, and a sector holds what another one should, or what it held before.
+    /// Crashes the member and simulates a misdirected or lost write.
     pub(crate) fn swap_sector(
         &mut self,
         number: u32,
@@ -121,8 +124,8 @@ impl<G: SimNode> World<'_, G> {
             let other = choose(&sectors, rng).filter(|(_, offset, _)| *offset != start);
             let content = disk.content(file)?;
             let replacement = if is_lost {
-                // A write covers whole frames: what came before the first of them in this sector
-                // was written earlier.
+                // A write covers whole frames, so the bytes before the sector's first frame come
+                // from an earlier write.
                 let inside =
                     frames.iter().filter(|offset| (start..start + SECTOR).contains(*offset));
                 let kept = inside.copied().next().unwrap_or(start);
@@ -152,7 +155,7 @@ impl<G: SimNode> World<'_, G> {
             return false;
         }
         let mut rng = self.ctx.rngs.rng(RngDomain::StorageFault, u64::from(number), site_seed);
-        // Only others can bring records back.
+        // Stream records can only be repaired from peers.
         let prefers_records = site_seed.is_multiple_of(3) && self.can_lose(number);
         let allows_any_site = self.members.len() == 1 || self.can_lose(number);
         self.crash_for(number, CrashRetention::All, down_us, true);
@@ -169,15 +172,15 @@ impl<G: SimNode> World<'_, G> {
     }
 }
 
-/// A write that landed where another one should: a frame lies in the place of another that is as
-/// long. Only what says where it belongs tells them apart.
+/// Overwrites a frame with another of the same length, as a misdirected write would. Only the
+/// frame's binding to its location reveals this.
 fn misdirect(disk: &mut ModelDisk, sites: &[DamageSite], rng: &mut Xoshiro256) -> Option<bool> {
     let frames: Vec<DamageSite> = sites
         .iter()
         .filter(|site| matches!(site.file, FileName::Segment { .. }))
         .copied()
         .collect();
-    // Half of the time among those that say term and vote, of which there are few.
+    // Half of the time, target the rare frames that hold the term and vote.
     let others = frames.iter().filter(|site| !site.is_entry).copied().collect::<Vec<_>>();
     let targets = if rng.chance(500_000) { &others } else { &frames };
     let target = *choose(targets, rng)?;
@@ -190,19 +193,20 @@ fn misdirect(disk: &mut ModelDisk, sites: &[DamageSite], rng: &mut Xoshiro256) -
     Some(target.is_entry)
 }
 
-/// The files of records that a snapshot names: they were synced before it.
+/// Returns the record files that a snapshot refers to. They were synced before the snapshot.
 fn record_sites(disk: &ModelDisk, snapshot: Option<&FileName>) -> Vec<DamageSite> {
     let Some(snapshot) = snapshot else { return Vec::new() };
-    let read = |offset, len| disk.read(*snapshot, offset, len).ok_or("it can't be read");
+    let read = |offset, len| disk.read(*snapshot, offset, len).ok_or("failed to read the snapshot");
     let files = synod_replica::snapshot_records(read).unwrap_or_default();
     let site = |(file, len)| {
-        let end = usize::try_from(len).expect("a run's files are short");
+        let end = usize::try_from(len).expect("file length fits in usize");
         DamageSite { file, start: 0, end, is_entry: false }
     };
     files.into_iter().map(site).collect()
 }
 
-/// What may be damaged: provably durable frames of the log, or the newest snapshot.
+/// Returns the ranges that may be damaged: provably durable log frames, the newest snapshot, or its
+/// record files.
 fn damage_sites(
     disk: &ModelDisk,
     prefers_snapshot: bool,
@@ -227,7 +231,7 @@ fn damage_sites(
     let acknowledged = acknowledged_end(CLUSTER, &ring);
     for (index, file) in segments.iter().enumerate() {
         let is_newest = index + 1 == segments.len();
-        // One with a sector that can't be read is left alone.
+        // A segment with an unreadable sector yields no sites.
         let found = frames(*file, &disk.content(*file).unwrap_or_default());
         let by_ring = match (acknowledged, file) {
             (Some((segment, end)), FileName::Segment { sequence, .. }) if segment == *sequence => {
@@ -250,7 +254,7 @@ fn damage_sites(
     sites
 }
 
-/// A segment's intact frames: start, end, start of the batch, kind.
+/// Returns the start, end, batch start and kind of each intact frame in a segment.
 fn frames(file: FileName, bytes: &[u8]) -> Vec<(usize, usize, usize, FrameKind)> {
     let FileName::Segment { sequence, .. } = file else { return Vec::new() };
     let stream = FrameCodec::segment(CLUSTER, sequence);
@@ -264,7 +268,8 @@ fn frames(file: FileName, bytes: &[u8]) -> Vec<(usize, usize, usize, FrameKind)>
     frames
 }
 
-/// Sectors or pages, `len` bytes each, that lie in frames from end to end, and whether in entries only.
+/// Returns the aligned blocks of `len` bytes that `sites` cover completely, and whether each holds
+/// only entries.
 fn covered_blocks(sites: &[DamageSite], len: usize) -> Vec<(FileName, usize, bool)> {
     let mut sectors = Vec::new();
     let mut run: Option<(FileName, usize, usize)> = None;
@@ -298,7 +303,7 @@ fn choose<'a, T>(items: &'a [T], rng: &mut Xoshiro256) -> Option<&'a T> {
 }
 
 pub(crate) fn random_index(rng: &mut Xoshiro256, bound: usize) -> usize {
-    usize::try_from(rng.below(bound as u64)).expect("it is below a usize")
+    usize::try_from(rng.below(bound as u64)).expect("index fits in usize")
 }
 
 #[cfg(test)]
@@ -308,7 +313,7 @@ mod tests {
 
     use super::*;
 
-    /// A log of so many batches with one entry each, all durable.
+    /// Builds a disk with `batches` durable batches of one entry each.
     fn disk(batches: u64, segment_bytes: u32) -> ModelDisk {
         let mut disk = ModelDisk::new();
         let config = WalConfig { cluster: CLUSTER, group: GroupId::new(1), segment_bytes };
@@ -338,10 +343,11 @@ mod tests {
             .filter(|file| matches!(file, FileName::Segment { .. }))
             .collect::<Vec<_>>()[..]
         else {
-            panic!("one segment");
+            panic!("expected one segment");
         };
-        let all = frames(file, &disk.content(file).expect("it is there"));
-        let newest = all.iter().rfind(|(.., kind)| *kind == FrameKind::Entry).expect("six");
+        let all = frames(file, &disk.content(file).expect("file exists"));
+        let newest =
+            all.iter().rfind(|(.., kind)| *kind == FrameKind::Entry).expect("segment has entries");
         assert!(sites.iter().all(|site| site.end <= newest.0));
     }
 
@@ -354,7 +360,7 @@ mod tests {
         assert!(segments.len() > 2);
         let sites = damage_sites(&disk, false, false);
         for sealed in &segments[..segments.len() - 1] {
-            let all = frames(*sealed, &disk.content(*sealed).expect("it is there"));
+            let all = frames(*sealed, &disk.content(*sealed).expect("file exists"));
             let here = sites.iter().filter(|site| site.file == *sealed);
             assert_eq!(here.count(), all.len());
         }

@@ -1,4 +1,4 @@
-//! The store as a guest: [`Replica`] behind a front that speaks with clients.
+//! Runs the Raft store in the simulator: a [`Replica`] behind a minimal client front.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -45,12 +45,11 @@ use wire::{SimRequest, SimRequestBody, SimResponse, SimResponseBody};
 #[derive(Debug)]
 pub(crate) struct StoreNode {
     replica: Replica,
-    /// What opening wants done.
+    /// The outputs of opening the replica, emitted by the first flush.
     startup_outputs: ReplicaOutputs,
-    /// Who asked what was named so.
+    /// The requester of each pending token.
     pending: BTreeMap<u64, Requester>,
     streams: BTreeMap<WatchId, ServedWatch>,
-    /// The last name given.
     last_token: u64,
     responses: Vec<(NodeId, SimResponse)>,
     upgrade: FeatureUpgrade,
@@ -65,11 +64,11 @@ enum Requester {
     Operator {
         token: u64,
     },
-    /// Nobody but this member: it raises the feature level.
+    /// The member itself, raising the feature level.
     Upgrade,
 }
 
-/// A watch of a client: batches are numbered, as bytes of a connection would be.
+/// The server side of a watch. Batches are numbered, so that the client can restore their order.
 #[derive(Clone, Copy, Debug)]
 struct ServedWatch {
     client: NodeId,
@@ -88,7 +87,7 @@ impl<D: Borrow<ModelDisk>> DirectoryImage for ModelDirectory<D> {
 
     fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
         let is_damage = self.0.borrow().files().contains(&file);
-        let reason = if is_damage { "input/output error" } else { "there is no such file" };
+        let reason = if is_damage { "input/output error" } else { "file not found" };
         let error = || ImageReadError { file, reason: reason.into(), is_corruption: is_damage };
         self.0.borrow().read(file, offset, len).ok_or_else(error)
     }
@@ -293,10 +292,10 @@ impl SimNode for StoreNode {
         let sum = checksum(0, &bytes);
         let start = random_index(rng, bytes.len());
         let len = 1 + random_index(rng, 16.min(bytes.len() - start));
-        let mask = u8::try_from(1 + rng.below(255)).expect("it is a byte");
+        let mask = u8::try_from(1 + rng.below(255)).expect("mask fits in a byte");
         bytes[start..start + len].iter_mut().for_each(|byte| *byte ^= mask);
-        assert_ne!(checksum(0, &bytes), sum, "the checksum tells");
-        // What it says then is nobody's concern.
+        assert_ne!(checksum(0, &bytes), sum, "checksum must detect the corruption");
+        // The result is irrelevant, but decoding must not panic.
         drop(decode_all::<RaftMessage>(&bytes));
     }
 
@@ -304,7 +303,7 @@ impl SimNode for StoreNode {
         damage::damage_chunk(message, rng)
     }
 
-    /// The entries keep their positions and lose their commands.
+    /// Replaces the entries' commands with no-ops.
     fn falsify(message: &mut RaftMessage) {
         if let synod_raft::MessageBody::AppendEntries { entries, .. } = &mut message.body {
             for entry in entries {
@@ -318,8 +317,8 @@ impl SimNode for StoreNode {
     fn may_duplicate(packet: &Packet<Self>) -> bool {
         match packet {
             Packet::Message(_) => true,
-            // Clients count on TCP: who asked once, and is told that its session had ended, knows that
-            // nothing was done.
+            // Clients rely on TCP: if a request sent once fails with an expired session, it had no
+            // effect.
             Packet::Request(_) => false,
             Packet::Response(response) => !matches!(response.body, SimResponseBody::Result(_)),
         }
@@ -397,7 +396,7 @@ impl StoreNode {
         })
     }
 
-    /// The client has consumed so many batches of a stream, and may want to know whether it lives.
+    /// Grants watch credit for consumed batches, and responds to a ping.
     fn on_credit(
         &mut self,
         (client, request_id): (NodeId, u64),
@@ -429,7 +428,7 @@ impl StoreNode {
             ReplicaOutput::DiskRead { ticket, file, offset, len } => {
                 effects.push(NodeEffect::DiskRead { ticket, file, offset, len });
             }
-            // Readers of the simulation ask again.
+            // Simulated readers poll instead.
             ReplicaOutput::RecordsAppended { .. } => {}
             ReplicaOutput::Halt { reason } => effects.push(NodeEffect::Halt { reason }),
             ReplicaOutput::Reply { token, result } => self.on_reply(token, result, effects),
@@ -482,7 +481,7 @@ impl StoreNode {
         }
     }
 
-    /// The leader raises the feature level, as members do when all voters understand more.
+    /// Raises the feature level on the leader, as production does once all voters support it.
     fn raise_feature_level(&mut self, observer: &mut MemberObserver<'_>, now: Time, wall: Time) {
         let level = self.upgrade.level(now);
         let is_due = !self.upgrade.is_proposed && self.replica.keyspaces().feature_level() < level;
@@ -502,11 +501,11 @@ impl StoreNode {
     }
 }
 
-/// How the feature level rises.
+/// The scripted upgrade of the feature level.
 #[derive(Clone, Copy, Debug)]
 struct FeatureUpgrade {
     level: u32,
-    /// Members of the last release are there until then.
+    /// The time at which the last member of the previous release is gone.
     at: Time,
     is_proposed: bool,
 }
@@ -548,7 +547,7 @@ fn options(script: &Script) -> ReplicaOptions {
         sessions.idle = Duration::from_micros(tuning.session_idle_us);
     }
     let wait_max_us = match tuning.wait_max_us {
-        // Often shorter than an election takes, so that requests are given up.
+        // Often shorter than an election, so that requests time out.
         0 => (1 + script.seed % 8) * tuning.election_timeout_us,
         given => given,
     };

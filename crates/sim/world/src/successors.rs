@@ -1,7 +1,7 @@
-//! New clusters that are forced or restored from a member's data, at any moment of its life.
+//! Forces or restores new clusters from a member's data at any point of a run.
 //!
-//! A new cluster has another id, so it exchanges no message with the old one. It is begun on a disk of its own and
-//! shown to the oracles, and the old cluster goes on.
+//! A new cluster has a different id, so it exchanges no messages with the old one. It starts on its
+//! own disk and is checked by the oracles, while the old cluster keeps running.
 
 use synod_record::{CrashRetention, Observation, Successor, TraceEventKind};
 
@@ -25,7 +25,8 @@ impl<G: SimNode> World<'_, G> {
         self.start_successor(number, || G::restore(&disk, script))
     }
 
-    /// The oracles know what a member holds only while it is up and nothing of it was damaged.
+    /// Starts the new cluster if the member is running and undamaged. Otherwise the oracles do not
+    /// know its data.
     fn start_successor(
         &mut self,
         number: u32,
@@ -44,7 +45,7 @@ impl<G: SimNode> World<'_, G> {
         self.active_member = None;
         let Some(successor) = &successor else { return false };
         self.ctx.trace(number, None, || TraceEventKind::Fault {
-            label: "a new cluster has begun".into(),
+            label: "a new cluster has started".into(),
         });
         self.ctx.observe(&Observation::SuccessorStarted { member, revision, successor });
         true

@@ -1,4 +1,4 @@
-//! The world: what happens, one thing after the other.
+//! The event loop of a Raft or Paxos run.
 
 mod convergence;
 mod copies;
@@ -29,19 +29,19 @@ use crate::world::copies::SimProgressStores;
 use crate::world::handshakes::SimHandshakes;
 use crate::world::operator::SimOperator;
 
-/// How long a member's steps take, one of these in a run: what comes in meanwhile is taken together.
+/// The possible durations of a member's step. Inputs that arrive meanwhile are batched.
 const STEP_TIMES_US: [u64; 4] = [2, 10, 50, 150];
 
-/// More than this in one simulated second is a busy loop.
+/// More events than this in one simulated second indicate a busy loop.
 const EVENTS_PER_SECOND_MAX: u64 = 2_000_000;
 
-/// More than this on its way at once is a leak.
+/// More queued events than this indicate a leak.
 const QUEUED_MAX: usize = 200_000;
 
-/// More than this waiting for one member's disk is a leak.
+/// More messages than this waiting for one member's disk indicate a leak.
 const HELD_MAX: usize = 50_000;
 
-/// A restart after the disk was full.
+/// The minimum downtime after a full disk or a failed write.
 const RETRY_US: u64 = 500_000;
 
 pub(crate) struct World<'r, G: SimNode> {
@@ -54,12 +54,12 @@ pub(crate) struct World<'r, G: SimNode> {
     pub(crate) handshakes: SimHandshakes,
     pub(crate) peer_progress: SimProgressStores,
     pub(crate) members_max: usize,
-    /// What the group has agreed on, and who said so first.
+    /// The chosen value and the first member that reported it.
     decided: Option<(u64, u32)>,
     effects: Vec<NodeEffect<G>>,
-    /// The member that is at work, to be blamed for a panic.
+    /// The member whose code is executing, to which a panic is attributed.
     pub(crate) active_member: Option<u32>,
-    /// Start of the current second, and happenings then.
+    /// The current simulated second and the event count at its start.
     rate_window: (u64, u64),
 }
 
@@ -117,16 +117,16 @@ impl<'r, G: SimNode> World<'r, G> {
         world
     }
 
-    /// A new member, to be opened at once.
+    /// Adds a member and starts it immediately.
     pub(crate) fn add_member(&mut self, is_founder: bool) -> u32 {
-        let number = u32::try_from(self.members.len() + 1).expect("a few members");
+        let number = u32::try_from(self.members.len() + 1).expect("member count is small");
         let params = &self.ctx.script.clock;
         let index = self.members.len();
         let rate = params.rate_ppm.get(index).copied().unwrap_or(0);
         let offset = params.offset_us.get(index).copied().unwrap_or(0);
         self.ctx.addresses.push(number);
         let mut rng = self.ctx.rngs.rng(RngDomain::StepTime, u64::from(number), 0);
-        let step_time = STEP_TIMES_US[usize::try_from(rng.below(4)).expect("one of four")];
+        let step_time = STEP_TIMES_US[usize::try_from(rng.below(4)).expect("index fits in usize")];
         let (clock, step_time) = (SimClock::new(rate, offset), Duration::from_micros(step_time));
         self.members.push(SimMember::new(number, clock, step_time, is_founder));
         self.ctx.schedule_after_us(0, SimEvent::Open { member: number, generation: 0 });
@@ -221,7 +221,7 @@ impl<'r, G: SimNode> World<'r, G> {
         self.deliver(to, input, cause);
     }
 
-    /// Puts something before a member, which takes it with its next step.
+    /// Queues an input for the member's next step.
     pub(crate) fn deliver(&mut self, member: u32, input: NodeInput<G>, cause: Option<EventId>) {
         let now = self.ctx.now;
         let member = self.member(member);
@@ -234,7 +234,7 @@ impl<'r, G: SimNode> World<'r, G> {
         }
     }
 
-    /// The member takes everything that has gathered, and is flushed once.
+    /// Runs one step: handles all queued inputs, then flushes once.
     fn process(&mut self, number: u32) {
         let now = self.ctx.now;
         let member = &mut self.members[number as usize - 1];
@@ -299,7 +299,7 @@ impl<'r, G: SimNode> World<'r, G> {
     ) {
         let generation = self.member(number).generation;
         let last = causes.last().and_then(|(_, cause)| *cause);
-        // What answers a message was brought about by it, whatever came in the same batch.
+        // Attribute a reply to its recipient's latest message, even if the batch had later inputs.
         let cause_for = |to: Option<MemberId>| {
             let trigger = causes.iter().rev().find(|(from, _)| from.is_some() && *from == to);
             trigger.map_or(last, |(_, cause)| *cause)
@@ -343,7 +343,7 @@ impl<'r, G: SimNode> World<'r, G> {
 
     fn on_decided(&mut self, number: u32, value: u64) {
         if !self.clients.was_proposed(value) {
-            let message = format!("n{number} has chosen #{value}, which nobody proposed");
+            let message = format!("n{number} has chosen #{value}, which no client proposed");
             self.ctx.fail("validity", vec![number], message);
         }
         let (chosen, by) = *self.decided.get_or_insert((value, number));
@@ -353,7 +353,7 @@ impl<'r, G: SimNode> World<'r, G> {
         }
     }
 
-    /// Sets the timer that the member wants.
+    /// Schedules the member's next timeout.
     fn set_timer(&mut self, number: u32) {
         let now = self.ctx.now;
         let member = self.member(number);
@@ -420,7 +420,7 @@ impl<'r, G: SimNode> World<'r, G> {
                 member.node = Some(Box::new(node));
                 self.ctx
                     .trace(number, None, || TraceEventKind::Fault { label: "crash ends".into() });
-                // An empty step: what opening wants done comes with its flush.
+                // Schedule an empty step to flush the effects of opening.
                 let (generation, at) = (member.generation, now);
                 member.is_step_scheduled = true;
                 self.ctx.schedule_at(at, SimEvent::Process { member: number, generation });
@@ -431,8 +431,7 @@ impl<'r, G: SimNode> World<'r, G> {
         }
     }
 
-    /// Stops a member: what was only in memory is gone, and of what was not synced what `keep`
-    /// says.
+    /// Stops a member. It loses its in-memory state, and unsynced writes according to `keep`.
     pub(crate) fn crash(&mut self, number: u32, keep: CrashRetention, is_damaged: bool) {
         let mut rng = self.ctx.rngs.rng(
             RngDomain::Crash,
@@ -448,7 +447,7 @@ impl<'r, G: SimNode> World<'r, G> {
             member.damaged = member.damaged.max(Some(member.status().last));
             member.may_refuse = true;
         }
-        // Until it has got back what it lost, any restart may show the loss.
+        // Until the member has recovered its lost data, any restart may reveal the loss.
         let is_damaged = is_damaged || member.damaged.is_some();
         member.stop();
         member.drive.crash(keep, &mut rng);
@@ -457,7 +456,7 @@ impl<'r, G: SimNode> World<'r, G> {
         self.ctx.observe(&Observation::Crashed { member: id, is_damaged });
     }
 
-    /// Has a member opened after a while.
+    /// Schedules the member's start after `us` microseconds.
     pub(crate) fn open_after(&mut self, number: u32, us: u64) {
         let generation = self.member(number).generation;
         self.ctx.schedule_after_us(us, SimEvent::Open { member: number, generation });
@@ -475,11 +474,12 @@ impl<'r, G: SimNode> World<'r, G> {
             Some(DriveFailure::UnreadablePage) => RETRY_US,
             Some(DriveFailure::Sync { down_us }) => down_us,
             None => {
-                let message = format!("n{number} has halted although its disk is well: {reason}");
+                let message =
+                    format!("n{number} has halted although its disk is healthy: {reason}");
                 return self.ctx.fail("halt", vec![number], message);
             }
         };
-        // The process ends; the machine keeps what was written.
+        // Only the process exits, so all writes survive.
         self.crash(number, CrashRetention::All, false);
         self.ctx.trace(number, None, || TraceEventKind::Fault {
             label: "crash: its disk failed".into(),
@@ -495,14 +495,14 @@ impl<'r, G: SimNode> World<'r, G> {
         }
     }
 
-    /// Lets a client that waits for nothing make its next call.
+    /// Starts the client's next queued call if it is idle.
     fn next_call(&mut self, client: NodeId) {
         let index = (client - FIRST_CLIENT) as usize;
         while self.ctx.violation.is_none()
             && !self.call_queues[index].is_empty()
             && self.clients.is_idle(client)
         {
-            let op = self.call_queues[index].pop_front().expect("it is not empty");
+            let op = self.call_queues[index].pop_front().expect("queue is not empty");
             let call = &self.ctx.script.calls[op as usize].item;
             let (op, call, retries) = (synod_record::OpId(u64::from(op)), &call.call, call.retries);
             self.clients.on_call(&mut self.ctx, op, call, retries);
@@ -520,7 +520,7 @@ impl<'r, G: SimNode> World<'r, G> {
             self.ctx.fail("busy-loop", Vec::new(), message);
         }
         if self.ctx.queued() > QUEUED_MAX {
-            let message = format!("more than {QUEUED_MAX} events and messages on their way");
+            let message = format!("more than {QUEUED_MAX} events and messages are queued");
             self.ctx.fail("memory", Vec::new(), message);
         }
         if events.is_multiple_of(1024)
@@ -571,7 +571,8 @@ impl<'r, G: SimNode> World<'r, G> {
         }
     }
 
-    /// What a backup of the leader would begin with, where there are streams and nothing rots.
+    /// Restores a backup of the leader and returns its record files. Only runs that use streams and
+    /// corrupt no data do this.
     fn restored_record_files(&self) -> Option<Result<Vec<FileEndState>, String>> {
         let script = self.ctx.script;
         let corrupts_data = |fault: &Timed<Fault>| {
@@ -592,8 +593,8 @@ impl<'r, G: SimNode> World<'r, G> {
         G::restored_record_files(&self.members[self.leader()? as usize - 1].drive, script)
     }
 
-    /// The member that leads in the newest term, if it surely knows who belongs to the cluster: a
-    /// quorum has confirmed it lately, it belongs itself, and everything that it has is committed.
+    /// Returns the leader if its membership is authoritative: a quorum has recently confirmed it,
+    /// it is a member itself, and it has applied its whole log.
     pub(crate) fn confirmed_leader(&self) -> Option<u32> {
         let leader = self.leader()?;
         let member = &self.members[leader as usize - 1];
@@ -603,7 +604,7 @@ impl<'r, G: SimNode> World<'r, G> {
         is_confirmed.then_some(leader)
     }
 
-    /// The member that leads in the newest term, if any does.
+    /// Returns the running leader with the highest term.
     pub(crate) fn leader(&self) -> Option<u32> {
         let up = self.members.iter().filter_map(|member| {
             let status = member.node.as_ref()?.status();
@@ -621,7 +622,7 @@ fn sender<G: SimNode>(input: &NodeInput<G>) -> Option<MemberId> {
     }
 }
 
-/// A time so many microseconds from the beginning.
+/// Returns the time `us` microseconds after the start of the run.
 pub(crate) fn time_from_us(us: u64) -> Time {
     Time::ZERO + Duration::from_micros(us)
 }

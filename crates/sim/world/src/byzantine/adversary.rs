@@ -1,7 +1,8 @@
-//! The liars. Each runs the production code, and its lies change what it hears and sends.
+//! Controls the Byzantine members (liars). Each runs the production code, with its incoming and
+//! outgoing messages filtered.
 //!
-//! A lie has up to two parts. One alters a message on its way out. The other acts at every tick, and
-//! sends what the production code never would.
+//! A lie has up to two parts: one alters outgoing messages, and the other injects extra messages on
+//! every tick.
 
 mod certificates;
 mod coalition;
@@ -32,9 +33,8 @@ pub(super) struct Adversary {
     has_flooded: bool,
 }
 
-/// A lie that is being told.
 struct ActiveLie {
-    /// Its place in the script.
+    /// The index of the fault in the script.
     fault: usize,
     member: NodeId,
     lie: Lie,
@@ -58,7 +58,7 @@ impl Adversary {
     pub(super) fn start_lie(&mut self, fault: usize, member: NodeId, lie: Lie) {
         self.has_flooded |= lie == Lie::Flood;
         self.active_lies.push(ActiveLie { fault, member, lie });
-        // The other lies compute with the numbers in a message, so they must come first.
+        // `Garble` runs last, because the other lies do arithmetic on a message's fields.
         self.active_lies.sort_by_key(|active| active.lie == Lie::Garble);
     }
 
@@ -66,7 +66,7 @@ impl Adversary {
         self.active_lies.retain(|active| active.fault != fault);
     }
 
-    /// Whether a packet gets through to the production code.
+    /// Inspects an incoming packet. Returns whether it reaches the production code.
     pub(super) fn filter_incoming(
         &mut self,
         ctx: &mut PbftSimContext<'_>,
@@ -101,7 +101,7 @@ impl Adversary {
         true
     }
 
-    /// Sends what the lies make of a packet.
+    /// Applies the host's lies to a packet and sends the result.
     pub(super) fn send(
         &mut self,
         ctx: &mut PbftSimContext<'_>,
@@ -140,7 +140,7 @@ impl Adversary {
         }
     }
 
-    /// What a liar has to work with, and its lies. `None` for an honest member.
+    /// Returns a liar's context and active lies, or `None` for an honest or stopped member.
     fn liar_context<'a, 'r>(
         &'a mut self,
         ctx: &'a mut PbftSimContext<'r>,
@@ -155,7 +155,7 @@ impl Adversary {
     }
 }
 
-/// What one lie makes of a message; `None` if it does not leave.
+/// Applies one lie to an outgoing message. Returns `None` to drop it.
 fn alter(
     liar: &mut LiarContext<'_, '_>,
     lie: &Lie,

@@ -1,4 +1,5 @@
-//! Honest clients. Each makes one call at a time, and asks until f + 1 members agree on the result.
+//! Honest clients. Each makes one call at a time, and retries until f + 1 members agree on the
+//! result.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,9 +22,9 @@ struct HonestClient {
     node: NodeId,
     epochs: EpochChain,
     queue: VecDeque<RegisterCommand>,
-    /// The call under way, or the last one: replies that come late may still show a liar.
+    /// The current or most recent call. Late replies may still expose a liar.
     call: Option<SignedCall>,
-    /// Attempts over all calls. The number names a timer.
+    /// The number of attempts over all calls. Also identifies the current timer.
     attempts: u64,
 }
 
@@ -59,7 +60,7 @@ impl HonestClients {
         }
     }
 
-    /// The faults have ended. Each client drops its backlog and makes one last call.
+    /// Replaces each client's backlog with one final call, once faults have ended.
     pub(super) fn on_healed(&mut self, ctx: &mut PbftSimContext<'_>) {
         for client in &mut self.0 {
             client.queue = VecDeque::from([(0, None)]);
@@ -72,7 +73,7 @@ impl HonestClients {
         let waiting = client.call.as_ref().filter(|call| !call.is_complete);
         let Some(call) = waiting.filter(|_| attempt == client.attempts) else { return };
         if ctx.wall().since(call.request.timestamp()) > ctx.options.request_lifetime / 2 {
-            // No member holds the request any more, and its outcome stays unknown.
+            // The request has expired on all members, so its outcome stays unknown.
             ctx.stats.unknown += 1;
             client.sign(ctx, call.command);
         }
@@ -94,7 +95,7 @@ impl HonestClients {
         }
     }
 
-    /// The clients that wait for an answer.
+    /// Returns the clients with a call in flight.
     pub(super) fn waiting(&self) -> impl Iterator<Item = NodeId> {
         self.0.iter().filter(|client| client.is_waiting()).map(|client| client.node)
     }
@@ -125,7 +126,8 @@ impl HonestClient {
         self.call = Some(SignedCall { command, request, replies, is_complete: false });
     }
 
-    /// Asks all members. A first attempt sometimes goes through the front of one member instead.
+    /// Sends the request to all members. A first attempt sometimes goes to a single member's front
+    /// instead.
     fn send_request(&mut self, ctx: &mut PbftSimContext<'_>, is_first: bool) {
         let Some(SignedCall { request, .. }) = &self.call else { return };
         self.attempts += 1;

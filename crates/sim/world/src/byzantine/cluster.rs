@@ -1,4 +1,4 @@
-//! A run: what happens, one thing after the other.
+//! The event loop of a PBFT run.
 
 use synod_pbft::EpochChain;
 use synod_record::{EndState, Fault, NodeId, OperatorAction as Order, Script, TraceEventKind};
@@ -19,7 +19,7 @@ use crate::panics;
 use crate::run::{RecordingMode, RunResult};
 use crate::world::time_from_us;
 
-/// More than this on its way at once is a storm of messages.
+/// More queued events than this indicate a message storm.
 const QUEUED_MAX: usize = 200_000;
 
 pub(super) struct PbftCluster<'r> {
@@ -32,7 +32,7 @@ pub(super) struct PbftCluster<'r> {
     pub(super) operator: RosterOperator,
     pub(super) oracles: PbftOracles,
     pub(super) convergence: PbftConvergence,
-    /// The member that is at work, to be blamed for a panic.
+    /// The member whose code is executing, to which a panic is attributed.
     active_member: Option<NodeId>,
 }
 
@@ -80,7 +80,7 @@ impl<'r> PbftCluster<'r> {
         cluster
     }
 
-    /// A machine with an empty disk, which starts at once.
+    /// Adds a host with an empty disk and starts it immediately.
     pub(super) fn add_host(&mut self, number: NodeId) -> &mut PbftHost {
         let (index, is_honest) = (self.hosts.len(), !self.adversary.controls(number));
         let host = PbftHost::new(&self.ctx, index, number, is_honest);
@@ -90,7 +90,7 @@ impl<'r> PbftCluster<'r> {
         &mut self.hosts[index]
     }
 
-    /// Where `hosts` has a copy of a member.
+    /// Returns the index in `hosts` of one copy of a member.
     pub(super) fn host_index(&self, number: NodeId, copy: TwinSide) -> Option<usize> {
         let is_match =
             |host: &PbftHost| (host.number, host.copy) == (number, copy) && !host.is_retired;
@@ -105,7 +105,11 @@ impl<'r> PbftCluster<'r> {
             self.active_member = None;
             self.on_event(event);
             if self.ctx.queued() > QUEUED_MAX {
-                self.ctx.check(violation("memory", 1, "and the others drown in messages"));
+                self.ctx.check(violation(
+                    "memory",
+                    1,
+                    "and its peers have too many messages in flight",
+                ));
             }
         }
     }
@@ -185,7 +189,7 @@ impl<'r> PbftCluster<'r> {
     }
 }
 
-/// The columns of the diagram.
+/// Returns the diagram's columns.
 fn columns(script: &Script, members: usize) -> Vec<(NodeId, String)> {
     let members = (1..).take(members).map(|number| (number, format!("n{number}")));
     let has_faulty = script.faults.iter().any(|it| matches!(it.item, Fault::FaultyClient { .. }));

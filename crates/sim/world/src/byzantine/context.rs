@@ -1,4 +1,4 @@
-//! What everything in a run shares: time, the network, the tape, and the first violation.
+//! State shared by a whole PBFT run: time, the network, the recorder and the first violation.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) struct PbftSimContext<'r> {
     pub(super) network: SimNetwork,
     pub(super) twins: Twins,
     pub(super) recorder: RunRecorder,
-    /// The event that has brought about what happens now.
+    /// The trace event that caused the current one.
     pub(super) cause: Option<EventId>,
     pub(super) stats: RunStats,
     pub(super) violation: Option<Violation>,
@@ -42,7 +42,8 @@ pub(super) enum PbftPacket {
     Handover(Handover),
     Message(PbftMessage),
     Reply(SignedReply),
-    /// `epoch` is the newest that the client knows. A request that `is_alone` goes to no other member.
+    /// `epoch` is the newest that the client knows. With `is_unicast`, no other member gets the
+    /// request.
     Request {
         request: SignedRequest,
         epoch: Epoch,
@@ -66,7 +67,7 @@ pub(super) enum PbftSimEvent {
         fault: usize,
     },
     FaultyClient,
-    /// Something for one life of a host.
+    /// A job for a host. Ignored if the host has stopped since.
     Host {
         host: usize,
         generation: u32,
@@ -78,9 +79,9 @@ pub(super) enum PbftSimEvent {
 }
 
 pub(super) enum HostJob {
-    /// A snapshot of the own state has become durable.
+    /// A locally taken snapshot has become durable.
     SnapshotTaken(Box<SnapshotImage>),
-    /// A batch is executed; its replies leave.
+    /// A batch has been executed, and its replies can be sent.
     Executed(Vec<(NodeId, SignedReply)>),
     Input(Box<PbftInput>),
     /// A received snapshot has become durable.
@@ -93,7 +94,7 @@ pub(super) enum HostJob {
 
 pub(super) struct InFlightPbftPacket {
     pub(super) key: MessageKey,
-    /// Which copy gets it, if the receiver has a twin.
+    /// The receiving copy, if the receiver has a twin.
     pub(super) side: TwinSide,
     pub(super) packet: PbftPacket,
     pub(super) sent: Option<EventId>,
@@ -118,7 +119,7 @@ impl<'r> PbftSimContext<'r> {
         }
     }
 
-    /// What a true wall clock says.
+    /// Returns the wall time without skew.
     pub(super) fn wall(&self) -> Time {
         SimClock::default().wall(self.now)
     }
@@ -150,7 +151,7 @@ impl<'r> PbftSimContext<'r> {
         }
     }
 
-    /// The story ends with the violation, though the step goes on.
+    /// Records a trace event. The trace ends at the first violation, although the step continues.
     pub(super) fn trace(
         &mut self,
         node: NodeId,
@@ -159,12 +160,12 @@ impl<'r> PbftSimContext<'r> {
         self.violation.is_none().then(|| self.recorder.trace(self.now, node, self.cause, kind))?
     }
 
-    /// Sends what a client or an honest member says.
+    /// Sends a packet from a client or an honest member.
     pub(super) fn send(&mut self, from: NodeId, to: NodeId, packet: PbftPacket) {
         self.send_as((from, TwinSide::First), to, packet, 0);
     }
 
-    /// Sends from one copy of a member, which holds the packet back for a while.
+    /// Sends a packet from one copy of a member, with an extra delay.
     pub(super) fn send_as(
         &mut self,
         (from, copy): (NodeId, TwinSide),

@@ -1,7 +1,7 @@
-//! The end of a run. Accidents stop, and the liars stay.
+//! Checks liveness at the end of a run, when all faults except lies have stopped.
 //!
-//! Every honest client must then get its answer in bounded time, each one and not only some. After
-//! that, every honest member must catch up with what was executed by then.
+//! Every honest client must get its result in bounded time. Every honest member must then catch up
+//! with the batches executed so far.
 
 use synod_base::Time;
 use synod_pbft::Sequence;
@@ -14,14 +14,14 @@ use super::oracles::memory;
 use super::settings;
 use crate::network::FIRST_CLIENT;
 
-/// The bound, in longest timeouts. Each of two calls may meet f faulty primaries in a row, and so may
-/// each change of the roster.
+/// The deadline, in multiples of the maximum timeout. Each of two calls may meet f faulty primaries
+/// in a row, and so may each roster change.
 const DEADLINE_TIMEOUTS: u32 = 16;
 
 #[derive(Default)]
 pub(super) struct PbftConvergence {
     healed_at: Option<Time>,
-    /// The last batch executed when the last client had its answer.
+    /// The last executed batch at the time when the last client got its result.
     goal: Option<Sequence>,
     is_over: bool,
 }
@@ -60,9 +60,7 @@ impl PbftCluster<'_> {
 
     fn heal(&mut self) {
         let ctx = &mut self.ctx;
-        ctx.trace(0, || TraceEventKind::Fault {
-            label: "judgement: faults end, liars stay".into(),
-        });
+        ctx.trace(0, || TraceEventKind::Fault { label: "healing: faults end, liars stay".into() });
         ctx.network.heal();
         for host in &mut self.hosts {
             if host.is_honest {
@@ -73,14 +71,14 @@ impl PbftCluster<'_> {
         self.clients.on_healed(ctx);
     }
 
-    /// The honest members of the newest roster.
+    /// Returns the honest members of the newest roster.
     fn honest(&self) -> impl Iterator<Item = &PbftHost> {
         let roster = &self.oracles.committee().roster;
         let is_listed = |host: &PbftHost| roster.member(settings::id(host.number)).is_some();
         self.hosts.iter().filter(move |host| host.is_honest && is_listed(host))
     }
 
-    /// Weighing takes long, so it is done where a flood has been, and in a few other runs.
+    /// Checks memory bounds. This is slow, so it runs only after a flood and for one seed in eight.
     fn check_memory(&mut self) {
         if self.adversary.has_flooded() || self.ctx.script.seed.is_multiple_of(8) {
             let members = self.honest().filter_map(|host| Some((host.number, host.pbft()?)));
@@ -105,9 +103,9 @@ impl PbftCluster<'_> {
             self.clients.waiting().map(|client| format!("c{} waits", client - FIRST_CLIENT)),
         );
         if !self.operator.is_idle() {
-            parts.push("the roster does not change".into());
+            parts.push("a roster change is pending".into());
         }
-        let message = format!("no rest after healing: {}", parts.join(", "));
+        let message = format!("did not converge after healing: {}", parts.join(", "));
         Violation {
             oracle: "liveness",
             message,

@@ -1,4 +1,5 @@
-//! A member's disk: the journal, of which a crash may take what is not durable, and snapshots.
+//! A PBFT member's simulated disk: a journal and snapshots. A crash may lose unsynced journal
+//! records.
 
 use synod_base::{Bytes, Ticket, Time, Xoshiro256, decode_all, encode_to_vec};
 use synod_pbft::{JournalRecord, Sequence};
@@ -12,12 +13,12 @@ pub(super) struct JournalDisk {
     durable: Ticket,
     /// The two newest durable snapshots, oldest first.
     images: Vec<SnapshotImage>,
-    /// No sync ends before.
+    /// No sync completes before this time.
     pub(super) stuck_until: Time,
 }
 
 impl JournalDisk {
-    /// Answers whether the ticket follows the last one.
+    /// Appends a record. Returns whether its ticket directly follows the previous one.
     pub(super) fn append(&mut self, ticket: Ticket, record: JournalRecord) -> bool {
         let is_next = ticket == self.last().next();
         self.journal.push((ticket, record));
@@ -32,7 +33,7 @@ impl JournalDisk {
         self.last() <= self.durable
     }
 
-    /// Makes the journal durable up to a ticket, and answers the records that were not before.
+    /// Syncs the journal up to `ticket` and returns the newly durable records.
     pub(super) fn sync(&mut self, ticket: Ticket) -> &[(Ticket, JournalRecord)] {
         let fresh = self.count_until(self.durable)..self.count_until(ticket);
         self.durable = ticket;
@@ -43,7 +44,8 @@ impl JournalDisk {
         self.journal.retain(|(ticket, _)| *ticket >= before);
     }
 
-    /// What survives stays in the page cache as far as the member knows, so a second crash may take it.
+    /// Drops unsynced records according to `keep`. The survivors stay unsynced, so a second crash
+    /// may lose them.
     pub(super) fn crash(&mut self, keep: CrashRetention, rng: &mut Xoshiro256) {
         let durable = self.count_until(self.durable);
         let unsynced = self.journal.len() - durable;
@@ -57,9 +59,9 @@ impl JournalDisk {
         self.journal.truncate(durable + kept);
     }
 
-    /// The journal as a start reads it, through the codec.
+    /// Returns the journal after a round trip through the codec, as on startup.
     pub(super) fn read_back(&self) -> Vec<(Ticket, JournalRecord)> {
-        let read = |record| decode_all(&encode_to_vec(record)).expect("a record reads back");
+        let read = |record| decode_all(&encode_to_vec(record)).expect("record round-trips");
         self.journal.iter().map(|(ticket, record)| (*ticket, read(record))).collect()
     }
 

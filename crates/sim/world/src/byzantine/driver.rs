@@ -1,4 +1,4 @@
-//! Runs one member: gives it its inputs, and does what its outputs ask for.
+//! Drives one member: feeds it inputs and executes its outputs.
 
 use std::mem;
 
@@ -17,13 +17,12 @@ use super::registers::SnapshotImage;
 use super::{keys, labels, settings};
 use crate::network::FIRST_CLIENT;
 
-/// A host with what it borrows for one happening.
+/// A host and the shared state that it borrows while handling one event.
 pub(super) struct HostDriver<'a, 'r> {
     pub(super) host: &'a mut PbftHost,
     pub(super) ctx: &'a mut PbftSimContext<'r>,
     pub(super) adversary: &'a mut Adversary,
     pub(super) oracles: &'a mut PbftOracles,
-    /// The first roster.
     pub(super) initial_epochs: &'a EpochChain,
 }
 
@@ -53,7 +52,7 @@ impl HostDriver<'_, '_> {
         }
     }
 
-    /// A packet for a member that is up.
+    /// Handles a packet. The member must be running.
     pub(super) fn on_packet(&mut self, from: NodeId, packet: PbftPacket) {
         if !self.adversary.filter_incoming(self.ctx, self.host, from, &packet) {
             return;
@@ -98,7 +97,7 @@ impl HostDriver<'_, '_> {
             return;
         }
         let newest = host.disk.images().last();
-        let state = newest.map(|image| image.read().expect("only good snapshots are kept"));
+        let state = newest.map(|image| image.read().expect("saved snapshots are valid"));
         let (ledger, registers) = state.unzip();
         let restored = PbftStartState {
             id: settings::id(host.number),
@@ -122,7 +121,7 @@ impl HostDriver<'_, '_> {
             return self.host.schedule(self.ctx, self.host.paused_until, HostJob::Step);
         }
         let (local, wall) = (self.host.clock.local(now), self.host.clock.wall(now));
-        let process = self.host.process.as_mut().expect("jobs are for a running process");
+        let process = self.host.process.as_mut().expect("process is running");
         process.is_step_scheduled = false;
         self.ctx.stats.steps += 1;
         for (input, cause) in process.inbox.drain(..) {
@@ -160,7 +159,7 @@ impl HostDriver<'_, '_> {
                 let bytes = self.host.disk.chunk(sequence, offset, len);
                 self.deliver_later(PbftInput::SnapshotChunk { to, sequence, offset, bytes });
             }
-            // Clients ask again whatever the reason.
+            // Clients retry regardless of the reason.
             PbftOutput::Rejected { .. } => {}
             PbftOutput::Send { to, message } => {
                 self.check_oracles(|oracles, number| oracles.on_sent(number, &message));
@@ -175,7 +174,7 @@ impl HostDriver<'_, '_> {
     fn append_record(&mut self, ticket: Ticket, record: JournalRecord) {
         self.check_oracles(|oracles, number| oracles.on_appended(number, &record));
         if !self.host.disk.append(ticket, record) {
-            self.fail("durability", "has left a gap in its journal's tickets");
+            self.fail("durability", "skipped a journal ticket");
         }
     }
 
@@ -203,7 +202,10 @@ impl HostDriver<'_, '_> {
             format!("executes #{sequence} {}", labels::short_digest(execution.digest))
         });
         if mem::replace(&mut self.process().is_executing, true) {
-            self.fail("execution", &format!("executes #{sequence} while a batch is under way"));
+            self.fail(
+                "execution",
+                &format!("executes #{sequence} while another batch is executing"),
+            );
         }
         let results = self.process().registers.execute(execution);
         self.check_oracles(|oracles, number| oracles.on_executed(number, execution, &results));
@@ -256,11 +258,11 @@ impl HostDriver<'_, '_> {
         self.trace_state(|| format!("installs #{}", snapshot.sequence));
         let process = self.process();
         let state = process.received.take().and_then(|image| image.read());
-        process.registers = state.expect("the snapshot that was kept is installed").1;
+        process.registers = state.expect("a valid snapshot was received").1;
         self.check_oracles(|oracles, number| oracles.on_installed(number, snapshot));
     }
 
-    /// The state machine answers after a while.
+    /// Delivers an input after a simulated processing delay.
     fn deliver_later(&mut self, input: PbftInput) {
         let done = self.host.work_done_at(self.ctx);
         self.host.schedule(self.ctx, done, HostJob::Input(Box::new(input)));
@@ -274,7 +276,7 @@ impl HostDriver<'_, '_> {
         }
     }
 
-    /// Shows the oracles something, if this member is honest.
+    /// Runs an oracle check if this member is honest.
     fn check_oracles(
         &mut self,
         check: impl FnOnce(&mut PbftOracles, NodeId) -> Result<(), Violation>,
@@ -293,6 +295,6 @@ impl HostDriver<'_, '_> {
     }
 
     fn process(&mut self) -> &mut PbftProcess {
-        self.host.process.as_mut().expect("jobs are for a running process")
+        self.host.process.as_mut().expect("process is running")
     }
 }

@@ -1,4 +1,4 @@
-//! Carrying out the script's faults. Those that concern files or leadership mean nothing here.
+//! Injects the script's faults. Faults on files or Raft leadership are skipped.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ impl PbftCluster<'_> {
         }
     }
 
-    /// `None` if the fault concerns nobody.
+    /// Returns `None` if the fault does not apply.
     fn inject(&mut self, fault_index: usize, fault: &Fault) -> Option<()> {
         let now = self.ctx.now;
         let until = |for_us: &u64| now + Duration::from_micros(*for_us);

@@ -1,4 +1,5 @@
-//! A client that the roster lists, and that works with the liars. It never waits for a reply.
+//! A Byzantine client that is listed in the roster and colludes with the liars. It never waits for
+//! a reply.
 
 use synod_base::Time;
 use synod_pbft::{Committee, SignedRequest, Signer};

@@ -1,4 +1,4 @@
-//! The machine of a member: its key, clock and disk, and the running process.
+//! A member's simulated machine: its key, clock, disk and process.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::clock::SimClock;
 use crate::keyed_rng::{RngDomain, exponential};
 
 pub(super) struct PbftHost {
-    /// Where the cluster has it.
+    /// The index in the cluster's `hosts`.
     pub(super) index: usize,
     pub(super) number: NodeId,
     pub(super) copy: TwinSide,
@@ -23,18 +23,17 @@ pub(super) struct PbftHost {
     pub(super) key: FakeKey,
     pub(super) clock: SimClock,
     pub(super) disk: JournalDisk,
-    /// Counts the stops, so that what concerns an earlier life is recognised.
+    /// Incremented on every stop, so that events for an earlier process are ignored.
     pub(super) generation: u32,
     pub(super) process: Option<Box<PbftProcess>>,
-    /// It never starts again.
+    /// Whether the host is permanently shut down.
     pub(super) is_retired: bool,
-    /// It takes no step before.
     pub(super) paused_until: Time,
-    /// Counts the jobs of disk and state machine. Each has its own dice.
+    /// The number of disk and state machine jobs so far. Keys each job's RNG.
     jobs: u64,
 }
 
-/// What a crash takes.
+/// A member's in-memory state, which a crash loses.
 pub(super) struct PbftProcess {
     pub(super) pbft: Pbft,
     pub(super) registers: Registers,
@@ -43,7 +42,7 @@ pub(super) struct PbftProcess {
     pub(super) is_syncing: bool,
     pub(super) is_executing: bool,
     pub(super) has_timer: bool,
-    /// The bytes so far of the snapshot that is being received.
+    /// The partial contents of an incoming snapshot.
     pub(super) receiving: Vec<u8>,
     pub(super) received: Option<SnapshotImage>,
 }
@@ -83,7 +82,7 @@ impl PbftHost {
         );
     }
 
-    /// Puts an input before the process. Inputs gather for a moment, and share a flush.
+    /// Queues an input. Inputs are batched briefly and share one flush.
     pub(super) fn deliver(&mut self, ctx: &mut PbftSimContext<'_>, input: PbftInput) {
         let Some(process) = &mut self.process else { return };
         process.inbox.push((input, ctx.cause));
@@ -95,17 +94,17 @@ impl PbftHost {
 
     pub(super) fn set_clock(&mut self, ctx: &mut PbftSimContext<'_>, clock: SimClock) {
         self.clock = clock;
-        // The step fills in the time, which has moved on by then.
+        // A placeholder: the step substitutes the current time.
         self.deliver(ctx, PbftInput::Clock { wall: Time::ZERO });
     }
 
-    /// When a job of the disk ends that begins now.
+    /// Returns the completion time of a disk job that starts now.
     pub(super) fn disk_done_at(&mut self, ctx: &PbftSimContext<'_>) -> Time {
         let min_latency = Duration::from_micros(ctx.script.disk.sync_min_us);
         self.disk.stuck_until.max(self.work_done_at(ctx) + min_latency)
     }
 
-    /// When a job of the state machine ends that begins now.
+    /// Returns the completion time of a state machine job that starts now.
     pub(super) fn work_done_at(&mut self, ctx: &PbftSimContext<'_>) -> Time {
         self.jobs += 1;
         let params = &ctx.script.disk;
@@ -117,7 +116,7 @@ impl PbftHost {
     }
 }
 
-/// A member's clock as the script sets it.
+/// Returns a member's clock as configured by the script.
 pub(super) fn clock(ctx: &PbftSimContext<'_>, number: NodeId) -> SimClock {
     let (params, index) = (&ctx.script.clock, number as usize - 1);
     let rate = params.rate_ppm.get(index).copied().unwrap_or(0);

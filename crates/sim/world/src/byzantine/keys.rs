@@ -1,7 +1,7 @@
-//! Signatures that cost nothing.
+//! Cheap fake signatures.
 //!
-//! A signature is the signed hash followed by the signer's key. Nobody forges one, because the liars
-//! get a [`FakeKey`] only for themselves.
+//! A signature is the signed hash followed by the signer's key. Liars cannot forge one, because
+//! they only get their own [`FakeKey`]s.
 
 use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer, Verifier};
 use synod_record::NodeId;
@@ -9,11 +9,10 @@ use synod_record::NodeId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FakeKey(PublicKey);
 
-/// Checks signatures, and has no key.
 #[derive(Debug)]
 pub(super) struct FakeVerifier;
 
-/// Signs with its own key and names another.
+/// Signs with its own key while claiming the victim's public key.
 #[derive(Debug)]
 pub(super) struct Impostor {
     pub(super) own: FakeKey,
@@ -21,7 +20,7 @@ pub(super) struct Impostor {
 }
 
 impl FakeKey {
-    /// The key that a member or client has after so many changes of its key.
+    /// Returns the key of a member or client after `generation` rotations.
     pub(super) fn new(owner: NodeId, generation: u32) -> Self {
         let mut bytes = [0; 32];
         bytes[..4].copy_from_slice(&owner.to_le_bytes());
@@ -29,7 +28,6 @@ impl FakeKey {
         Self(PublicKey(bytes))
     }
 
-    /// The secret that belongs to a public key.
     pub(super) fn from_public(public: PublicKey) -> Self {
         Self(public)
     }

@@ -1,5 +1,5 @@
-//! Packets and events in a few words: `prepare v2 #7 3fa1` is a vote in view 2 for the batch with that
-//! digest at sequence number 7.
+//! Short trace labels for packets and events. For example, `prepare v2 #7 3fa1` is a vote in view 2
+//! for the batch with that digest at sequence number 7.
 
 use synod_base::decode_all;
 use synod_pbft::{Epoch, Hash, PbftEvent, PbftMessage, PbftOperation, PbftVote, SignedRequest};
@@ -89,7 +89,7 @@ pub(super) fn event(event: PbftEvent) -> String {
     }
 }
 
-/// Something of the packet, for the hash of the run.
+/// Returns the packet's contribution to the run's hash.
 pub(super) fn fingerprint(packet: &PbftPacket) -> u64 {
     let head = |digest: Hash| u64::from_le_bytes(std::array::from_fn(|at| digest.0[at]));
     match packet {

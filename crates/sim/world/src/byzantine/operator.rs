@@ -1,7 +1,7 @@
-//! The operators of all members, who change the roster together, one change at a time.
+//! Simulates the members' operators, who jointly make one roster change at a time.
 //!
-//! Each has its member endorse the next roster. Once an honest member that stays has the handover on
-//! its disk, they switch the removed member off, or restart the member that gets a new key.
+//! Every member endorses the next roster. Once the handover is durable on an honest remaining
+//! member, the operators shut down the removed member or restart the rekeyed one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -59,7 +59,7 @@ impl PbftCluster<'_> {
         }
     }
 
-    /// `None` if the order makes no roster, or one with more than f liars.
+    /// Returns `None` if the action yields an invalid roster, or one with more than f liars.
     fn plan(&mut self, action: Order) -> Option<PendingRosterChange> {
         let before = self.oracles.committee().clone();
         let mut members = before.roster.members().to_vec();
@@ -109,7 +109,7 @@ impl PbftCluster<'_> {
     fn complete(&mut self, change: &PendingRosterChange) {
         let (Order::Rekey { member } | Order::Remove { member }) = change.action else { return };
         let listed = change.roster.member(settings::id(member));
-        let label = if listed.is_some() { "crash for a new key" } else { "crash for good" };
+        let label = if listed.is_some() { "crash for a new key" } else { "crash (permanent)" };
         self.ctx.trace(member, || TraceEventKind::Fault { label: label.into() });
         for copy in [TwinSide::First, TwinSide::Second] {
             let Some(index) = self.host_index(member, copy) else { continue };

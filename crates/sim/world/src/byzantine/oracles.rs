@@ -1,5 +1,5 @@
-//! What must hold whatever the liars do. The oracles see the honest members from outside: what they
-//! send, write, execute and tell.
+//! Invariants that must hold despite Byzantine members. The oracles observe the messages, writes,
+//! executions and events of honest members.
 //!
 //! | file | oracles |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | `votes` | `durability`, `contradiction`, `monotone`, `watermarks`, `view-change` |
 //! | `lemmas` | `prepared-once`, `decided-stays`, `stable-checkpoint` |
 //! | `memory` | `memory` |
-//! | this one | `framed`: no honest member is convicted, or named as a liar |
+//! | this one | `framed`: no honest member is reported as faulty |
 
 mod history;
 mod lemmas;
@@ -35,15 +35,15 @@ type OracleResult = Result<(), Violation>;
 pub(super) struct PbftOracles {
     options: PbftOptions,
     liars: BTreeSet<NodeId>,
-    /// Every epoch that an honest member has begun.
+    /// Every epoch that an honest member has started.
     epochs: EpochChain,
     history: ExecutionHistory,
-    /// `None` with more than f liars. The run then goes on to the harm itself.
+    /// `None` with more than f liars, so that the run continues until a visible guarantee breaks.
     lemmas: Option<Lemmas>,
     voters: BTreeMap<NodeId, VoteChecker>,
 }
 
-/// `what` follows the name of the member or client.
+/// Returns a violation whose text is the node's name followed by `message`.
 pub(super) fn violation(oracle: &'static str, node: NodeId, message: &str) -> OracleResult {
     let name =
         node.checked_sub(FIRST_CLIENT).map_or(format!("n{node}"), |client| format!("c{client}"));
@@ -64,17 +64,17 @@ impl PbftOracles {
         }
     }
 
-    /// The newest committee that an honest member knows.
+    /// Returns the newest committee known to an honest member.
     pub(super) fn committee(&self) -> &Committee {
         self.epochs.current()
     }
 
-    /// The last batch that an honest member has executed.
+    /// Returns the last batch executed by an honest member.
     pub(super) fn executed(&self) -> Sequence {
         self.history.last()
     }
 
-    /// The epoch in which an honest member would start.
+    /// Returns the epoch in which an honest member would restart.
     pub(super) fn durable_epoch(&self, member: NodeId) -> Epoch {
         self.voters.get(&member).map_or(Epoch::ZERO, VoteChecker::durable_epoch)
     }
@@ -171,7 +171,7 @@ impl PbftOracles {
         if self.liars.contains(&accused) {
             return Ok(());
         }
-        violation("framed", by, &format!("takes n{accused} for a liar, which is honest"))
+        violation("framed", by, &format!("reports honest member n{accused} as faulty"))
     }
 
     fn voter(&mut self, member: NodeId) -> &mut VoteChecker {

@@ -1,4 +1,4 @@
-//! The state machine: a few registers, and the last answer to each client.
+//! The replicated state machine: a few registers and the last reply to each client.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,19 @@ use synod_pbft::{
 
 const REGISTER_COUNT: usize = 4;
 
-/// A register, and what is written to it, if anything. The result is what it held before.
+/// A register and an optional value to write. The result is the previous value.
 pub(super) type RegisterCommand = (u32, Option<u64>);
 
-/// The digest of a request, where it was executed, and its result.
+/// A request's digest, sequence number and result.
 type CachedReply = (Hash, (Sequence, Bytes));
 
-/// What a snapshot holds.
 type SnapshotContents = (Ledger, (Vec<(PublicKey, CachedReply)>, Vec<u64>));
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Registers {
     last_replies: BTreeMap<PublicKey, CachedReply>,
     values: [u64; REGISTER_COUNT],
-    /// The bytes executed since the last snapshot. So all members cut theirs at the same checkpoints.
+    /// Counts executed bytes, so that all members take snapshots at the same checkpoints.
     bytes_since_snapshot: u64,
 }
 
@@ -39,9 +38,9 @@ pub(super) fn operation(command: RegisterCommand) -> PbftOperation {
 }
 
 impl Registers {
-    /// The digests of the requests, each with its result.
+    /// Executes a batch. Returns each request's digest and result.
     pub(super) fn execute(&mut self, execution: &BatchExecution) -> Vec<(Hash, Bytes)> {
-        // Empty batches take room too.
+        // Empty batches use space too.
         self.bytes_since_snapshot += 32;
         let mut results = Vec::new();
         for (request, verdict) in &execution.requests {
@@ -71,14 +70,14 @@ impl Registers {
         result.into()
     }
 
-    /// Where this request was executed and with what result, if it is its client's last.
+    /// Returns the request's sequence number and result, if it is its client's latest.
     pub(super) fn cached_reply(&self, request: &SignedRequest) -> Option<&(Sequence, Bytes)> {
         let (digest, reply) = self.last_replies.get(&request.client())?;
         (*digest == request.digest()).then_some(reply)
     }
 
-    /// Cuts a snapshot at a checkpoint, if one is due or the epoch ends. The file begins with `padding` bytes, since
-    /// members may frame the same state differently.
+    /// Takes a snapshot at a checkpoint if one is due or the epoch ends. The file starts with
+    /// `padding` bytes, because members may frame the same state differently.
     pub(super) fn take_snapshot(
         &mut self,
         ledger: &Ledger,
@@ -98,7 +97,7 @@ impl Registers {
 }
 
 impl SnapshotImage {
-    /// `None` if the file is shorter than its padding.
+    /// Returns `None` if the file is shorter than its padding.
     pub(super) fn new(sequence: Sequence, file: Vec<u8>) -> Option<Self> {
         let state = unpadded(&file)?;
         let mut hasher = Hasher::new("registers");

@@ -1,4 +1,4 @@
-//! What a script means for PBFT: options and rosters.
+//! Derives PBFT options and rosters from a script.
 
 use std::time::Duration;
 
@@ -29,12 +29,12 @@ pub(super) fn options(script: &Script) -> PbftOptions {
     }
 }
 
-/// The script's clients, and the faulty one.
+/// Returns the number of clients, including the faulty one.
 pub(super) fn client_count(script: &Script) -> usize {
     script.clients as usize + 1
 }
 
-/// The first roster. A script with too few or too many members gets the nearest number that PBFT takes.
+/// Builds the first roster, with the member count clamped to the range that PBFT supports.
 pub(super) fn initial_roster(script: &Script) -> Roster {
     let count = (script.members as usize).clamp(Roster::MEMBERS_MIN, Roster::MEMBERS_MAX);
     let members = (1..).take(count).map(|number| member(number, FakeKey::new(number, 0)));
@@ -44,10 +44,11 @@ pub(super) fn initial_roster(script: &Script) -> Roster {
         access: AccessLevel::Write,
     };
     let clients = (FIRST_CLIENT..).take(client_count(script).min(Roster::CLIENTS_MAX)).map(client);
-    Roster::new("lab".into(), members.collect(), clients.collect()).expect("all are distinct")
+    Roster::new("lab".into(), members.collect(), clients.collect())
+        .expect("ids and keys are distinct")
 }
 
-/// The names sort like the numbers, so n1 is the first primary.
+/// Builds a roster entry. Names sort numerically, so n1 is the first primary.
 pub(super) fn member(number: NodeId, key: FakeKey) -> RosterMember {
     RosterMember {
         id: id(number),
@@ -63,7 +64,7 @@ pub(super) fn id(number: NodeId) -> MemberId {
     MemberId::new(u64::from(number))
 }
 
-/// Zero for an id that a liar has made up.
+/// Returns zero for an out-of-range id forged by a liar.
 pub(super) fn number(id: MemberId) -> NodeId {
     NodeId::try_from(id.get()).unwrap_or(0)
 }

@@ -1,8 +1,9 @@
-//! Twins: two honest copies of a member with one key (Bano et al., "Twins: BFT Systems Made Robust",
-//! 2020). Together they equivocate, vote twice and forget, in ways that nobody has to think of.
+//! Twins: two honest copies of a member with one key (Bano et al., "Twins: BFT Systems Made
+//! Robust", 2020). Together they equivocate, vote twice and lose state, without handwritten
+//! attacks.
 //!
-//! Everybody else is on the side of one copy, and hears and reaches only that one. The sides are drawn
-//! anew in each period. The first copies of two members are on one side, and so are the second ones.
+//! Every other node is assigned to one side and communicates only with that side's copy. Sides are
+//! redrawn each period. All first copies are on one side, and all second copies on the other.
 
 use synod_base::Time;
 use synod_record::NodeId;
@@ -39,7 +40,8 @@ impl Twins {
         self.members.retain(|twinned| *twinned != member);
     }
 
-    /// The copy of the receiver that gets a packet; `None` if the receiver hears the other sender.
+    /// Returns the copy of the receiver that gets a packet, or `None` if the receiver is on the
+    /// other side.
     pub(super) fn route(
         &self,
         now: Time,

@@ -26,7 +26,7 @@ fn create() -> Vec<DiskOp> {
     vec![DiskOp::Create { file: FILE, len: 0 }, DiskOp::SyncDirectory]
 }
 
-/// A drive with an empty, durable file.
+/// Returns a drive with one empty, durable file.
 fn drive(params: &DiskParams) -> SimDrive {
     let mut drive = SimDrive::default();
     assert!(drive.submit(job(1, create()), None));
@@ -42,23 +42,23 @@ fn jobs_run_in_order_and_syncs_take_time() {
     assert!(drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None));
     assert!(!drive.submit(job(3, vec![write(0, 2, 8)]), None));
     let LaneProgress::Wait(until) = drive.advance(ctx_at(1000, &params), DiskLane::Log) else {
-        panic!("it waits")
+        panic!("expected Wait")
     };
     assert_eq!(until, ctx_at(1100, &params).now);
     let done = drive.advance(ctx_at(1100, &params), DiskLane::Log);
     assert!(matches!(done, LaneProgress::Done { ticket, .. } if ticket == Ticket::new(2)));
-    assert_eq!(drive.model.content(FILE).expect("it is there"), [1; 8]);
+    assert_eq!(drive.model.content(FILE).expect("file exists"), [1; 8]);
     let done = drive.advance(ctx_at(1100, &params), DiskLane::Log);
     assert!(matches!(done, LaneProgress::Done { ticket, .. } if ticket == Ticket::new(3)));
     assert!(matches!(drive.advance(ctx_at(1100, &params), DiskLane::Log), LaneProgress::Idle));
-    assert_eq!(drive.model.content(FILE).expect("it is there"), [2; 8]);
+    assert_eq!(drive.model.content(FILE).expect("file exists"), [2; 8]);
 }
 
 #[test]
 fn crash_follows_retention() {
     let params = params();
     let sectors = |drive: &SimDrive| -> Vec<bool> {
-        let content = drive.model.content(FILE).expect("it is there");
+        let content = drive.model.content(FILE).expect("file exists");
         let mut sectors: Vec<bool> = content.chunks(512).map(|sector| sector[0] == 7).collect();
         sectors.resize(64, false);
         sectors
@@ -91,9 +91,9 @@ fn process_crash_leaves_writes_unsynced() {
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
     drive.advance(ctx_at(200, &params), DiskLane::Log);
     drive.crash(CrashRetention::All, &mut Xoshiro256::new(1));
-    assert_eq!(drive.model.content(FILE).expect("it is there"), [1; 8]);
+    assert_eq!(drive.model.content(FILE).expect("file exists"), [1; 8]);
     drive.crash(CrashRetention::Nothing, &mut Xoshiro256::new(1));
-    assert!(drive.model.content(FILE).expect("it is there").is_empty());
+    assert!(drive.model.content(FILE).expect("file exists").is_empty());
 }
 
 #[test]
@@ -108,14 +108,14 @@ fn sync_retry_succeeds_without_dropped_pages() {
         LaneProgress::Failed { .. }
     ));
     assert_eq!(drive.failure(), Some(DriveFailure::Sync { down_us: 77 }));
-    assert!(drive.model.content(FILE).expect("it is there").is_empty());
+    assert!(drive.model.content(FILE).expect("file exists").is_empty());
     assert!(drive.submit(job(2, vec![DiskOp::Sync { file: FILE }]), None));
     assert!(matches!(drive.advance(ctx_at(300, &params), DiskLane::Log), LaneProgress::Wait(_)));
     assert!(matches!(
         drive.advance(ctx_at(400, &params), DiskLane::Log),
         LaneProgress::Done { .. }
     ));
-    assert!(drive.model.content(FILE).expect("it is there").is_empty());
+    assert!(drive.model.content(FILE).expect("file exists").is_empty());
     drive.crash(CrashRetention::All, &mut Xoshiro256::new(1));
     assert_eq!(drive.failure(), None);
 }
@@ -128,7 +128,7 @@ fn stuck_disk_resumes() {
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
     drive.advance(ctx_at(200, &params), DiskLane::Log);
     let LaneProgress::Wait(until) = drive.advance(ctx_at(300, &params), DiskLane::Log) else {
-        panic!("it waits")
+        panic!("expected Wait")
     };
     assert_eq!(until, ctx_at(9000, &params).now);
     assert!(matches!(
@@ -195,7 +195,7 @@ fn failed_sync_pages_stay_until_evicted() {
         drive.advance(at(200), DiskLane::Log);
         assert!(matches!(drive.advance(at(300), DiskLane::Log), LaneProgress::Failed { .. }));
         let sectors = |drive: &SimDrive| {
-            let content = drive.model.content(FILE).expect("it is there");
+            let content = drive.model.content(FILE).expect("file exists");
             content.chunks(512).filter(|sector| sector[0] == 1).count()
         };
         assert_eq!(sectors(&drive), 8);

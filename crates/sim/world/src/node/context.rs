@@ -1,4 +1,4 @@
-//! What everything in the world has in common: time, the network, the observer, the tape.
+//! State shared by a whole run: time, the network, the observer and the recorder.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::recorder::RunRecorder;
 use crate::run::RunStats;
 use crate::slab::Slab;
 
-/// Something that is going to happen.
+/// A scheduled event. An event with a `generation` is ignored if the member has stopped since.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SimEvent {
     Arrive {
@@ -32,49 +32,49 @@ pub(crate) enum SimEvent {
         client: NodeId,
         timer: u64,
     },
-    /// A disk goes on with a lane.
+    /// A disk lane can advance.
     Disk {
         member: u32,
         generation: u32,
         lane: DiskLane,
     },
-    /// A disk has read what was asked for longest.
+    /// A disk's oldest pending read completes.
     DiskRead {
         member: u32,
         generation: u32,
     },
-    /// A fault of the script begins.
+    /// A scripted fault starts.
     Fault {
         fault: u32,
     },
-    /// A lasting fault is over; only the story needs to know.
+    /// A lasting fault ends. Only used for the trace.
     FaultEnds {
         fault: u32,
     },
-    /// The end is looked for.
+    /// Checks whether the run can finish.
     CheckConvergence,
     /// A member starts, unless it was stopped again.
     Open {
         member: u32,
         generation: u32,
     },
-    /// The operator looks how things stand.
+    /// The operator polls its current task.
     Operator,
-    /// A member calls those that it has no connection to.
+    /// A member dials the peers that it is not connected to.
     Dial {
         member: u32,
         generation: u32,
     },
-    /// Somebody sees that a member's directory was edited.
+    /// The edit of a member's directory is reverted.
     RepairDirectory {
         member: u32,
     },
-    /// A member takes what has gathered.
+    /// A member handles its queued inputs.
     Process {
         member: u32,
         generation: u32,
     },
-    /// A member that was removed is switched off.
+    /// A removed member is shut down.
     Retire {
         member: u32,
     },
@@ -84,7 +84,6 @@ pub(crate) enum SimEvent {
     },
 }
 
-/// A packet on its way.
 pub(crate) struct InFlightPacket<G: SimNode> {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
@@ -98,9 +97,9 @@ pub(crate) struct SimContext<'r, G: SimNode> {
     pub(crate) rngs: KeyedRngs,
     pub(crate) now: Time,
     pub(crate) network: SimNetwork,
-    /// As in the script, until they are healed.
+    /// The script's disk parameters. Healing clears their faults.
     pub(crate) disk: DiskParams,
-    /// Members that clients may turn to.
+    /// The members that clients may contact.
     pub(crate) addresses: Vec<u32>,
     pub(crate) packets: Slab<InFlightPacket<G>>,
     pub(crate) recorder: RunRecorder,
@@ -110,7 +109,7 @@ pub(crate) struct SimContext<'r, G: SimNode> {
     observer: &'r mut dyn Observer,
 }
 
-/// The observer, seen from one member.
+/// The run's observer, bound to one member and the current time.
 pub(crate) struct MemberObserver<'a> {
     pub(crate) at: Time,
     pub(crate) member: MemberId,
@@ -184,10 +183,10 @@ impl<'r, G: SimNode> SimContext<'r, G> {
         self.queue.push(self.now + Duration::from_micros(us), event);
     }
 
-    /// Goes on to what happens next.
+    /// Pops the next event and advances time to it.
     pub(crate) fn next(&mut self) -> Option<SimEvent> {
         let (at, event) = self.queue.pop()?;
-        debug_assert!(at >= self.now, "time goes forward");
+        debug_assert!(at >= self.now, "time went backward");
         self.now = at;
         self.stats.events += 1;
         Some(event)
@@ -206,7 +205,7 @@ impl<'r, G: SimNode> SimContext<'r, G> {
         self.recorder.trace(self.now, node, cause, kind)
     }
 
-    /// Gives a packet to the network.
+    /// Sends a packet through the simulated network.
     pub(crate) fn send(
         &mut self,
         from: NodeId,
@@ -234,20 +233,20 @@ impl<'r, G: SimNode> SimContext<'r, G> {
                 self.trace(to, sent, || TraceEventKind::Dropped { message, label: copy, reason });
             }
             let fault = ScriptedMessageFault { message, fault: MessageFault::Arrives { after_us } };
-            self.recorder.recorded_mut().expect("it is told").message_faults.push(fault);
+            self.recorder.recorded_mut().expect("tracing is enabled").message_faults.push(fault);
         }
         let mut arrivals = delivery.arrivals.iter().peekable();
         let mut packet = Some(packet);
         while let Some(after) = arrivals.next() {
             let packet = if arrivals.peek().is_some() { packet.clone() } else { packet.take() };
-            let packet = packet.expect("it is taken with the last arrival");
+            let packet = packet.expect("only the last arrival takes the packet");
             let in_flight = InFlightPacket { from, to, number: delivery.number, packet, sent };
             let packet = self.packets.insert(in_flight);
             self.schedule_after_us(after, SimEvent::Arrive { packet });
         }
     }
 
-    /// Damages the packet if that is its fate. Returns whether it did.
+    /// Damages the packet if the network selects it. Returns whether it did.
     fn damage(&self, key: MessageKey, packet: &mut Packet<G>) -> bool {
         let Packet::Message(message) = packet else { return false };
         self.network.damage(key).is_some_and(|mut rng| G::damage_chunk(message, &mut rng))
@@ -258,7 +257,11 @@ impl<'r, G: SimNode> SimContext<'r, G> {
         self.stats.garbled += 1;
         let mut rng = Xoshiro256::new(G::fingerprint(packet) ^ number);
         if let Err(caught) = panics::catch(|| G::decode_corrupted(message, &mut rng)) {
-            self.fail("panic", vec![to], format!("on a garbled message: {}", caught.message));
+            self.fail(
+                "panic",
+                vec![to],
+                format!("while decoding a corrupt message: {}", caught.message),
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Calls as the store's requests, and its answers as outcomes.
+//! Converts scripted calls to store requests, and responses to outcomes.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use synod_record::{
 };
 use synod_replica::MachineResponse;
 
-/// Where clients write.
+/// The keyspace that clients use.
 pub(crate) const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
-/// A call as it is asked of a member.
+/// The request that implements a call.
 #[derive(Clone, Debug)]
 pub(crate) enum RequestPlan {
     KeepAlive(LeaseId),
@@ -31,7 +31,7 @@ pub(crate) enum RequestPlan {
     Watch,
 }
 
-/// What a client knows that decides how it calls.
+/// The client state needed to build a request.
 pub(crate) struct PlanContext<'a> {
     pub(crate) client: ClientId,
     pub(crate) knowledge: &'a synod_record::ClientKnowledge,
@@ -41,7 +41,7 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) lock: Option<Revision>,
 }
 
-/// How a call is asked; why it can't be.
+/// Builds the request for a call, or returns the reason why the call is impossible.
 pub(crate) fn plan(
     call: &StoreCall,
     context: &PlanContext<'_>,
@@ -73,7 +73,7 @@ pub(crate) fn plan(
             let newest = context.knowledge.newest().get();
             let revision = Revision::new(newest.saturating_sub(keep));
             if revision == Revision::ZERO {
-                return Err("the client knows of nothing to compact");
+                return Err("no known revision to compact");
             }
             propose(Command::Compact { keyspace: KEYSPACE, revision })
         }
@@ -195,7 +195,7 @@ fn txn(txn: Txn) -> RequestPlan {
     propose(Command::Txn(txn))
 }
 
-/// Does it if the check holds of the key, and reads the key otherwise.
+/// Builds a transaction that runs `then` if the key passes `check`, and otherwise reads the key.
 fn conditional(key: Key, check: KeyCheck, then: Op) -> RequestPlan {
     let range = KeyRange::key(&*key_name(key));
     let found = Op::Range(RangeRequest::new(KEYSPACE, range.clone()));
@@ -217,14 +217,14 @@ fn count(key: Key) -> Op {
     Op::Range(RangeRequest { count_only: true, ..RangeRequest::new(KEYSPACE, range) })
 }
 
-/// What an answer says of a call.
+/// Converts a response to the call's outcome.
 pub(crate) fn outcome(call: &StoreCall, response: MachineResponse) -> CallOutcome {
     use synod_keyspace::CommandOutcome as Done;
 
     match response {
         MachineResponse::Applied(ApplyEffects { outcome, .. }) => match outcome {
             Done::Compacted => CallOutcome::Written {
-                // The caller puts in what it asked for.
+                // The caller fills in the requested revision.
                 revision: Revision::ZERO,
                 succeeded: true,
                 found: None,
@@ -233,14 +233,14 @@ pub(crate) fn outcome(call: &StoreCall, response: MachineResponse) -> CallOutcom
                 CallOutcome::Lease { id: lease.id.get(), ttl_ms: millis(lease.ttl) }
             }
             Done::LeaseRevoked(lease) => CallOutcome::Lease { id: lease.get(), ttl_ms: 0 },
-            Done::Noop => CallOutcome::Failed("the lease holds something else"),
+            Done::Noop => CallOutcome::Failed("the lease's keys have changed"),
             Done::Txn(response) => match response.responses.first() {
                 Some(OpResponse::Append { revision, positions }) => {
                     CallOutcome::Appended { revision: *revision, positions: positions.clone() }
                 }
                 _ => write_outcome(call, &response),
             },
-            _ => CallOutcome::Failed("an answer to something else"),
+            _ => CallOutcome::Failed("unexpected response type"),
         },
         MachineResponse::Lease(status) => {
             CallOutcome::Lease { id: status.lease.get(), ttl_ms: millis(status.remaining) }
@@ -257,7 +257,7 @@ pub(crate) fn outcome(call: &StoreCall, response: MachineResponse) -> CallOutcom
         MachineResponse::WatchOpened { start } => {
             CallOutcome::Written { revision: start, succeeded: true, found: None }
         }
-        _ => CallOutcome::Failed("an answer to something else"),
+        _ => CallOutcome::Failed("unexpected response type"),
     }
 }
 
@@ -284,7 +284,7 @@ fn write_outcome(call: &StoreCall, response: &TxnResponse) -> CallOutcome {
     CallOutcome::Written { revision, succeeded, found }
 }
 
-/// What a version of a key says to clients; `None` for a key that none of them wrote.
+/// Decodes a stored key, or returns `None` if no client wrote it.
 pub(crate) fn decode_read(kv: &KeyValue) -> Option<KeyRead> {
     Some(KeyRead {
         key: parse_key(&kv.key)?,
@@ -294,20 +294,20 @@ pub(crate) fn decode_read(kv: &KeyValue) -> Option<KeyRead> {
     })
 }
 
-/// Why the store refused, without the numbers.
+/// Returns a static description of a store error.
 pub(crate) fn failure_reason(error: &Error) -> &'static str {
     match error {
         Error::Compacted { .. } => "the revision is compacted",
         Error::DuplicateKey => "one key is written twice",
-        Error::FutureRevision { .. } => "the revision lies ahead",
+        Error::FutureRevision { .. } => "the revision is in the future",
         Error::LeaseExists(_) => "the lease exists",
         Error::LeaseNotFound(_) => NO_LEASE,
-        Error::LeaseTtlOutOfRange => "the lease's time is out of range",
+        Error::LeaseTtlOutOfRange => "the lease's TTL is out of range",
         Error::QuotaExceeded { .. } => "the keyspace is full",
-        Error::RecordExists { .. } => "the record is there already",
-        Error::RecordMatches { .. } => "a record came that it rules out",
-        Error::ResponseEvicted { .. } => "the answer is forgotten",
-        Error::SessionExpired { .. } => "the session has ended",
+        Error::RecordExists { .. } => "the record already exists",
+        Error::RecordMatches { .. } => "a conflicting record exists",
+        Error::ResponseEvicted { .. } => "the response is no longer cached",
+        Error::SessionExpired { .. } => "the session has expired",
         Error::StreamRevision { .. } => "the stream is at another revision",
         _ => "the request is not valid",
     }

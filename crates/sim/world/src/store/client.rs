@@ -1,4 +1,4 @@
-//! One client: a session, one call at a time, and what it has learned.
+//! The state of one simulated client, which makes one call at a time.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use super::watch::SimWatch;
 pub(crate) struct SimClient {
     pub(crate) in_flight: Option<InFlightCall>,
     pub(crate) session: Option<ClientId>,
-    /// The last number given to a request of the session.
+    /// The last sequence number used in the session.
     pub(crate) sequence: u64,
-    /// The last number given to something asked; also names timers.
+    /// The last request id used. Also identifies timers.
     pub(crate) last_request_id: u64,
-    /// The member that it takes for the leader.
+    /// The presumed leader; zero if unknown.
     pub(crate) leader: u32,
     pub(crate) knowledge: ClientKnowledge,
     pub(crate) leases: BTreeMap<LeaseName, LeaseId>,
@@ -32,33 +32,30 @@ pub(crate) struct InFlightCall {
     pub(crate) call: StoreCall,
     pub(crate) retries: bool,
     pub(crate) plan: RequestPlan,
-    /// The number under which it was asked last, or waits for its turn.
+    /// The id of the latest attempt, or of the backoff timer.
     pub(crate) request_id: u64,
-    /// Its number in the session, once it was sent.
+    /// The sequence number in the session; zero until first sent.
     pub(crate) sequence: u64,
     pub(crate) phase: CallPhase,
-    /// Asked so often in all: patience grows with it.
+    /// The number of attempts so far. The timeout grows with it.
     pub(crate) attempts: u32,
-    /// Asked so often without a word about what became of it.
+    /// The number of attempts whose outcome is unknown.
     pub(crate) unresolved_attempts: u32,
-    /// When a client that does not retry gives up.
+    /// The time at which a call without retries gives up.
     pub(crate) deadline: Time,
 }
 
-/// What a call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallPhase {
-    /// The answer to what was asked.
     AwaitingResponse,
-    /// The answer to the opening of a session.
     OpeningSession,
-    /// The next attempt.
+    /// Waiting for the next attempt.
     Backoff,
 }
 
 impl InFlightCall {
-    /// Whether it is asked again under a session, which has it done once. Records with names need none, but then
-    /// a second try is refused by who expects them to be new.
+    /// Returns whether retries need a session for deduplication. Records with idempotency keys need
+    /// none, unless the append expects them to be new, which would reject the retry.
     pub(crate) fn needs_session(&self) -> bool {
         let is_idempotent = match self.call {
             StoreCall::Append { is_once, expect, .. } => {
@@ -71,7 +68,6 @@ impl InFlightCall {
 }
 
 impl SimClient {
-    /// Learns from the outcome of a call.
     pub(crate) fn record_outcome(&mut self, call: &StoreCall, outcome: &CallOutcome) {
         self.knowledge.record(call, outcome);
         match (call, outcome) {

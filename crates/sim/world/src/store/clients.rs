@@ -1,4 +1,4 @@
-//! All clients of a run: how they ask, ask again, and what they make of answers.
+//! Drives the store's simulated clients: sends requests, retries them and handles responses.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::network::FIRST_CLIENT;
 use crate::node::context::{SimContext, SimEvent};
 use crate::node::{Packet, SimClients};
 
-/// Timers of watches, as opposed to those of calls.
+/// The first timer id of watches. Lower ids belong to calls.
 pub(crate) const WATCH_TIMER: u64 = 1 << 62;
 
-/// Patience that is not doubled any more.
+/// The cap on the exponentially growing timeout.
 const TIMEOUT_MAX_US: u64 = 4_000_000;
 
-/// After an answer that names the leader, and after one that does not.
+/// The retry delay after a response that names the leader.
 const REDIRECT_DELAY_US: u64 = 500;
 const NO_LEADER_DELAY_US: u64 = 15_000;
 
@@ -48,7 +48,7 @@ impl SimClients<StoreNode> for StoreClients {
         call: &StoreCall,
         retries: bool,
     ) {
-        let index = usize::try_from(op.0).expect("a place in the script");
+        let index = usize::try_from(op.0).expect("call index fits in usize");
         let client = FIRST_CLIENT + ctx.script.calls[index].item.client;
         ctx.trace(client, None, || TraceEventKind::Invoked { label: super::labels::call(call) });
         ctx.observe(&Observation::Invoked { client: client - FIRST_CLIENT, op, call });
@@ -73,7 +73,7 @@ impl SimClients<StoreNode> for StoreClients {
         state.in_flight = Some(InFlightCall {
             op,
             call: call.clone(),
-            // A watch is always resumed; that is what it is.
+            // Watches always resume.
             retries: retries || matches!(call, StoreCall::Watch { .. }),
             plan: planned.clone().unwrap_or(RequestPlan::Watch),
             request_id: 0,
@@ -125,7 +125,7 @@ impl SimClients<StoreNode> for StoreClients {
             return;
         }
         if call.phase != CallPhase::Backoff {
-            // Nothing was heard: perhaps another member knows more.
+            // The attempt timed out, so try another member.
             state.leader = 0;
         }
         if call.retries || call.phase == CallPhase::Backoff && ctx.now < call.deadline {
@@ -144,8 +144,8 @@ impl SimClients<StoreNode> for StoreClients {
     }
 
     fn is_quiescent(&self, newest: Revision) -> bool {
-        // Nothing happened at the first revision, with which a store begins. A watcher of a span
-        // hears nothing of revisions that change only other keys.
+        // A store starts at revision 1, which has no events. A span's watcher gets no batches for
+        // revisions that change only other keys.
         let is_caught_up = |watch: &super::watch::SimWatch| {
             watch.from > newest || newest.get() <= 1 || watch.span.is_some()
         };
@@ -176,16 +176,16 @@ impl StoreClients {
         &mut self.clients[(client - FIRST_CLIENT) as usize]
     }
 
-    /// Asks for the call under way, or for the session that it needs.
+    /// Sends the current call, or first opens the session that it needs.
     fn attempt(&mut self, ctx: &mut StoreSimContext<'_>, client: NodeId) {
         let timeout_us = self.timeout_us;
-        // Some stay with the leader once they know it; others write wherever they come to.
+        // Half of the clients write to the known leader, and the others to any member.
         let prefers_leader =
             ctx.rngs.rng(RngDomain::Client, u64::from(client) << 8 | 2, 0).below(2) == 0;
         let state = self.client(client);
         state.last_request_id += 1;
         let request_id = state.last_request_id;
-        let call = state.in_flight.as_mut().expect("a call is under way");
+        let call = state.in_flight.as_mut().expect("a call is in flight");
         let wait_us = if call.retries {
             attempt_timeout_us(timeout_us / 4 + 1, call.attempts)
         } else {
@@ -228,7 +228,7 @@ impl StoreClients {
                     },
                 )
             }
-            RequestPlan::Watch => unreachable!("watches are asked for otherwise"),
+            RequestPlan::Watch => unreachable!("watches use start_watch"),
         };
         if call.phase == CallPhase::AwaitingResponse {
             call.unresolved_attempts += 1;
@@ -251,7 +251,7 @@ impl StoreClients {
         result: Result<MachineResponse, Error>,
     ) {
         let state = self.client(client);
-        let call = state.in_flight.as_mut().expect("an answer is awaited");
+        let call = state.in_flight.as_mut().expect("a call is in flight");
         if call.phase == CallPhase::OpeningSession {
             if let Ok(MachineResponse::Applied(applied)) = &result
                 && let synod_keyspace::CommandOutcome::SessionOpened(session) = applied.outcome
@@ -288,7 +288,7 @@ impl StoreClients {
             Error::Rejected(synod_keyspace::Error::ResponseEvicted { .. }) => {
                 self.finish_call(ctx, client, &CallOutcome::Unknown);
             }
-            // Members of the last release are still there, or this one has not heard that they are gone.
+            // The upgrade is not complete, or this member has not applied it yet.
             Error::Rejected(synod_keyspace::Error::FeatureLevel { .. }) => {
                 call.unresolved_attempts -= 1;
                 self.schedule_retry(ctx, client, from, None);
@@ -303,7 +303,7 @@ impl StoreClients {
                 self.finish_call(ctx, client, &CallOutcome::Unknown)
             }
             Error::Unknown { .. } => self.schedule_retry(ctx, client, from, None),
-            // Nothing was done by this attempt.
+            // This attempt had no effect.
             error => {
                 call.unresolved_attempts -= 1;
                 self.schedule_retry(ctx, client, from, Some(&error));
@@ -311,7 +311,7 @@ impl StoreClients {
         }
     }
 
-    /// Tries again a little later, where the answer points to.
+    /// Schedules a retry, directed at the leader if the error names one.
     fn schedule_retry(
         &mut self,
         ctx: &mut StoreSimContext<'_>,
@@ -320,7 +320,7 @@ impl StoreClients {
         error: Option<&Error>,
     ) {
         let state = self.client(client);
-        let call = state.in_flight.as_mut().expect("a call is under way");
+        let call = state.in_flight.as_mut().expect("a call is in flight");
         call.phase = CallPhase::Backoff;
         state.last_request_id += 1;
         let timer = state.last_request_id;
@@ -365,18 +365,18 @@ impl StoreClients {
     }
 }
 
-/// How long an answer is waited for when so many tries were in vain. It is doubled each time, or
-/// answers that are slower could never be heard.
+/// Returns the timeout after `attempts` failed attempts. It doubles each time, so that slow
+/// responses eventually arrive in time.
 pub(crate) fn attempt_timeout_us(first_us: u64, attempts: u32) -> u64 {
     (first_us << attempts.min(12)).min(TIMEOUT_MAX_US.max(first_us))
 }
 
-/// Some member that is not gone for good.
+/// Picks a random member that is not permanently lost.
 pub(crate) fn any_member(ctx: &StoreSimContext<'_>, client: NodeId, request_id: u64) -> u32 {
     let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(client) << 8 | 1, request_id);
     let mut pick = |members: &[u32]| {
         let index = rng.below(members.len().max(1) as u64);
-        members.get(usize::try_from(index).expect("a few members")).copied()
+        members.get(usize::try_from(index).expect("index fits in usize")).copied()
     };
     if ctx.script.tuning.clients_stay_near {
         let is_near = |member: &u32| ctx.network.zone(*member) == ctx.network.zone(client);

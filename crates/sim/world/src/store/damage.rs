@@ -1,4 +1,4 @@
-//! Chunks of snapshots that are damaged where the transport's checksum does not see it, as by a member's bad memory.
+//! Corrupts snapshot chunks in ways that the transport's checksum misses, as faulty memory would.
 
 use synod_base::{Bytes, MemberId, Xoshiro256, checksum};
 use synod_raft::{Membership, MessageBody, RaftMessage};
@@ -14,14 +14,14 @@ pub(super) fn damage_chunk(message: &mut RaftMessage, rng: &mut Xoshiro256) -> b
         return false;
     }
     match rng.below(4) {
-        // After the sender has computed the chunk's checksum: the protocol core can see it.
+        // Corruption after the chunk's checksum was computed: Raft can detect it.
         0 => *bytes = with_flipped_bit(bytes, rng),
-        // Before that: only the checksums of the frames tell.
+        // Corruption before that: only the frames' checksums detect it.
         1 | 2 => {
             *bytes = with_flipped_bit(bytes, rng);
             *digest = checksum(*offset, bytes);
         }
-        // The bytes are intact, but the announcement does not describe them.
+        // The bytes are intact, but the metadata does not match them.
         _ => snapshot.membership = with_other_voter(&snapshot.membership),
     }
     true
@@ -34,7 +34,7 @@ fn with_flipped_bit(bytes: &Bytes, rng: &mut Xoshiro256) -> Bytes {
     bytes.into()
 }
 
-/// The voters, with a high bit set in the id of the first.
+/// Returns the voters with a high bit set in the first id.
 fn with_other_voter(membership: &Membership) -> Membership {
     let mut voters = membership.voters().to_vec();
     if let Some(first) = voters.first_mut() {

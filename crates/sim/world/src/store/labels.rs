@@ -1,4 +1,4 @@
-//! Messages, calls and answers in a few words, and as numbers for the hash of a run.
+//! Short trace labels and hash fingerprints for messages, calls and outcomes.
 
 use synod_base::LogPosition;
 use synod_keyspace::{Command, Op, RecordSelector, Txn};
@@ -12,7 +12,7 @@ use super::StoreNode;
 use super::wire::{SimRequestBody, SimResponseBody};
 use crate::node::Packet;
 
-/// The packet as a number. Equal packets give equal numbers.
+/// Returns the packet's contribution to the run's hash.
 pub(crate) fn fingerprint(packet: &Packet<StoreNode>) -> u64 {
     let mix = |tag: u64, parts: [u64; 3]| {
         parts.iter().fold(tag.wrapping_mul(0x9e37_79b9_7f4a_7c15), |mixed, part| {
@@ -104,7 +104,6 @@ pub(crate) fn fingerprint(packet: &Packet<StoreNode>) -> u64 {
     }
 }
 
-/// The packet in a few words.
 pub(crate) fn label(packet: &Packet<StoreNode>) -> String {
     match packet {
         Packet::Request(client_request) => match &client_request.body {
@@ -137,9 +136,9 @@ pub(crate) fn label(packet: &Packet<StoreNode>) -> String {
             SimRequestBody::Watch { from, .. } => format!("watch from {from}"),
         },
         Packet::Response(response) => match &response.body {
-            SimResponseBody::Alive { .. } => "watch lives".into(),
+            SimResponseBody::Alive { .. } => "watch alive".into(),
             SimResponseBody::Result(result) => match &**result {
-                Ok(_) => "answer".into(),
+                Ok(_) => "response".into(),
                 Err(error) => error.to_string(),
             },
             SimResponseBody::Batch { events, revision, .. } => {
@@ -152,7 +151,7 @@ pub(crate) fn label(packet: &Packet<StoreNode>) -> String {
     }
 }
 
-/// A message between members in a few words.
+/// Returns a short trace label for a Raft message.
 #[must_use]
 pub fn message_label(message: &RaftMessage) -> String {
     let term = message.term;
@@ -249,7 +248,7 @@ fn txn_label(txn: &Txn) -> String {
     format!("{condition}{}", ops.collect::<Vec<_>>().join(", "))
 }
 
-/// A call in a few words.
+/// Returns a short trace label for a call.
 pub(crate) fn call(call: &StoreCall) -> String {
     let read_verb = |linearizable: bool| if linearizable { "get" } else { "stale get" };
     match call {
@@ -258,8 +257,8 @@ pub(crate) fn call(call: &StoreCall) -> String {
             let condition = match expect {
                 ExpectedStreamState::Anything => "",
                 ExpectedStreamState::New => " if new",
-                ExpectedStreamState::NoneLike => " if none like it came",
-                ExpectedStreamState::Revision => " if nothing came",
+                ExpectedStreamState::NoneLike => " if none of its kind is new",
+                ExpectedStreamState::Revision => " if unchanged",
             };
             format!("append {count} #{serial} to {}{once}{condition}", key_name(*stream))
         }
@@ -309,7 +308,7 @@ pub(crate) fn call(call: &StoreCall) -> String {
     }
 }
 
-/// An outcome in a few words.
+/// Returns a short trace label for an outcome.
 pub(crate) fn outcome(outcome: &CallOutcome) -> String {
     let read = |read: &KeyRead| format!("{}=#{}", key_name(read.key), read.serial);
     match outcome {
@@ -333,7 +332,7 @@ pub(crate) fn outcome(outcome: &CallOutcome) -> String {
         CallOutcome::Written { revision, succeeded: true, .. } => format!("done at {revision}"),
         CallOutcome::Written { revision, found, .. } => {
             let found = found.as_ref().map_or("absent".into(), read);
-            format!("not so: {found} at {revision}")
+            format!("condition failed: {found} at {revision}")
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Another cluster that begins with a backup of this one, or with the directory of a member.
+//! Starts a new cluster from a backup, or forces one from a member's directory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use super::{ModelDirectory, file_end_state, options};
 /// As in production.
 const REVISIONS_SKIPPED: u64 = 1 << 40;
 
-/// The files of records of a member that begins with the newest snapshot on a disk, as a backup has it. Nothing
-/// when there is no snapshot.
+/// Restores the disk's newest snapshot and returns the new member's record files, or `None` if
+/// there is no snapshot.
 pub(super) fn restored_record_files(
     disk: &ModelDisk,
     script: &Script,
@@ -31,12 +31,12 @@ pub(super) fn restored_record_files(
     }))
 }
 
-/// The cluster that is restored from the newest snapshot on a disk. Nothing when there is none.
+/// Restores a cluster from the disk's newest snapshot, if there is one.
 pub(super) fn restore(disk: &ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
     Some(newest_backup(disk)?.and_then(|backup| start_successor(backup, None, script)))
 }
 
-/// The cluster that is forced from a disk. Nothing when it has no entry yet.
+/// Forces a cluster from a disk. Returns `None` if its log is empty.
 pub(super) fn force(disk: ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
     match salvage(&options(script), ModelDirectory(disk)) {
         Ok(SalvagedBackup { backup, report }) => {
@@ -53,9 +53,9 @@ fn newest_backup(disk: &ModelDisk) -> Option<Result<Backup, String>> {
     Some(parse_backup(backup_bytes(disk, newest)))
 }
 
-/// The snapshot with the files of records that it names behind it.
+/// Concatenates the snapshot and the record files that it refers to.
 fn backup_bytes(disk: &ModelDisk, snapshot: FileName) -> Vec<u8> {
-    let read = |file, offset, len| disk.read(file, offset, len).ok_or("the disk can't read it");
+    let read = |file, offset, len| disk.read(file, offset, len).ok_or("failed to read the file");
     let record_files =
         snapshot_records(|offset, len| read(snapshot, offset, len)).unwrap_or_default();
     let parts = [(snapshot, u64::MAX)].into_iter().chain(record_files);

@@ -1,4 +1,4 @@
-//! A client's watch: an ordered stream, resumed from where it was whenever it breaks.
+//! The client side of a watch: an ordered stream that resumes after every interruption.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,34 +16,31 @@ use crate::network::FIRST_CLIENT;
 use crate::node::Packet;
 use crate::node::context::{SimContext, SimEvent};
 
-/// A watch as its client sees it.
 #[derive(Debug)]
 pub(crate) struct SimWatch {
-    /// The number under which it was asked for; another each time it is resumed.
+    /// Changes each time the watch resumes.
     pub(crate) request_id: u64,
-    /// Which member serves it.
+    /// The member that serves the watch.
     pub(crate) member: u32,
     pub(crate) credit: u32,
     /// `None` for all keys.
     pub(crate) span: Option<KeySpan>,
-    /// The first revision that is still to come; zero for a watch from now on that does not run yet.
+    /// The next expected revision; zero until a watch that starts "now" is open.
     pub(crate) from: Revision,
     pub(crate) is_open: bool,
-    /// The next batch of the stream.
+    /// The index of the next expected item.
     next: u64,
-    /// Parts of the stream that came too early.
+    /// Items that arrived out of order.
     reorder_buffer: BTreeMap<u64, WatchStreamItem>,
-    /// The member was asked whether the stream lives, and did not answer yet.
     pub(crate) is_ping_pending: bool,
-    /// What had arrived when the member was asked last.
+    /// The number of items consumed at the last ping response.
     pub(crate) consumed_at_ping: u64,
-    /// Resumed so often since something arrived.
+    /// The number of resumptions since the last ping response.
     pub(crate) attempts: u32,
-    /// Names the newest timer.
+    /// The id of the newest timer.
     pub(crate) timer: u64,
 }
 
-/// A part of the stream.
 #[derive(Debug)]
 pub(crate) enum WatchStreamItem {
     Batch(Rc<[Arc<Event>]>, Revision),
@@ -68,7 +65,7 @@ impl SimWatch {
         }
     }
 
-    /// The stream begins anew under another number.
+    /// Resets the stream for a new request.
     pub(crate) fn restart(&mut self, request_id: u64, member: u32) {
         self.request_id = request_id;
         self.member = member;
@@ -80,28 +77,28 @@ impl SimWatch {
         self.attempts += 1;
     }
 
-    /// A part arrives, perhaps too early or again.
+    /// Buffers an item, which may be out of order or a duplicate.
     pub(crate) fn on_item(&mut self, nth: u64, item: WatchStreamItem) {
         if nth >= self.next {
             self.reorder_buffer.entry(nth).or_insert(item);
         }
     }
 
-    /// The next part, if it is there.
+    /// Returns the next item in order, if it has arrived.
     pub(crate) fn next(&mut self) -> Option<WatchStreamItem> {
         let item = self.reorder_buffer.remove(&self.next)?;
         self.next += 1;
         Some(item)
     }
 
-    /// Parts that were taken in order.
+    /// Returns the number of items consumed.
     pub(crate) fn consumed(&self) -> u64 {
         self.next
     }
 }
 
 impl StoreClients {
-    /// A watch call: from what the client knows on.
+    /// Starts a watch after the client's newest known revision.
     pub(crate) fn start_watch(
         &mut self,
         ctx: &mut SimContext<'_, StoreNode>,
@@ -122,13 +119,13 @@ impl StoreClients {
         self.resume(ctx, client);
     }
 
-    /// Asks some member for the rest of the stream.
+    /// Requests the rest of the stream from a random member.
     fn resume(&mut self, ctx: &mut SimContext<'_, StoreNode>, client: NodeId) {
         let state = self.client(client);
         state.last_request_id += 1;
         let request_id = state.last_request_id;
         let member = any_member(ctx, client, request_id);
-        let watch = self.client(client).watch.as_mut().expect("the client watches");
+        let watch = self.client(client).watch.as_mut().expect("client has a watch");
         watch.restart(request_id, member);
         let (from, credit, span) = (watch.from, watch.credit, watch.span);
         let client_id = client - FIRST_CLIENT;
@@ -148,7 +145,7 @@ impl StoreClients {
         from: NodeId,
         body: SimResponseBody,
     ) {
-        let watch = self.client(client).watch.as_mut().expect("the client watches");
+        let watch = self.client(client).watch.as_mut().expect("client has a watch");
         if watch.member != from {
             return;
         }
@@ -156,7 +153,7 @@ impl StoreClients {
             SimResponseBody::Alive { sent } => {
                 watch.is_ping_pending = false;
                 watch.attempts = 0;
-                // Something was sent and did not come, since the last time at least.
+                // Resume if a batch is missing and there was no progress since the last ping.
                 let (consumed_before, consumed) = (watch.consumed_at_ping, watch.consumed());
                 watch.consumed_at_ping = consumed;
                 if watch.is_open && sent > consumed && consumed_before == consumed {
@@ -195,7 +192,7 @@ impl StoreClients {
 
     fn consume_items(&mut self, ctx: &mut SimContext<'_, StoreNode>, client: NodeId) {
         loop {
-            let watch = self.client(client).watch.as_mut().expect("the client watches");
+            let watch = self.client(client).watch.as_mut().expect("client has a watch");
             if !watch.is_open {
                 return;
             }
@@ -208,7 +205,8 @@ impl StoreClients {
                     watch.from = watch.from.max(revision.next());
                     let (request_id, member) = (watch.request_id, watch.member);
                     let consumed = watch.consumed();
-                    // Credit is given back by halves; what is lost of it comes with the next ping.
+                    // Return credit after each half window. The next ping replaces a lost credit
+                    // message.
                     let is_due = consumed.is_multiple_of(u64::from(watch.credit.div_ceil(2)));
                     let client_id = client - FIRST_CLIENT;
                     ctx.observe(&Observation::WatchBatch {
@@ -236,7 +234,7 @@ impl StoreClients {
         client: NodeId,
         error: &Error,
     ) {
-        let watch = self.client(client).watch.as_mut().expect("the client watches");
+        let watch = self.client(client).watch.as_mut().expect("client has a watch");
         if let Error::Rejected(synod_keyspace::Error::Compacted { compacted, .. }) = error {
             let compacted = *compacted;
             watch.from = watch.from.max(compacted);
@@ -244,7 +242,7 @@ impl StoreClients {
             ctx.observe(&Observation::WatchCompacted { client, compacted });
             return self.resume(ctx, client + FIRST_CLIENT);
         }
-        // The next look resumes it: at once could be a busy loop.
+        // Resume on the next timer, because resuming now could busy-loop.
         watch.is_open = false;
         watch.is_ping_pending = true;
     }

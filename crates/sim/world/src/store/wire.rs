@@ -1,4 +1,4 @@
-//! What clients and members say to each other.
+//! Messages between simulated clients and members.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use synod_keyspace::{Command, Event, RangeRequest, RecordSelector};
 use synod_record::KeySpan;
 use synod_replica::{Error, MachineResponse};
 
-/// Something that a client asks. The number is the client's own, one for each time that it asks.
+/// A client's request. Every attempt has a new id.
 #[derive(Clone, Debug)]
 pub(crate) struct SimRequest {
     pub(crate) request_id: u64,
@@ -17,8 +17,8 @@ pub(crate) struct SimRequest {
 
 #[derive(Clone, Debug)]
 pub(crate) enum SimRequestBody {
-    /// So many batches of the watch with this number are consumed. A ping also asks whether it is
-    /// alive.
+    /// Reports the number of consumed batches of the watch with this request id. A ping also checks
+    /// that the watch is alive.
     Credit {
         consumed: u64,
         is_ping: bool,
@@ -47,7 +47,7 @@ pub(crate) enum SimRequestBody {
     },
 }
 
-/// Something that a member tells a client: about what it asked under this number.
+/// A member's response to the request with this id.
 #[derive(Clone, Debug)]
 pub(crate) struct SimResponse {
     pub(crate) request_id: u64,
@@ -56,22 +56,21 @@ pub(crate) struct SimResponse {
 
 #[derive(Clone, Debug)]
 pub(crate) enum SimResponseBody {
-    /// The watch is alive, and so many batches were sent.
+    /// The watch is alive, and `sent` batches were sent.
     Alive {
         sent: u64,
     },
     Result(Box<Result<MachineResponse, Error>>),
-    /// A batch of a watch: the how manieth.
+    /// The `nth` batch of a watch.
     Batch {
         nth: u64,
         events: Rc<[Arc<Event>]>,
         revision: Revision,
     },
-    /// The watch ends after so many batches.
+    /// The watch ended after `nth` batches.
     Ended {
         nth: u64,
         error: Error,
     },
-    /// There is no such watch here.
     WatchNotFound,
 }

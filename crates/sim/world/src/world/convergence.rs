@@ -1,8 +1,8 @@
-//! The end of a run: faults stop, and the cluster has to show that it is well.
+//! Ends a run: stops the faults and checks that the cluster recovers.
 //!
-//! In safety mode everything heals, and all members must come to the same state. In liveness mode
-//! only a core quorum heals; what fails outside of it goes on for ever and must not matter. The
-//! second finds what healing hides: a cluster that would never recover by itself.
+//! In safety mode everything heals, and all members must converge. In liveness mode only a core
+//! quorum heals, and it must make progress while the other members stay faulty. This finds clusters
+//! that would never recover without full healing.
 
 use std::time::Duration;
 
@@ -15,20 +15,19 @@ use crate::node::context::SimEvent;
 use crate::node::{SimClients, SimNode};
 use crate::world::World;
 
-/// How often the end is looked for.
 const POLL_INTERVAL_US: u64 = 10_000;
 
-/// Calls that a client still makes of a core, beside the one under way.
+/// The number of queued calls that each client keeps after healing in liveness mode.
 const BACKLOG_MAX: usize = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct ConvergenceCheck {
     healed_at: Option<Time>,
-    /// In liveness mode, who must make progress.
+    /// The members that must make progress in liveness mode.
     core: Vec<u32>,
     has_converged: bool,
     is_over: bool,
-    /// The newest term of the core, and when it came up.
+    /// The leader's term and the time at which it was first seen.
     term: (u64, Time),
 }
 
@@ -59,7 +58,7 @@ impl<G: SimNode> World<'_, G> {
             self.heal();
             return self.ctx.schedule_after_us(POLL_INTERVAL_US, SimEvent::CheckConvergence);
         };
-        // Who was removed goes on for a while only; nobody asks it for anything any more.
+        // Shut down removed members, so that clients stop contacting them.
         if self.operator.is_idle() {
             self.retire_non_members();
         }
@@ -82,9 +81,9 @@ impl<G: SimNode> World<'_, G> {
         self.ctx.schedule_after_us(POLL_INTERVAL_US, SimEvent::CheckConvergence);
     }
 
-    /// Ends the faults, all of them or those of the core.
+    /// Ends all faults, or in liveness mode those of the core quorum.
     fn heal(&mut self) {
-        self.ctx.trace(0, None, || TraceEventKind::Fault { label: "judgement: faults end".into() });
+        self.ctx.trace(0, None, || TraceEventKind::Fault { label: "healing: faults end".into() });
         self.ctx.network.heal();
         self.ctx.disk.capacity_bytes = 0;
         self.ctx.disk.slow_ppm = 0;
@@ -93,7 +92,8 @@ impl<G: SimNode> World<'_, G> {
             if is_liveness { self.choose_core() } else { self.remaining_members() };
         if is_liveness {
             self.operator.stop();
-            // A backlog says nothing about the core, and takes long where calls to others time out.
+            // A backlog proves nothing about the core, and drains slowly when calls to other
+            // members time out.
             for queue in &mut self.call_queues {
                 queue.truncate(BACKLOG_MAX);
             }
@@ -114,7 +114,7 @@ impl<G: SimNode> World<'_, G> {
         living.map(|member| member.number).collect()
     }
 
-    /// Ends what ails a member and starts it if it is down.
+    /// Clears a member's faults and starts it if it is down.
     fn heal_member(&mut self, number: u32) {
         let now = self.ctx.now;
         if let Some(other) = self.member(number).swapped_with {
@@ -141,9 +141,10 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// A majority of the voters, in every view of who they are, none of them damaged.
+    /// Chooses a majority of the voters in every member's view of the membership, preferring
+    /// undamaged members.
     fn choose_core(&mut self) -> Vec<u32> {
-        // What removed members still believe does not count, where it is known that they are.
+        // Ignore the views of members that are known to be removed.
         let known =
             self.confirmed_leader().and_then(|at| self.members[at as usize - 1].membership());
         let counts = |id: MemberId| known.is_none_or(|all| all.members().any(|at| at == id));
@@ -184,13 +185,14 @@ impl<G: SimNode> World<'_, G> {
         let mut rng = self.ctx.rngs.rng(RngDomain::Core, 0, 0);
         let mut numbers = self.remaining_members();
         for index in (1..numbers.len()).rev() {
-            let other = usize::try_from(rng.below(index as u64 + 1)).expect("a few members");
+            let other =
+                usize::try_from(rng.below(index as u64 + 1)).expect("member count is small");
             numbers.swap(index, other);
         }
         numbers
     }
 
-    /// What is outside the core fails for good, in one way or the other.
+    /// Permanently crashes or disconnects each member outside the core.
     fn fail_non_core(&mut self) {
         let mut rng = self.ctx.rngs.rng(RngDomain::Core, 1, 0);
         let core = self.convergence.core.clone();
@@ -201,10 +203,10 @@ impl<G: SimNode> World<'_, G> {
             let (can_receive, can_send) = match rng.below(4) {
                 0 => {
                     self.crash(number, synod_record::CrashRetention::All, false);
-                    // Whatever would have started it is of another life.
+                    // Invalidate any scheduled restart.
                     self.member(number).generation += 1;
                     self.ctx.trace(number, None, || TraceEventKind::Fault {
-                        label: "crash for good".into(),
+                        label: "crash (permanent)".into(),
                     });
                     continue;
                 }
@@ -213,12 +215,12 @@ impl<G: SimNode> World<'_, G> {
                 _ => (false, false),
             };
             let label = match (can_receive, can_send) {
-                (true, false) => "heard no more",
-                (false, true) => "deaf for good",
-                _ => "cut off for good",
+                (true, false) => "outbound links cut permanently",
+                (false, true) => "inbound links cut permanently",
+                _ => "cut off permanently",
             };
             self.ctx.trace(number, None, || TraceEventKind::Fault { label: label.into() });
-            // A client that is still heard there would wait for a watch that stands still.
+            // A client that still reached this member would wait on a stalled watch.
             for client in (0..self.ctx.script.clients).map(|client| FIRST_CLIENT + client) {
                 self.ctx.network.sever(client, number);
                 self.ctx.network.sever(number, client);
@@ -234,7 +236,8 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// A sole voter whose disk is gone: that it says so is all that can be asked.
+    /// Returns whether the only voter has lost its disk. Reporting the loss is then all that is
+    /// required.
     fn is_unrecoverable(&self) -> bool {
         let mut living = self.members.iter().filter(|member| !member.is_lost);
         living.all(|member| member.membership().is_none_or(|all| all.members().next().is_none()))
@@ -291,11 +294,11 @@ impl<G: SimNode> World<'_, G> {
             .collect();
         let waiting = self.clients.describe_pending();
         let operator = if self.operator.is_idle() { "" } else { "; the operator is not done" };
-        format!("no rest after healing: {}{waiting}{operator}", members.join(", "))
+        format!("did not converge after healing: {}{waiting}{operator}", members.join(", "))
     }
 }
 
-/// Guests without leaders have only calls to wait for.
+/// Returns whether a leaderless protocol has finished all calls.
 fn is_leaderless_converged<G: SimNode>(world: &World<'_, G>) -> bool {
     let is_leaderless = world
         .members

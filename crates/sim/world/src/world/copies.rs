@@ -1,12 +1,13 @@
-//! Members whose directories are put back from old copies, or cloned.
+//! Simulates members that are cloned, or rolled back to an old copy of their directory.
 //!
-//! In scripts that have such faults, members keep notes on each other with the code of production
-//! (`synod-peer-identity`). The world adds the truth, as two oracles:
+//! In scripts with such faults, members track each other's progress with the production code
+//! (`synod-peer-identity`). Two oracles check the result:
 //!
-//! - `expelled`: only a member that was put back may be refused, and of a member and its clone only the clone.
-//!   Nobody says that the cluster has lost writes, since only a minority is put back.
-//! - `unseen`: a member that lacks a write which it had acknowledged gets no connection with the member that
-//!   knew of that, and a clone is not admitted again once it and its original have called in turns.
+//! - `expelled`: only a rolled-back member or a clone may be rejected, never the clone's original.
+//!   No member may report lost writes, because only a minority is rolled back.
+//! - `unseen`: a member that lost an acknowledged write must not connect to a peer that knows of
+//!   the acknowledgement. A clone must not be readmitted once it and its original have connected
+//!   alternately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,32 +24,32 @@ use synod_wal::ModelDisk;
 use crate::node::{NodeEffect, NodeInput, SimNode};
 use crate::world::World;
 
-/// As in production, notes are written down and passed on at most this often.
+/// As in production, peer progress is saved and shared at most this often.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(400);
 
-/// The run of a clone. An original's is its epoch.
+/// The run id of a clone. An original uses its generation.
 const CLONE_RUN_ID: u64 = u64::MAX;
 
-/// Each member's notes; none in scripts without such faults.
+/// Each member's record of its peers' progress. Empty if the script has no copy faults.
 #[derive(Debug, Default)]
 pub(crate) struct SimProgressStores(Vec<SimProgressStore>);
 
 #[derive(Debug, Default)]
 struct SimProgressStore {
-    /// Of the member's latest life.
+    /// The in-memory state of the member's latest process.
     tracker: Option<RollbackDetector>,
     runs: BTreeMap<u32, CloneDetector>,
     saved: Vec<(MemberId, MemberProgress)>,
     published_at: Time,
-    /// Its files have other inodes than the directory has noted.
+    /// Whether its files' inodes differ from those recorded in the directory.
     is_copy: bool,
     directory_copy: Option<DirectoryCopy>,
     witness: Option<RollbackWitness>,
-    /// While a clone runs: who has admitted it beside the original, with the lives of both.
+    /// Set while a clone runs: the peers that have admitted it, each with the generations of the
+    /// original and the peer.
     clone: Option<BTreeSet<(u32, (u32, u32))>>,
 }
 
-/// A copy of a directory.
 #[derive(Debug)]
 struct DirectoryCopy {
     disk: ModelDisk,
@@ -58,11 +59,12 @@ struct DirectoryCopy {
     progress: MemberProgress,
 }
 
-/// The leader at the time when a member was put back.
+/// The leader at the time of a member's rollback.
 #[derive(Clone, Copy, Debug)]
 struct RollbackWitness {
     number: u32,
-    /// The life in which it knows; `None` once it has written its notes down.
+    /// The generation that knows of the acknowledgement; `None` once the witness has saved it to
+    /// disk.
     generation: Option<u32>,
     acknowledged: LogPosition,
 }
@@ -85,7 +87,7 @@ impl SimProgressStores {
         self.0.get_mut(number as usize - 1)?.tracker.as_mut()
     }
 
-    /// Whether a member may take this input.
+    /// Returns whether the member may handle this input.
     pub(crate) fn admits<G: SimNode>(&mut self, number: u32, input: &NodeInput<G>) -> bool {
         let (Some(tracker), NodeInput::Receive { from, message }) = (self.tracker(number), input)
         else {
@@ -94,7 +96,7 @@ impl SimProgressStores {
         G::raft_message(message).is_none_or(|message| tracker.admit(*from, message))
     }
 
-    /// A member has made a step: it takes notes, and drops the messages that it may not send.
+    /// Updates peer progress after a step, and drops messages that the member may not send.
     pub(crate) fn on_step<G: SimNode>(
         &mut self,
         number: u32,
@@ -112,7 +114,7 @@ impl SimProgressStores {
         });
     }
 
-    /// The directory of a member is gone, and with it what the member knew of others.
+    /// Clears a member's saved peer progress when its directory is lost.
     pub(crate) fn clear(&mut self, number: u32) {
         for store in &mut self.0 {
             store.witness.take_if(|witness| witness.number == number);
@@ -132,10 +134,10 @@ impl<G: SimNode> World<'_, G> {
         self.members[number as usize - 1].node.as_ref()?.raft()
     }
 
-    /// A member was opened.
+    /// Loads a member's saved peer progress on startup.
     pub(crate) fn load_peer_progress(&mut self, number: u32) {
         let index = number as usize - 1;
-        let node = self.members[index].node.as_mut().expect("it was opened");
+        let node = self.members[index].node.as_mut().expect("member is running");
         let Some(store) = self.peer_progress.0.get_mut(index) else { return };
         store.saved.iter().for_each(|(_, note)| node.recall_committed(note.position));
         let Some(raft) = node.raft() else { return };
@@ -148,17 +150,18 @@ impl<G: SimNode> World<'_, G> {
         store.runs.clear();
     }
 
-    /// What a member that is up does now and then.
+    /// Runs a member's periodic peer progress checks.
     pub(crate) fn tick_peer_progress(&mut self, number: u32) {
         let Some(tracker) = self.peer_progress.tracker(number) else { return };
         if let Some(entry) = tracker.take_lost_entry() {
-            let message = format!("n{number} says that the cluster has lost entry {entry}");
+            let message = format!("n{number} reports that the cluster has lost entry {entry}");
             return self.ctx.fail("expelled", vec![number], message);
         }
         let is_lost =
             |id: &MemberId| self.members.iter().any(|entry| entry.id() == *id && entry.is_lost);
         if tracker.pending_voters().iter().any(is_lost) {
-            // That voter never comes. The operator vouches only for a member that has caught up before.
+            // An awaited voter is permanently gone. The operator ends the probation only for a
+            // member that has already caught up.
             if self.handshakes.has_lost_data(number) {
                 return self.expel(number, ExclusionReason::Replaced);
             }
@@ -173,10 +176,10 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// A member writes its notes down, and passes them on to those who have called it.
+    /// Saves the member's peer progress and sends it to the peers that dialed it.
     fn publish(&mut self, number: u32) {
         let (generation, store) = (self.generation_of(number), self.peer_progress.get_mut(number));
-        let tracker = store.tracker.as_ref().expect("it has entered");
+        let tracker = store.tracker.as_ref().expect("member has started");
         let report = tracker.report();
         store.saved = tracker.watermarks().collect();
         store.is_copy &= tracker.is_on_probation();
@@ -191,7 +194,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Returns whether the member lives on.
+    /// Applies a peer's report. Returns whether the member keeps running.
     fn apply_report(
         &mut self,
         number: u32,
@@ -199,7 +202,7 @@ impl<G: SimNode> World<'_, G> {
         report: &ProgressReport,
         is_dialer: bool,
     ) -> bool {
-        let tracker = self.peer_progress.tracker(number).expect("it has entered");
+        let tracker = self.peer_progress.tracker(number).expect("member has started");
         if tracker.on_report(MemberId::new(from.into()), report).is_err() {
             self.expel(number, ExclusionReason::Replaced);
             return false;
@@ -210,7 +213,7 @@ impl<G: SimNode> World<'_, G> {
         true
     }
 
-    /// The reports with which a connection begins. Returns whether it comes about.
+    /// Exchanges the handshake's progress reports. Returns whether the connection is established.
     pub(crate) fn exchange_reports(&mut self, from: u32, to: u32) -> bool {
         let mut report =
             |number| self.peer_progress.tracker(number).map(|tracker| tracker.report());
@@ -219,7 +222,7 @@ impl<G: SimNode> World<'_, G> {
         };
         if self.observe_dial(from, to, self.generation_of(from).into()) == CloneCheck::RejectedClone
         {
-            let message = format!("n{to} refuses n{from} in the place of its clone");
+            let message = format!("n{to} rejects n{from} instead of its clone");
             self.ctx.fail("expelled", vec![from, to], message);
         }
         let is_established = self.apply_report(from, to, &callee_report, true)
@@ -239,19 +242,20 @@ impl<G: SimNode> World<'_, G> {
         let acknowledged = witness.acknowledged;
         if witness.number == other && knows && status.last.max(status.lost_up_to) < acknowledged {
             let message =
-                format!("n{other} talks to n{number}, which has lost entry {acknowledged}");
+                format!("n{other} is connected to n{number}, which has lost entry {acknowledged}");
             self.ctx.fail("unseen", vec![number, other], message);
         }
     }
 
-    /// `run` calls `to` as the member `from`.
+    /// Records that process `run` dials `to` as member `from`.
     fn observe_dial(&mut self, from: u32, to: u32, run: u64) -> CloneCheck {
         let resident = self.is_connected(to, from).then(|| self.generation_of(from).into());
         let runs = self.peer_progress.get_mut(to).runs.entry(from).or_default();
         runs.on_connect(runs.generation(), run, resident)
     }
 
-    /// A clone at another address gets no messages. It only takes its original's connections.
+    /// Dials the peers from the member's clone. A clone at another address gets no messages, and
+    /// only displaces the original's connections.
     fn dial_from_clone(&mut self, number: u32) {
         for other in (1..).take(self.members.len()) {
             let is_original_connected =
@@ -269,9 +273,9 @@ impl<G: SimNode> World<'_, G> {
             self.handshakes.disconnect(number, other);
             let generations = (self.generation_of(number), self.generation_of(other));
             let admitted =
-                self.peer_progress.get_mut(number).clone.as_mut().expect("it was looked at");
+                self.peer_progress.get_mut(number).clone.as_mut().expect("clone is running");
             if !admitted.insert((other, generations)) {
-                let message = format!("n{other} admits n{number} and its clone in turns");
+                let message = format!("n{other} admits n{number} and its clone alternately");
                 return self.ctx.fail("unseen", vec![number, other], message);
             }
         }
@@ -282,7 +286,7 @@ impl<G: SimNode> World<'_, G> {
         true
     }
 
-    /// Somebody copies the directory of a sound member, as it is at this moment.
+    /// Copies the current directory of an undamaged member.
     pub(crate) fn copy_directory(&mut self, number: u32) -> bool {
         let member = &self.members[number as usize - 1];
         let is_intact = member.damaged.is_none() && !member.has_corrupt_snapshot();
@@ -300,7 +304,7 @@ impl<G: SimNode> World<'_, G> {
         disk.crash(|| true);
         let (known, store) =
             (self.handshakes.known(number).clone(), self.peer_progress.get_mut(number));
-        let copy_progress = store.tracker.as_ref().expect("it has entered").report().progress;
+        let copy_progress = store.tracker.as_ref().expect("member has started").report().progress;
         let saved = store.saved.clone();
         store.directory_copy =
             Some(DirectoryCopy { disk, known, saved, membership, progress: copy_progress });
@@ -308,8 +312,8 @@ impl<G: SimNode> World<'_, G> {
         true
     }
 
-    /// A member is started from its copy. An image that not all others would refuse can lose writes unseen, so it
-    /// becomes a plain copy.
+    /// Restarts a member from its directory copy. An image that some peer would accept could lose
+    /// writes undetectably, so it is treated as a plain copy.
     pub(crate) fn roll_back(&mut self, number: u32, is_image: bool, down_us: u64) -> bool {
         let id = self.member(number).id();
         let (Some(copy), Some(leader)) =

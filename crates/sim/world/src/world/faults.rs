@@ -1,4 +1,4 @@
-//! Carrying out the script's faults.
+//! Injects the script's faults.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::node::context::SimEvent;
 use crate::world::operator::OperatorTask;
 use crate::world::{World, time_from_us};
 
-/// A fault that can't be borne just now is tried again after this, and so often.
+/// The retry interval of a fault that the cluster cannot tolerate yet.
 const RETRY_DELAY_US: u64 = 50_000;
 
-/// Members there can be at most in a run of this script.
+/// Returns an upper bound on the number of members in a run of this script.
 pub(crate) fn members_max(script: &Script) -> usize {
     let mut members = script.members as usize;
     for timed in &script.faults {
@@ -57,7 +57,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Returns whether the fault came about, or is yet to.
+    /// Returns whether the fault was injected or postponed.
     fn inject_fault(&mut self, fault_index: u32, at_us: u64, fault: &Fault) -> bool {
         let now = self.ctx.now;
         let until = |for_us: u64| now + Duration::from_micros(for_us);
@@ -154,7 +154,7 @@ impl<G: SimNode> World<'_, G> {
         self.trace_fault(fault, " ends");
     }
 
-    /// A crash, and a start after a while.
+    /// Crashes a member and restarts it after `down_us`.
     pub(crate) fn crash_for(
         &mut self,
         member: u32,
@@ -170,8 +170,8 @@ impl<G: SimNode> World<'_, G> {
         true
     }
 
-    /// Loses bytes for good only while the cluster can bear it: otherwise a little later, and then
-    /// not at all.
+    /// Injects a data-losing fault if the cluster can tolerate it. Otherwise retries for a limited
+    /// time, then skips it.
     fn inject_or_postpone(
         &mut self,
         fault: u32,
@@ -189,7 +189,8 @@ impl<G: SimNode> World<'_, G> {
         if self.can_lose(member) || is_entries && self.can_lose_entries(member) {
             return f(self);
         }
-        // With nobody to repair it, the damage has to be refused; a wipe would ask for nothing.
+        // A sole member has no peer to repair from, so it must detect the damage and refuse to
+        // start. A wipe would test nothing.
         if self.members.len() == 1 && !is_wipe && self.members[0].damaged.is_none() {
             return f(self);
         }
@@ -201,8 +202,8 @@ impl<G: SimNode> World<'_, G> {
         false
     }
 
-    /// Whether the others would still know everything if this member's disk did not: at most a
-    /// minority of the voters is damaged or lost, and everyone agrees who the voters are.
+    /// Returns whether the cluster survives the loss of this member's disk: at most a minority of
+    /// the voters would be damaged or lost, and all members agree on the voters.
     pub(crate) fn can_lose(&self, member: u32) -> bool {
         let Some((_, voters)) = self.agreed_voters() else { return false };
         let is_bad = |state: &&SimMember<G>| {
@@ -215,8 +216,9 @@ impl<G: SimNode> World<'_, G> {
         self.is_intact_voter(member, &voters) && bad < (voters.len() - 1) / 2
     }
 
-    /// Whether entries may rot on this member although a minority is damaged already: nobody is
-    /// lost or may turn out to be, and the leader's disk has all that anyone may have acknowledged.
+    /// Returns whether this member's entries may be corrupted although a minority is already
+    /// damaged. That requires that every voter can restart, and that the leader's disk holds all
+    /// acknowledged entries.
     fn can_lose_entries(&self, member: u32) -> bool {
         let Some((leader, voters)) = self.agreed_voters() else { return false };
         let can_restart = |state: &SimMember<G>| {
@@ -236,12 +238,12 @@ impl<G: SimNode> World<'_, G> {
         voters.iter().any(|voter| voter.number == member) && !state.is_lost && is_intact
     }
 
-    /// How many voters there are, if everyone agrees; zero otherwise.
+    /// Returns the number of voters if all members agree on them, and zero otherwise.
     pub(crate) fn agreed_voter_count(&self) -> usize {
         self.agreed_voters().map_or(0, |(_, voters)| voters.len())
     }
 
-    /// The leader, and the voters if everyone agrees who they are and that is to stay so.
+    /// Returns the leader and the voters, if all members agree on them and no change is pending.
     fn agreed_voters(&self) -> Option<(&SimMember<G>, Vec<&SimMember<G>>)> {
         let leader = &self.members[self.confirmed_leader()? as usize - 1];
         let membership = leader.membership()?;
@@ -254,7 +256,7 @@ impl<G: SimNode> World<'_, G> {
         Some((leader, membership.voters().iter().filter_map(find).collect()))
     }
 
-    /// The disk is gone for good. An operator sees to a new member in its place.
+    /// Destroys the member's disk and has the operator replace the member.
     fn wipe(&mut self, member: u32) -> bool {
         self.crash(member, CrashRetention::Nothing, true);
         self.mark_lost(member);
@@ -263,7 +265,7 @@ impl<G: SimNode> World<'_, G> {
         true
     }
 
-    /// The member never comes back.
+    /// Stops the member permanently.
     pub(crate) fn mark_lost(&mut self, number: u32) {
         let member = self.member(number);
         if member.is_lost {
@@ -288,7 +290,7 @@ impl<G: SimNode> World<'_, G> {
         let index_of = |number: u32| (number as usize).wrapping_sub(1);
         let is_down = |number: u32| {
             self.members.get(index_of(number)).is_some_and(|member| {
-                // An empty disk is nobody's.
+                // An empty disk has no owner.
                 !member.is_up()
                     && member.drive.model.files().contains(&FileName::Format)
                     && !member.is_lost
@@ -310,14 +312,14 @@ impl<G: SimNode> World<'_, G> {
         self.member(first).drive = other;
     }
 
-    /// A member did not start from what its disk holds.
+    /// Handles a member's failure to start.
     pub(crate) fn on_open_error(&mut self, number: u32, error: &crate::node::NodeOpenError) {
-        let label = format!("does not start: {}", error.reason);
+        let label = format!("failed to start: {}", error.reason);
         self.ctx.trace(number, None, || TraceEventKind::Fault { label });
         let is_alone = self.members.len() == 1;
         let member = self.member(number);
         if let Some(other) = member.swapped_with {
-            // Somebody looks after it and puts the disks back.
+            // The operator swaps the disks back.
             self.exchange(number, other);
             for number in [number, other] {
                 self.member(number).swapped_with = None;
@@ -327,7 +329,7 @@ impl<G: SimNode> World<'_, G> {
             || member.may_refuse
             || member.was_sole_voter && member.damaged.is_some()
         {
-            // It may not guess whom it voted for, nor go on without its snapshot.
+            // The member must not guess its vote or run without its snapshot.
             self.mark_lost(number);
             self.ctx.stats.refused += 1;
             if !is_alone {
@@ -335,7 +337,7 @@ impl<G: SimNode> World<'_, G> {
             }
         } else {
             let message = format!(
-                "n{number} does not start, though nothing was damaged that it needs: {}",
+                "n{number} failed to start although no required data was damaged: {}",
                 error.reason
             );
             self.ctx.fail("open", vec![number], message);
@@ -351,10 +353,10 @@ impl<G: SimNode> World<'_, G> {
     }
 }
 
-/// Where the story has a fault, and its words there. `ends` is empty for the fault's beginning.
+/// Returns a fault's node and trace label. `suffix` is empty for the start of the fault.
 pub(crate) fn trace_label(fault: &Fault, suffix: &str) -> (u32, String) {
     let (node, label) = label(fault);
-    // That a member is up again is told when it is.
+    // The end of a crash is traced separately, when the member starts.
     let word = label.split_whitespace().next().unwrap_or_default().to_owned();
     match (suffix, fault) {
         ("", _) => (node, label),
@@ -363,7 +365,7 @@ pub(crate) fn trace_label(fault: &Fault, suffix: &str) -> (u32, String) {
     }
 }
 
-/// The member that must exist for the fault.
+/// Returns the member that must exist for the fault to apply.
 fn target_member(fault: &Fault) -> Option<u32> {
     match fault {
         Fault::ClockJump { member, .. }
@@ -395,7 +397,7 @@ fn target_member(fault: &Fault) -> Option<u32> {
     }
 }
 
-/// How long a fault lasts whose end nothing else tells of.
+/// Returns the duration of a fault whose end no other event traces.
 pub(crate) fn fault_duration_us(fault: &Fault) -> Option<u64> {
     match fault {
         Fault::DiskFull { for_us, .. }
@@ -410,7 +412,7 @@ pub(crate) fn fault_duration_us(fault: &Fault) -> Option<u64> {
     }
 }
 
-/// Where a fault is, and what it is in a few words.
+/// Returns a fault's node and a short description.
 fn label(fault: &Fault) -> (u32, String) {
     match fault {
         Fault::ClockJump { member, by_us } => (*member, format!("clock jumps by {by_us} us")),
@@ -430,11 +432,11 @@ fn label(fault: &Fault) -> (u32, String) {
         Fault::DiskStuck { member, .. } => (*member, "stuck disk".into()),
         Fault::DiskSwap { first, second } => (*first, format!("disk swapped with n{second}")),
         Fault::DiskSyncError { member, is_kept: true, .. } => {
-            (*member, "sync will fail, and its bytes pass for written".into())
+            (*member, "sync will fail, and its pages stay cached".into())
         }
         Fault::DiskSyncError { member, .. } => (*member, "sync will fail".into()),
         Fault::FaultyClient { trick } => (0, format!("client {trick}")),
-        Fault::Forced { member, .. } => (*member, "a copy is forced to begin anew".into()),
+        Fault::Forced { member, .. } => (*member, "a new cluster is forced from a copy".into()),
         Fault::Forged { member, .. } => (*member, "edited directory".into()),
         Fault::Lie { member, lie, .. } => (*member, format!("liar: {lie}")),
         Fault::Link { from, to, state, .. } => {
@@ -460,17 +462,17 @@ fn label(fault: &Fault) -> (u32, String) {
         Fault::Rot { member, is_unreadable: true, .. } => {
             (*member, "crash, and a sector can't be read".into())
         }
-        Fault::Rot { member, .. } => (*member, "crash, and rot".into()),
+        Fault::Rot { member, .. } => (*member, "crash, and bit rot".into()),
         Fault::SectorSwap { member, is_lost, .. } => {
-            let effect = if *is_lost { "a write is lost" } else { "a write went astray" };
+            let effect = if *is_lost { "a write is lost" } else { "a write is misdirected" };
             (*member, format!("crash, and {effect}"))
         }
         Fault::SegmentLost { member, .. } => (*member, "crash, and a log file is lost".into()),
-        Fault::SnapshotRot { member, .. } => (*member, "its newest snapshot rots".into()),
+        Fault::SnapshotRot { member, .. } => (*member, "its newest snapshot is corrupted".into()),
         Fault::TimerStarvation { member, late_us, .. } => {
             (*member, format!("timers {late_us} us late"))
         }
-        Fault::Wipe { member } => (*member, "disk lost for good".into()),
+        Fault::Wipe { member } => (*member, "disk lost permanently".into()),
     }
 }
 

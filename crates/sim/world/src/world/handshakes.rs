@@ -1,10 +1,9 @@
-//! Whom members talk to, where somebody comes back as another than it was.
+//! Simulates the peer identity handshake, for faults that change a member's identity.
 //!
-//! In production a connection begins with both ends finding out whether each is still the one that the other
-//! met (`synod-peer-identity`), and only then messages pass. Here the same code decides it, in scripts that have
-//! such faults; in all others everybody knows everybody. Members call each other again and again, as they
-//! dial. What the world adds is the truth: a member that ends because of what others say must really have
-//! lost its data or its place.
+//! In production, both ends of a new connection verify the other's incarnation before any message
+//! passes (`synod-peer-identity`). Scripts with such faults run the same code, and members redial
+//! periodically. In other scripts all members are always connected. The simulator checks that a
+//! member exits on its peers' reports only if it really lost its data or was removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,35 +22,34 @@ use crate::node::context::SimEvent;
 use crate::world::World;
 use crate::world::copies::needs_peer_progress;
 
-/// A restart by whoever changed the directory.
+/// The downtime while a directory is edited.
 const RESTART_US: u64 = 5_000;
 
-/// What members know of each other.
+/// The members' identities and connections.
 #[derive(Debug, Default)]
 pub(crate) struct SimHandshakes {
     is_enabled: bool,
     identities: Vec<IdentityState>,
-    /// Who reaches whom, by the lives of both ends.
+    /// Maps `(from, to)` to the generations of both ends when they connected.
     connections: BTreeMap<(u32, u32), (u32, u32)>,
-    /// Removals as the store notes them: everyone who has applied the entry knows.
+    /// The log index of each removal. A member knows of it once it has applied that entry.
     removed: BTreeMap<MemberId, LogIndex>,
-    /// Those that somebody has seen to be removed, for good.
+    /// Members whose committed removal some member has seen.
     gone: BTreeSet<MemberId>,
-    /// Until then a directory is edited, or others may still say what they heard from there.
+    /// Until this time a directory is forged, or peers may still hold reports that came from it.
     forged_until: Time,
 }
 
-/// One member's.
 #[derive(Debug, Default)]
 struct IdentityState {
-    /// In its directory; `None` in an empty one.
+    /// The incarnations stored in the member's directory; `None` if it is empty.
     known: Option<KnownIncarnations>,
     peer_reports: ExclusionReports,
-    /// Its directory was empty when it was opened.
+    /// Whether its directory was empty on startup.
     is_new: bool,
-    /// It came back without its data or with old data, under its old id.
+    /// Whether it restarted under its old id with missing or stale data.
     has_lost_data: bool,
-    /// As it was before it was edited.
+    /// The value of `known` before it was forged.
     original: Option<KnownIncarnations>,
 }
 
@@ -76,7 +74,7 @@ impl SimHandshakes {
         &mut self.identities[number as usize - 1]
     }
 
-    /// Whom the directory of a member says that it has met.
+    /// Returns the incarnations stored in a member's directory.
     pub(crate) fn known(&mut self, number: u32) -> &mut Option<KnownIncarnations> {
         &mut self.identity(number).known
     }
@@ -93,21 +91,21 @@ impl SimHandshakes {
         self.connections.remove(&(from, to));
     }
 
-    /// Notes a removal before it is made, behind this entry.
+    /// Records a removal that is about to be appended after entry `after`.
     pub(crate) fn record_removal(&mut self, member: MemberId, after: LogIndex) {
         if self.is_enabled {
             self.removed.entry(member).or_insert(after.next());
         }
     }
 
-    /// Whether an operator should put a directory in order before anything else.
+    /// Returns whether the operator must wait for a forged directory to be repaired.
     pub(crate) fn is_forged(&self, now: Time) -> bool {
         now < self.forged_until
     }
 }
 
 impl<G: SimNode> World<'_, G> {
-    /// A member was opened: it makes itself known.
+    /// Loads or creates a started member's identity, and starts dialing.
     pub(crate) fn start_dialing(&mut self, number: u32) {
         if !self.handshakes.is_enabled {
             return;
@@ -125,7 +123,7 @@ impl<G: SimNode> World<'_, G> {
         self.ctx.schedule_after_us(0, SimEvent::Dial { member: number, generation });
     }
 
-    /// Whether a message that arrives comes by a connection.
+    /// Returns whether `from` has an open connection to `to`.
     pub(crate) fn is_connected(&self, from: u32, to: u32) -> bool {
         !self.handshakes.is_enabled || {
             let generations = self.handshakes.connections.get(&(from, to));
@@ -133,7 +131,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Whether both are up, and each reaches the other.
+    /// Returns whether both members are running and can reach each other.
     pub(crate) fn can_dial(&self, from: u32, to: u32) -> bool {
         let reaches = |from, to| self.ctx.network.reaches(self.ctx.now, from, to);
         let is_up = |number: u32| self.members[number as usize - 1].is_up();
@@ -144,7 +142,7 @@ impl<G: SimNode> World<'_, G> {
         self.members[number as usize - 1].generation
     }
 
-    /// A member calls everyone that it has no connection to.
+    /// Dials every peer that the member is not connected to.
     pub(crate) fn on_dial(&mut self, number: u32, generation: u32) {
         if self.generation_of(number) != generation || !self.members[number as usize - 1].is_up() {
             return;
@@ -183,22 +181,22 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// What a connection begins with.
     fn handshake(&mut self, from: u32, to: u32) {
         let (caller, callee) = (self.member(from).id(), self.member(to).id());
         let generations = (self.generation_of(from), self.generation_of(to));
-        let caller_peers = self.handshakes.identity(from).known.as_ref().expect("it has entered");
+        let caller_peers =
+            self.handshakes.identity(from).known.as_ref().expect("member has started");
         let (incarnation, known_incarnation) = (caller_peers.own(), caller_peers.get(callee));
         if known_incarnation.and_then(Incarnation::exclusion).is_some() {
             return;
         }
-        let callee_peers = self.handshakes.identity(to).known.as_mut().expect("it has entered");
+        let callee_peers = self.handshakes.identity(to).known.as_mut().expect("member has started");
         let own = callee_peers.own();
         match callee_peers.check_peer(caller, incarnation, known_incarnation) {
             PeerAdmission::Known | PeerAdmission::New => {
                 callee_peers.insert(caller, incarnation);
                 let identity = self.handshakes.identity(from);
-                identity.known.as_mut().expect("it has entered").insert(callee, own);
+                identity.known.as_mut().expect("member has started").insert(callee, own);
                 identity.peer_reports.on_response(callee, None);
                 if self.exchange_reports(from, to) {
                     self.handshakes.connections.insert((from, to), generations);
@@ -215,7 +213,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Others say that a member is none any more: does it have to believe that?
+    /// Expels the member if enough peers report that it was removed or replaced.
     fn check_peer_reports(&mut self, number: u32) {
         let state = &self.members[number as usize - 1];
         let (Some(node), member) = (&state.node, state.id()) else { return };
@@ -245,13 +243,13 @@ impl<G: SimNode> World<'_, G> {
         let has_lost_data = self.handshakes.identity(number).has_lost_data;
         if !has_lost_data && !self.handshakes.gone.contains(&id) {
             let message =
-                format!("n{number} ends as {verdict:?}, though it belongs to the cluster");
+                format!("n{number} exits as {verdict:?}, though it belongs to the cluster");
             return self.ctx.fail("expelled", vec![number], message);
         }
         self.ctx
-            .trace(number, None, || TraceEventKind::Fault { label: format!("ends: {verdict:?}") });
+            .trace(number, None, || TraceEventKind::Fault { label: format!("exits: {verdict:?}") });
         let identity = self.handshakes.identity(number);
-        identity.known.as_mut().expect("it has entered").exclude_self(verdict);
+        identity.known.as_mut().expect("member has started").exclude_self(verdict);
         self.crash(number, CrashRetention::All, has_lost_data);
         self.mark_lost(number);
         if has_lost_data {
@@ -259,8 +257,8 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// A founder comes back under its old id with an empty directory. Those who know what it had promised
-    /// must have met it: whoever has not can't tell.
+    /// Restarts an initial voter under its old id with an empty directory. All peers must know its
+    /// old incarnation, or they could not detect the loss.
     pub(crate) fn restart_empty(&mut self, number: u32, down_us: u64) -> bool {
         let id = self.member(number).id();
         let own = self.handshakes.identity(number).known.as_ref().map(KnownIncarnations::own);
@@ -285,16 +283,16 @@ impl<G: SimNode> World<'_, G> {
         true
     }
 
-    /// A member is started with a directory in which every other one has another incarnation.
+    /// Restarts a member with wrong incarnations for all peers in its directory.
     pub(crate) fn forge(&mut self, number: u32, for_us: u64) -> bool {
         let now = self.ctx.now;
         let others = self.agreed_voter_count().saturating_sub(1);
         let is_busy = self.operator.changes_membership() || self.handshakes.is_forged(now);
-        // Of two members each believes the other.
+        // With two voters, each would trust the other's report.
         if others < 2 || is_busy || !self.member(number).is_up() {
             return false;
         }
-        // A founder that has agreed on nothing yet believes the first word.
+        // An initial voter with an empty log would trust the first report.
         let has_log = |member: &crate::member::SimMember<G>| member.status().last > LogIndex::ZERO;
         let identity = self.handshakes.identity(number);
         if identity.has_lost_data
@@ -302,17 +300,17 @@ impl<G: SimNode> World<'_, G> {
         {
             return false;
         }
-        let known = identity.known.take().expect("it has entered");
+        let known = identity.known.take().expect("member has started");
         identity.known = Some(forged(&known));
         identity.original = Some(known);
-        // Others ask again by then.
+        // The peers redial within this time.
         let grace = Duration::from_micros(2 * self.ctx.script.tuning.election_timeout_us);
         self.handshakes.forged_until = now + Duration::from_micros(for_us) + grace;
         self.ctx.schedule_after_us(for_us, SimEvent::RepairDirectory { member: number });
         self.crash_for(number, CrashRetention::All, RESTART_US, false)
     }
 
-    /// Somebody puts an edited directory in order.
+    /// Reverts a forged directory.
     pub(crate) fn repair_directory(&mut self, number: u32) {
         if !self.handshakes.is_enabled {
             return;
@@ -322,7 +320,8 @@ impl<G: SimNode> World<'_, G> {
         self.crash_for(number, CrashRetention::All, RESTART_US, false);
     }
 
-    /// A member that was removed and has ended is started again, with an edited directory that says neither.
+    /// Restarts a removed member that has exited, with a forged directory that records neither
+    /// fact.
     pub(crate) fn restart_removed(&mut self, number: u32) -> bool {
         let mut rng = self.ctx.rngs.rng(RngDomain::Crash, u64::from(number) << 32, 0);
         let Some(member) = self.members.get_mut((number as usize).wrapping_sub(1)) else {
@@ -337,14 +336,14 @@ impl<G: SimNode> World<'_, G> {
         }
         identity.known = identity.known.as_ref().map(forged);
         member.is_lost = false;
-        // It ended as a process does.
+        // Only its process exited, so all writes survive.
         member.drive.crash(CrashRetention::All, &mut rng);
         self.open_after(number, 0);
         true
     }
 }
 
-/// The same member's, which takes all others for other ones.
+/// Returns a copy with a wrong incarnation for every peer.
 fn forged(known: &KnownIncarnations) -> KnownIncarnations {
     let (member, own) = (known.member(), known.own());
     let other = |(id, known_incarnation): (MemberId, Incarnation)| {

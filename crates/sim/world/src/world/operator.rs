@@ -1,5 +1,5 @@
-//! The operator: adds, removes and replaces members, one thing at a time, trying again until it is
-//! done.
+//! The simulated operator, which adds, removes and replaces members. It runs one task at a time,
+//! with retries.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,36 +12,32 @@ use crate::node::context::SimEvent;
 use crate::node::{AdminAction, NodeInput, SimNode};
 use crate::world::World;
 
-/// How often the operator looks.
 const POLL_INTERVAL_US: u64 = 20_000;
 
-/// How long an answer is waited for before asking again.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After this many looks a task is given up.
+/// A task is abandoned after this many polls.
 const POLLS_MAX: u32 = 1500;
 
-/// How long a removed member goes on, unaware.
+/// The time for which a removed member keeps running.
 const RETIRE_DELAY_US: u64 = 2_000_000;
 
-/// A restart by the operator.
+/// The downtime of a restart.
 const RESTART_US: u64 = 5_000;
 
-/// The operator's list.
 #[derive(Debug, Default)]
 pub(crate) struct SimOperator {
     waiting: VecDeque<OperatorTask>,
     current: Option<OperatorTask>,
-    /// Names what was asked last.
+    /// Identifies the latest request.
     token: u64,
-    /// It was asked and not answered yet.
+    /// The send time of the pending request.
     requested_at: Option<Time>,
-    /// How it was answered.
+    /// Whether the request succeeded, once its response has arrived.
     response: Option<bool>,
     is_polling: bool,
 }
 
-/// Something that the operator wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OperatorTask {
     goal: OperatorGoal,
@@ -50,7 +46,7 @@ pub(crate) struct OperatorTask {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum OperatorGoal {
-    /// Start a new member; then it is added.
+    /// Starts a new member, which is then added as a learner.
     Start,
     AddLearner(u32),
     Promote(u32),
@@ -70,7 +66,7 @@ impl OperatorTask {
 }
 
 impl SimOperator {
-    /// Whether a change of the membership is wanted or under way.
+    /// Returns whether a membership change is queued or in progress.
     pub(crate) fn changes_membership(&self) -> bool {
         let changes = |task: &OperatorTask| !matches!(task.goal, OperatorGoal::Transfer(_));
         self.current.iter().chain(&self.waiting).any(changes)
@@ -80,7 +76,7 @@ impl SimOperator {
         self.current.is_none() && self.waiting.is_empty()
     }
 
-    /// Wants nothing more.
+    /// Abandons all tasks.
     pub(crate) fn stop(&mut self) {
         self.waiting.clear();
         self.current = None;
@@ -97,7 +93,7 @@ impl<G: SimNode> World<'_, G> {
     pub(crate) fn on_operator_fault(&mut self, operator: &OperatorAction) {
         match operator {
             OperatorAction::Add => self.enqueue_task(OperatorTask::add()),
-            // Members of Raft have no keys here.
+            // Simulated Raft members have no keys.
             OperatorAction::Rekey { .. } => {}
             OperatorAction::Remove { member } => self.enqueue_task(OperatorTask::remove(*member)),
             OperatorAction::Replace { voters } => {
@@ -179,7 +175,7 @@ impl<G: SimNode> World<'_, G> {
         self.operator.current = Some(task);
     }
 
-    /// A step is done: what is next? Returns whether there is something.
+    /// Moves to the task's next goal. Returns whether there is one.
     fn advance_task(&mut self, task: &mut OperatorTask) -> bool {
         match task.goal {
             OperatorGoal::AddLearner(member) => {
@@ -193,7 +189,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Asks the leader. Returns whether the task still makes sense.
+    /// Sends the task's request to the leader. Returns whether the task remains active.
     fn send_task_request(&mut self, task: &mut OperatorTask) -> bool {
         let Some(leader) = self.leader() else { return true };
         let Some(membership) = self.members[leader as usize - 1].membership() else { return false };
@@ -203,7 +199,7 @@ impl<G: SimNode> World<'_, G> {
         }
         let id = |member: &u32| MemberId::new(u64::from(*member));
         let action = match &task.goal {
-            OperatorGoal::Start => unreachable!("it was started"),
+            OperatorGoal::Start => unreachable!("poll_task replaces Start"),
             OperatorGoal::AddLearner(member) => {
                 AdminAction::Change(MembershipChange::AddLearner(id(member)))
             }
@@ -254,7 +250,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// No operator takes the last majority away: of the voters to be, more than half must live.
+    /// Returns whether more than half of the resulting voters would be healthy.
     fn leaves_a_quorum(&self, membership: &Membership, goal: &OperatorGoal) -> bool {
         let mut voters: Vec<u32> =
             membership.voters().iter().filter_map(|id| u32::try_from(id.get()).ok()).collect();
@@ -270,7 +266,7 @@ impl<G: SimNode> World<'_, G> {
         living.count() * 2 > voters.len()
     }
 
-    /// Starts members that are wanted and were never there; those that are lost are not wanted.
+    /// Starts the desired voters that do not exist yet, and drops lost ones from the list.
     fn start_missing(&mut self, voters: &mut Vec<u32>) {
         for voter in voters.iter_mut() {
             if *voter as usize > self.members.len() && self.members.len() < self.members_max {
@@ -283,7 +279,7 @@ impl<G: SimNode> World<'_, G> {
         });
     }
 
-    /// Members that no longer belong are switched off after a while.
+    /// Schedules the shutdown of removed members.
     fn retire_removed(&mut self) {
         let Some(leader) = self.leader() else { return };
         let Some(membership) = self.members[leader as usize - 1].membership() else { return };
@@ -303,7 +299,7 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Switches off at once whoever does not belong to the cluster.
+    /// Immediately shuts down all members outside the membership.
     pub(crate) fn retire_non_members(&mut self) {
         let Some(leader) = self.confirmed_leader() else { return };
         let Some(membership) = self.members[leader as usize - 1].membership() else { return };
@@ -317,11 +313,11 @@ impl<G: SimNode> World<'_, G> {
         }
     }
 
-    /// Switches a member off for good, if it still does not belong to the cluster.
+    /// Shuts a member down permanently if it is still outside the membership.
     pub(crate) fn retire(&mut self, number: u32) {
         let id = MemberId::new(u64::from(number));
         let Some(leader) = self.confirmed_leader() else {
-            // Somebody will know who belongs.
+            // Retry once a leader can confirm the membership.
             return self
                 .ctx
                 .schedule_after_us(RETIRE_DELAY_US, SimEvent::Retire { member: number });

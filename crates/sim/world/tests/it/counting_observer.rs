@@ -1,11 +1,10 @@
-//! An observer that counts, and checks what is cheap to check.
+//! An observer that counts events and runs a few cheap checks.
 
 use std::collections::BTreeMap;
 
 use synod_base::{Revision, Ticket, Time};
 use synod_record::{CallOutcome, ClientId, Observation, Observer, Violation};
 
-/// What was seen.
 #[derive(Debug, Default)]
 pub(crate) struct CountingObserver {
     pub(crate) invoked: u64,
@@ -17,7 +16,7 @@ pub(crate) struct CountingObserver {
     pub(crate) released: u64,
     pub(crate) events: u64,
     pub(crate) damaged: u64,
-    /// What each client's watch expects next.
+    /// The next revision that each client's watch expects.
     watches: BTreeMap<ClientId, Revision>,
     issued: BTreeMap<(u64, u8), Ticket>,
 }
@@ -32,7 +31,7 @@ impl Observer for CountingObserver {
             }
             Observation::DiskIssued { member, job } => {
                 let newest = self.issued.entry((member.get(), job.lane as u8)).or_default();
-                assert!(job.ticket > *newest, "tickets of a lane rise");
+                assert!(job.ticket > *newest, "tickets must increase within a lane");
                 *newest = job.ticket;
             }
             Observation::Invoked { .. } => self.invoked += 1,

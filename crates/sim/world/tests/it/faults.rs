@@ -1,4 +1,4 @@
-//! Faults of members, disks, clocks and links, and operators.
+//! Tests member, disk, clock and link faults, and operator actions.
 
 use synod_base::Xoshiro256;
 use synod_record::{
@@ -10,12 +10,11 @@ use crate::store::run_checked;
 
 fn random_retention(rng: &mut Xoshiro256) -> CrashRetention {
     [CrashRetention::All, CrashRetention::Nothing, CrashRetention::Prefix, CrashRetention::Subset]
-        [usize::try_from(rng.below(4)).expect("few")]
+        [usize::try_from(rng.below(4)).expect("value is small")]
 }
 
-/// A fault of some kind.
 fn random_fault(rng: &mut Xoshiro256, members: u32) -> Fault {
-    let mut any = || 1 + u32::try_from(rng.below(u64::from(members))).expect("few");
+    let mut any = || 1 + u32::try_from(rng.below(u64::from(members))).expect("value is small");
     let (member, other) = (any(), any());
     let for_us = 20_000 + rng.below(300_000);
     match rng.below(21) {
@@ -139,7 +138,7 @@ fn leader_repairs_corrupt_majority() {
         let mut script = with_calls(base_script(ConsensusProtocol::Raft, 3, 2, seed), 100);
         script.duration_us = 4_000_000;
         for member in 1..=3 {
-            // Down for so long that none is repaired before the next is hit.
+            // The downtime is long enough that no member is repaired before the next is damaged.
             let rot = Fault::Rot { member, place: seed, down_us: 2_000_000, is_unreadable: false };
             script = with_fault(script, 1_000_000 + u64::from(member) * 1000, rot);
         }

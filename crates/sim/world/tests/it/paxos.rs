@@ -1,4 +1,4 @@
-//! Paxos as a guest.
+//! Tests the Paxos simulation.
 
 use synod_record::{ClientCall, ConsensusProtocol, CrashRetention, Fault, StoreCall, Timed};
 use synod_world::{RecordingMode, RunResult, run};

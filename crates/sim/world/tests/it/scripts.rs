@@ -1,4 +1,4 @@
-//! Scripts to start from.
+//! Script builders for tests and benchmarks.
 
 use synod_base::Xoshiro256;
 use synod_record::{
@@ -6,7 +6,7 @@ use synod_record::{
     StoreCall, Timed, Tuning,
 };
 
-/// A calm cluster with nothing to do.
+/// Returns a script without calls or faults.
 pub(crate) fn base_script(
     protocol: ConsensusProtocol,
     members: u32,
@@ -68,7 +68,7 @@ pub(crate) fn with_calls(mut script: Script, calls: u64) -> Script {
     let first = 400_000;
     for serial in 1..=calls {
         let at_us = first + serial * (script.duration_us - first) / (calls + 1);
-        let client = u32::try_from(rng.below(u64::from(script.clients))).expect("few");
+        let client = u32::try_from(rng.below(u64::from(script.clients))).expect("value is small");
         let call = random_call(&mut rng, serial);
         let retries = rng.chance(700_000);
         script.calls.push(Timed { at_us, item: ClientCall { client, call, retries } });
@@ -77,7 +77,7 @@ pub(crate) fn with_calls(mut script: Script, calls: u64) -> Script {
 }
 
 fn random_call(rng: &mut Xoshiro256, serial: u64) -> StoreCall {
-    let mut key = || u32::try_from(rng.below(5)).expect("few");
+    let mut key = || u32::try_from(rng.below(5)).expect("value is small");
     let (key, second) = (key(), 5 + key());
     let linearizable = rng.chance(700_000);
     match rng.below(100) {
@@ -97,8 +97,7 @@ fn random_call(rng: &mut Xoshiro256, serial: u64) -> StoreCall {
     }
 }
 
-/// Adds a fault.
-#[allow(dead_code, reason = "the bench has its own")]
+#[allow(dead_code, reason = "unused by the benchmark")]
 pub(crate) fn with_fault(mut script: Script, at_us: u64, fault: Fault) -> Script {
     script.faults.push(Timed { at_us, item: fault });
     script

@@ -1,4 +1,4 @@
-//! The store as a guest, without faults of members.
+//! Tests the Raft store without member faults.
 
 use synod_record::{ConsensusProtocol, Fault, RunMode, Script, Timed};
 use synod_world::{RecordingMode, RunResult, run};
@@ -64,7 +64,7 @@ fn drops_corrupt_messages() {
     script.calls.iter_mut().for_each(|call| call.item.retries = true);
     let (run, _) = run_checked(&script);
     assert!(run.end.converged);
-    assert!(run.stats.garbled > 50, "{} were read", run.stats.garbled);
+    assert!(run.stats.garbled > 50, "{} corrupt messages", run.stats.garbled);
 }
 
 #[test]
@@ -102,12 +102,12 @@ fn zone_affinity_avoids_partitioned_zone() {
         script.duration_us = 3_000_000;
         script.network.zones = vec![0, 0, 0, 1];
         script.tuning.clients_stay_near = clients_stay_near;
-        // Longer than clients wait.
+        // Longer than the client timeout.
         script.tuning.wait_max_us = 7_000_000;
         let fault = Fault::Partition { groups: vec![vec![4]], for_us: 3_000_000 };
         script.faults = vec![Timed { at_us: 0, item: fault }];
         run_checked(&with_calls(script, 200)).1.done
     };
     let (near, anywhere) = (done(true), done(false));
-    assert!(near > anywhere, "{near} calls were done, and {anywhere} by who asks anyone");
+    assert!(near > anywhere, "{near} calls succeeded with zone affinity, {anywhere} without");
 }

@@ -1,4 +1,4 @@
-//! The story of a run.
+//! Tests trace recording.
 
 use synod_record::{ConsensusProtocol, CrashRetention, Fault, Script, TraceEventKind};
 use synod_world::{RecordingMode, run};
@@ -18,7 +18,7 @@ fn script() -> Script {
 fn sends_precede_deliveries() {
     let run = run(&script(), &mut CountingObserver::default(), RecordingMode::Trace);
     assert_eq!(run.violation, None);
-    let events = run.trace.expect("it was recorded").events;
+    let events = run.trace.expect("tracing is enabled").events;
     let (mut delivered, mut dropped, mut caused) = (0, 0, 0);
     for (index, event) in events.iter().enumerate() {
         let cause = event.cause.map(|cause| {
@@ -27,7 +27,7 @@ fn sends_precede_deliveries() {
         });
         match &event.kind {
             TraceEventKind::Delivered { message, .. } => {
-                let sent = cause.expect("it was sent");
+                let sent = cause.expect("delivery has a cause");
                 assert!(
                     matches!(&sent.kind, TraceEventKind::Sent { message: sent_key, .. } if sent_key == message)
                 );

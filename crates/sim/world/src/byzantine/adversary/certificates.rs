@@ -1,4 +1,4 @@
-//! Certificates that prove something else than what they are shown for.
+//! Attacks with certificates that do not prove the message they accompany.
 
 use synod_pbft::{
     CommittedBatch, Handover, Hash, PbftMessage, PbftVote, QuorumCertificate, RequestBatch,
@@ -8,7 +8,7 @@ use synod_record::NodeId;
 
 use super::liar_context::LiarContext;
 
-/// Shows one honest member a wrong decision, stable checkpoint or handover.
+/// Sends one honest member an invalid decision, stable checkpoint or handover.
 pub(super) fn send_invalid(liar: &mut LiarContext<'_, '_>) {
     let message = if liar.rng.chance(700_000) { decision(liar) } else { checkpoint(liar) };
     if let (Some(to), Some(message)) = (liar.victim(), message) {
@@ -19,18 +19,18 @@ pub(super) fn send_invalid(liar: &mut LiarContext<'_, '_>) {
 fn decision(liar: &mut LiarContext<'_, '_>) -> Option<PbftMessage> {
     let (sequence, empty) = (liar.undecided_sequence(), liar.empty_batch());
     let (certificate, batch) = match liar.rng.below(6) {
-        // From another place.
+        // A certificate for another sequence number.
         0 | 1 => {
             let (real, batch) = recent(liar, VotePhase::Commit)?;
             (QuorumCertificate { vote: PbftVote { sequence, ..real.vote }, ..real }, batch)
         }
-        // From another phase, under its own name or that of the right one.
+        // A prepare certificate, possibly relabelled as a commit.
         2 => {
             let (real, batch) = recent(liar, VotePhase::Prepare)?;
             let phase = liar.pick(&[VotePhase::Commit, VotePhase::Prepare])?;
             (QuorumCertificate { vote: PbftVote { phase, ..real.vote }, ..real }, batch)
         }
-        // For another batch.
+        // A certificate for another batch.
         3 => (recent(liar, VotePhase::Commit)?.0, empty),
         strategy => {
             let vote = liar.vote(VotePhase::Commit, sequence, empty.digest());
@@ -40,7 +40,7 @@ fn decision(liar: &mut LiarContext<'_, '_>) -> Option<PbftMessage> {
     Some(PbftMessage::Decisions(vec![CommittedBatch { certificate, batch }]))
 }
 
-/// A true certificate of one of the last batches, and that batch.
+/// Returns a recent batch with its valid certificate.
 fn recent(
     liar: &mut LiarContext<'_, '_>,
     phase: VotePhase,
@@ -72,7 +72,7 @@ fn checkpoint(liar: &mut LiarContext<'_, '_>) -> Option<PbftMessage> {
     })
 }
 
-/// Follows a handover with what the old members have decided beyond the end of their epoch.
+/// Follows a handover with decisions that the old roster made after the end of its epoch.
 pub(super) fn send_stale_epoch_decisions(
     liar: &mut LiarContext<'_, '_>,
     to: NodeId,

@@ -1,4 +1,4 @@
-//! What the liars share: their keys, and all that any of them has heard.
+//! State shared by all liars: their keys and the messages that any of them has seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +12,19 @@ use synod_record::NodeId;
 use crate::byzantine::keys::FakeKey;
 use crate::byzantine::settings;
 
-/// A vote as a key. The number stands for its phase.
+/// A sortable form of a vote. The `u8` is its phase.
 type VoteKey = (Epoch, Sequence, View, u8, Hash);
 
 pub(super) struct Coalition {
     members: BTreeSet<NodeId>,
-    /// The signatures of each vote, in the order of places and views.
+    /// The known signatures of each vote, ordered by sequence number and view.
     votes: BTreeMap<VoteKey, (PbftVote, BTreeMap<MemberId, Signature>)>,
     batches: BTreeMap<Hash, RequestBatch>,
     /// The first request that was proposed.
     pub(super) oldest_request: Option<SignedRequest>,
-    /// For the digest of a batch, the one that the deceived get in its place.
+    /// Maps a batch's digest to the digest of the conflicting batch that deceived members get.
     pub(super) forks: BTreeMap<Hash, Hash>,
-    /// Messages to replay: all that are rare, and a sample of the others.
+    /// Messages to replay: all of the rare kinds, and in `common` a sample of the rest.
     pub(super) rare: Vec<PbftMessage>,
     pub(super) common: Vec<PbftMessage>,
     message_count: u64,
@@ -48,7 +48,7 @@ impl Coalition {
         self.members.contains(&settings::number(member))
     }
 
-    /// Takes note of a message that the production code has made.
+    /// Records an unaltered message from the production code.
     pub(super) fn record(&mut self, message: &PbftMessage) {
         match message {
             PbftMessage::Checkpoint(signed)
@@ -85,7 +85,7 @@ impl Coalition {
         self.batches.get(&digest)
     }
 
-    /// The vote of every liar in the committee.
+    /// Signs the vote as each liar in the committee.
     pub(super) fn sign_all(&self, committee: &Committee, vote: PbftVote) -> Vec<SignedVote> {
         let hash = vote.hash(committee.cluster);
         let liars = committee.roster.members().iter().filter(|member| self.includes(member.id));
@@ -98,8 +98,9 @@ impl Coalition {
             .collect()
     }
 
-    /// Every certificate above `after` that the liars can complete with their own signatures, by
-    /// number and then by view. No honest member need know of it.
+    /// Returns every certificate above `after` that the liars can complete with their own
+    /// signatures, ordered by sequence number and view. Honest members may not know these
+    /// certificates.
     pub(super) fn certificates<'a>(
         &'a self,
         committee: &'a Committee,

@@ -1,4 +1,4 @@
-//! Statements in the names of others, signed with the liar's own key.
+//! Forges messages from other members, signed with the liar's own key.
 
 use synod_base::MemberId;
 use synod_pbft::{
@@ -41,7 +41,7 @@ pub(super) fn impersonate(liar: &mut LiarContext<'_, '_>) {
     }
 }
 
-/// The vote in the name of every member, and sometimes of strangers instead.
+/// Forges the vote for every member, or sometimes for unknown member ids.
 fn forge_votes(liar: &mut LiarContext<'_, '_>, vote: PbftVote) -> Vec<SignedVote> {
     let (own, shift) = (liar.sign(vote), if liar.rng.chance(250_000) { 100 } else { 0 });
     let ids = liar.committee.roster.members().iter().map(|it| MemberId::new(it.id.get() + shift));

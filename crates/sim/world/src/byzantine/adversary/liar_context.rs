@@ -1,4 +1,4 @@
-//! What a lie has to work with.
+//! The state and helpers that one Byzantine member (a liar) uses to build attacks.
 
 use synod_base::{MemberId, Time, Xoshiro256};
 use synod_pbft::{
@@ -20,7 +20,7 @@ pub(super) struct LiarContext<'a, 'r> {
     pub(super) committee: &'a Committee,
     pub(super) coalition: &'a mut Coalition,
     pub(super) rng: &'a mut Xoshiro256,
-    /// How long the liar holds back what it sends from now on.
+    /// The extra delay of subsequently sent messages.
     pub(super) delay_us: u64,
 }
 
@@ -38,7 +38,7 @@ impl LiarContext<'_, '_> {
         SignedVote { vote, voter: self.id(), signature }
     }
 
-    /// A vote in the liar's view.
+    /// Builds a vote in the liar's current view.
     pub(super) fn vote(&self, phase: VotePhase, sequence: Sequence, digest: Hash) -> PbftVote {
         PbftVote {
             phase,
@@ -49,7 +49,8 @@ impl LiarContext<'_, '_> {
         }
     }
 
-    /// A certificate that only the liars have signed, once each or over and over up to a quorum.
+    /// Builds a certificate signed only by liars. With `is_padded`, signatures are repeated to
+    /// reach the quorum size.
     pub(super) fn own_certificate(&self, vote: PbftVote, is_padded: bool) -> QuorumCertificate {
         let own = self.coalition.sign_all(self.committee, vote);
         let count = if is_padded { self.committee.roster.quorum() } else { own.len() };
@@ -59,17 +60,18 @@ impl LiarContext<'_, '_> {
         QuorumCertificate { vote, signatures }
     }
 
-    /// A valid batch that nobody else would propose.
+    /// Builds a valid batch that no other member would propose.
     pub(super) fn empty_batch(&self) -> RequestBatch {
         RequestBatch::new(self.wall(), Vec::new())
     }
 
-    /// A number that most members have not decided yet.
+    /// Returns a sequence number that most members have not decided yet.
     pub(super) fn undecided_sequence(&mut self) -> Sequence {
         self.pbft.status().executed.plus(1 + self.rng.below(2))
     }
 
-    /// One of so many choices. All liars make the same one about a subject, towards everybody.
+    /// Returns a number below `count`. For a given `subject`, it is the same for all liars and
+    /// recipients.
     pub(super) fn shared_choice(&self, subject: u64, count: u64) -> u64 {
         self.ctx.rngs.number(RngDomain::Lie, count, subject) % count
     }
@@ -96,7 +98,7 @@ impl LiarContext<'_, '_> {
     }
 }
 
-/// The digest of no batch.
+/// Derives a digest that matches no batch.
 pub(super) fn bogus_digest(digest: Hash) -> Hash {
     Hash::of("junk", &digest)
 }

@@ -1,4 +1,4 @@
-//! Lies without a plan: floods, replays, random bytes and wild claims.
+//! Untargeted attacks: floods, replays, corrupt bytes and false statuses.
 
 use synod_base::{decode_all, encode_to_vec};
 use synod_pbft::{
@@ -7,7 +7,7 @@ use synod_pbft::{
 
 use super::liar_context::LiarContext;
 
-/// Sends the first honest member what it might be tempted to keep, or to answer at length.
+/// Sends the first honest member messages that it might buffer, or that request large replies.
 pub(super) fn flood(liar: &mut LiarContext<'_, '_>) {
     let Some(to) = liar.honest().first().copied() else { return };
     let status = liar.pbft.status();
@@ -37,7 +37,7 @@ pub(super) fn replay(liar: &mut LiarContext<'_, '_>) {
     }
 }
 
-/// Changes a byte in every fourth message. What no longer decodes is lost.
+/// Corrupts a byte in a quarter of the messages. Drops a message that no longer decodes.
 pub(super) fn garble(liar: &mut LiarContext<'_, '_>, message: PbftMessage) -> Option<PbftMessage> {
     if !liar.rng.chance(250_000) {
         return Some(message);

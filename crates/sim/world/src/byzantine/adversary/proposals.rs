@@ -1,4 +1,4 @@
-//! Lies in the three phases.
+//! Attacks on the pre-prepare, prepare and commit phases.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::byzantine::keys::{FakeKey, Impostor};
 use crate::byzantine::registers::operation;
 use crate::network::FIRST_CLIENT;
 
-/// What a lie makes of the liar's own pre-prepare.
+/// Applies a lie to the liar's own pre-prepare.
 pub(super) fn alter(
     liar: &LiarContext<'_, '_>,
     lie: &Lie,
@@ -59,8 +59,8 @@ fn propose(liar: &LiarContext<'_, '_>, vote: PbftVote, batch: RequestBatch) -> P
     }
 }
 
-/// The deceived get a batch without the first request, and votes for that. With each proposal go the
-/// votes of all liars, so that each half decides before it hears of the other.
+/// Sends deceived members the batch without its first request, and matching votes. All liars' votes
+/// accompany each proposal, so that each half decides before it sees the other's messages.
 pub(super) fn equivocate(
     liar: &mut LiarContext<'_, '_>,
     to: NodeId,
@@ -104,7 +104,8 @@ fn fork(liar: &mut LiarContext<'_, '_>, message: PbftMessage) -> PbftMessage {
     }
 }
 
-/// Proposes around the last number executed: in this view, whoever leads it, or in a later view of its own.
+/// Proposes near the last executed sequence number, either in the current view regardless of its
+/// primary, or in a later view that the liar would lead.
 pub(super) fn propose_out_of_turn(liar: &mut LiarContext<'_, '_>) {
     let (status, roster) = (liar.pbft.status(), &liar.committee.roster);
     let Some(ahead) = liar.pick(&[0, 1, 1 << 40]) else { return };

@@ -1,4 +1,4 @@
-//! False results for clients.
+//! Sends false results to clients.
 
 use synod_base::{MemberId, encode_to_vec};
 use synod_pbft::{Sequence, SignedReply, SignedRequest};
@@ -7,8 +7,8 @@ use super::liar_context::LiarContext;
 use crate::byzantine::context::PbftPacket;
 use crate::byzantine::{keys, settings};
 
-/// Answers before any honest member can, in its own name and in that of an honest one. All liars give
-/// the same result.
+/// Replies before any honest member can, both as the liar and under an honest member's id. All
+/// liars send the same result.
 pub(super) fn preempt(liar: &mut LiarContext<'_, '_>, request: &SignedRequest) {
     let names: Vec<MemberId> =
         liar.victim().map(settings::id).into_iter().chain([liar.id()]).collect();

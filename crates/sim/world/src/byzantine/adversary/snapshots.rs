@@ -1,4 +1,4 @@
-//! Lies in state transfer.
+//! Attacks on state transfer.
 
 use synod_base::Bytes;
 use synod_pbft::{PbftMessage, PbftSnapshot, PbftVote, Sequence, SnapshotOffer, View, VotePhase};
@@ -6,16 +6,15 @@ use synod_pbft::{PbftMessage, PbftSnapshot, PbftVote, Sequence, SnapshotOffer, V
 use super::liar_context::LiarContext;
 use crate::byzantine::registers::SnapshotImage;
 
-/// What the liars do about one snapshot.
 #[derive(Clone, Copy, PartialEq)]
 enum SnapshotAttack {
-    /// They offer a false state, and send it.
+    /// Offers a false state and sends it.
     Forge,
-    /// They offer the true state, and never send it.
+    /// Offers the true state and never sends it.
     Stall,
-    /// They offer the true state, and send a false one.
+    /// Offers the true state and sends a false one.
     Swap,
-    /// They send a byte at a time.
+    /// Sends one byte at a time.
     Trickle,
 }
 
@@ -30,7 +29,7 @@ fn choose_attack(liar: &LiarContext<'_, '_>, sequence: Sequence) -> SnapshotAtta
     attacks[liar.shared_choice(sequence.get(), attacks.len() as u64) as usize]
 }
 
-/// Offers its newest snapshot without being asked.
+/// Sends an unsolicited offer of the liar's newest snapshot.
 pub(super) fn advertise(liar: &mut LiarContext<'_, '_>) {
     let newest = liar.host.disk.images().last();
     if let Some(offer) = newest.and_then(|image| offer(liar, image.snapshot.sequence))
@@ -70,7 +69,7 @@ fn offer(liar: &LiarContext<'_, '_>, sequence: Sequence) -> Option<PbftMessage> 
     Some(PbftMessage::Offer(SnapshotOffer { snapshot, signed: liar.sign(vote) }))
 }
 
-/// The snapshot with another value in the last register.
+/// Returns the snapshot with its last register altered.
 fn forged(liar: &LiarContext<'_, '_>, sequence: Sequence) -> Option<SnapshotImage> {
     let mut file = liar.host.disk.image(sequence)?.file.to_vec();
     *file.last_mut()? ^= 1;

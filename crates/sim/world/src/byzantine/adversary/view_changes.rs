@@ -1,4 +1,4 @@
-//! Wrong view changes and wrong new views.
+//! Falsifies view-change and new-view messages.
 
 use synod_pbft::{NewView, PbftVote, QuorumCertificate, RequestBatch, View, ViewChange, VotePhase};
 use synod_record::NodeId;
@@ -11,7 +11,7 @@ pub(super) fn view_change(liar: &mut LiarContext<'_, '_>, change: ViewChange) ->
     match liar.shared_choice(view.get(), 8) {
         0 => sign_view_change(liar, view, None, Vec::new()),
         1 => sign_view_change(liar, view, stable, Vec::new()),
-        // Certificates of the last view that no honest member has signed.
+        // Certificates for the previous view that no honest member has signed.
         2 => {
             let forge = |real: &QuorumCertificate| {
                 let (view, digest) = (View::new(view.get() - 1), bogus_digest(real.vote.digest));
@@ -19,13 +19,14 @@ pub(super) fn view_change(liar: &mut LiarContext<'_, '_>, change: ViewChange) ->
             };
             sign_view_change(liar, view, stable, change.prepared.iter().map(forge).collect())
         }
-        // True certificates under the name of the last view.
+        // Real certificates relabelled with the previous view.
         3 => {
             let mut prepared = oldest_certificates(liar, view, low);
             prepared.iter_mut().for_each(|it| it.vote.view = View::new(view.get() - 1));
             sign_view_change(liar, view, stable, prepared)
         }
-        // It keeps what only the liars can prove for a later view, in which that is outdated.
+        // Withhold certificates that only the liars can complete until a later view, in which they
+        // are outdated.
         _ => {
             let mut prepared = oldest_certificates(liar, view, low);
             prepared.retain(|it| it.vote.view.next() < view);
@@ -34,7 +35,7 @@ pub(super) fn view_change(liar: &mut LiarContext<'_, '_>, change: ViewChange) ->
     }
 }
 
-/// For each number in the window, the true certificate of the earliest view.
+/// Returns the valid certificate of the earliest view for each sequence number in the window.
 fn oldest_certificates(
     liar: &LiarContext<'_, '_>,
     view: View,
@@ -68,9 +69,9 @@ pub(super) fn new_view(liar: &mut LiarContext<'_, '_>, to: NodeId, new_view: New
     match strategy {
         0 => changes = vec![blank],
         1 => changes.fill(blank),
-        // The others' certificates are cut out, under their true signatures.
+        // Strip the certificates but keep the original signatures.
         2 => changes.iter_mut().for_each(|change| change.prepared.clear()),
-        // Half of the members get another new view, which is valid too.
+        // Send half of the members a different, equally valid new view.
         3 if to.is_multiple_of(2) => {
             changes
                 .iter_mut()

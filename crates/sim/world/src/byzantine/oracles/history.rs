@@ -1,8 +1,9 @@
-//! One history: all honest members execute it, and clients hear nothing else.
+//! Checks that all honest members execute the same history, and that clients accept only its
+//! results.
 //!
-//! The first honest member that executes a batch defines the truth there. A request is executed after
-//! it was signed, and before its result is accepted. So the true results are linearizable, in the
-//! order of the batches.
+//! The first honest member to execute a batch defines the reference. A request executes after it is
+//! signed and before its result is accepted, so the reference results are linearizable in batch
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -88,7 +89,7 @@ impl ExecutionHistory {
             return Err(Violation { oracle: "agreement", message, nodes: vec![member, known.by] });
         }
         if known.results != results {
-            let message = format!("has other results at #{sequence} than n{}", known.by);
+            let message = format!("has different results at #{sequence} than n{}", known.by);
             return violation("true-state", member, &message);
         }
         Ok(())
@@ -114,7 +115,7 @@ impl ExecutionHistory {
                 return violation(
                     "at-most-once",
                     by,
-                    &message(" with a timestamp that has counted"),
+                    &message(" with a timestamp that was already used"),
                 );
             }
         }
@@ -159,7 +160,7 @@ impl ExecutionHistory {
             None => "which was not executed".into(),
         };
         let (result, request) = (labels::result(&agreed.result), labels::request(request));
-        let message = format!("believes #{} {result} of `{request}`, {actual}", agreed.sequence);
+        let message = format!("accepts #{} {result} of `{request}`, {actual}", agreed.sequence);
         violation("true-result", client, &message)
     }
 }

@@ -1,5 +1,5 @@
-//! The steps of the paper's proof (§4.5.1). A bug breaks one of them long before a liar has the luck
-//! to turn it into two histories.
+//! Checks the lemmas of the PBFT paper's safety proof (§4.5.1). A bug violates one of them long
+//! before a liar manages to fork the history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,9 @@ pub(super) struct Lemmas {
 
 #[derive(Default)]
 struct SequenceVotes {
-    /// What honest members have prepared in each view.
+    /// The digest that honest members prepared in each view.
     prepared: BTreeMap<View, Hash>,
-    /// Their prepare votes.
+    /// The prepare votes of honest members.
     accepted: Vec<(NodeId, PbftVote)>,
     /// The decision of the earliest view.
     decided: Option<PbftVote>,
@@ -61,7 +61,8 @@ impl Lemmas {
                     return Ok(());
                 }
                 let sequence = stable.vote.sequence;
-                let message = format!("takes #{sequence} for stable, with {honest} honest votes");
+                let message =
+                    format!("treats #{sequence} as stable with only {honest} honest votes");
                 violation("stable-checkpoint", member, &message)
             }
             _ => Ok(()),
@@ -74,7 +75,7 @@ impl Lemmas {
 }
 
 impl SequenceVotes {
-    /// At most one batch is prepared at a number in a view.
+    /// Checks that at most one batch is prepared per sequence number and view.
     fn on_prepared(&mut self, member: NodeId, vote: PbftVote) -> OracleResult {
         let first = *self.prepared.entry(vote.view).or_insert(vote.digest);
         if first == vote.digest {
@@ -88,7 +89,7 @@ impl SequenceVotes {
         )
     }
 
-    /// No later view gets an honest vote for another batch than the one decided.
+    /// Checks that no honest member votes for a different batch in a view after the decision.
     fn check_decided_stays(&self) -> OracleResult {
         let Some(decided) = self.decided else { return Ok(()) };
         let differs = |vote: &PbftVote| vote.view > decided.view && vote.digest != decided.digest;

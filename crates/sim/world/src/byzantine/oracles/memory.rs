@@ -1,6 +1,7 @@
-//! What a member holds is bounded by its options, whatever it is sent.
+//! Checks that a member's memory use stays within its configured bounds for any input.
 //!
-//! The member's `Debug` text names every struct in it. Counting those names needs no look inside.
+//! The check counts struct names in the member's `Debug` output, so it needs no access to private
+//! fields.
 
 use std::fmt::{self, Write};
 
@@ -19,9 +20,9 @@ struct StructCounter {
 impl Write for StructCounter {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         match text {
-            "Held" => self.requests += 1,
+            "QueuedRequest" => self.requests += 1,
             "SignedVote" => self.votes += 1,
-            "Tally" => self.tallies += 1,
+            "VoteTally" => self.tallies += 1,
             _ => {}
         }
         Ok(())
@@ -37,8 +38,8 @@ pub(in crate::byzantine) fn check(
     write!(counter, "{pbft:?}").expect("counting does not fail");
     let (roster, window) = (&pbft.epochs().current().roster, options.window as usize);
     let (members, keys) = (roster.members().len(), roster.members().len() + roster.clients().len());
-    // Each number in the window has three phases. One more tally's worth is for proposals, view
-    // changes, evidence, and votes that wait for the disk.
+    // Each sequence number in the window has three phases. A fourth tally's worth of votes covers
+    // proposals, view changes, evidence, and votes that wait for the disk.
     let bounds = [
         ("tallies", counter.tallies, 3 * window),
         ("votes", counter.votes, 4 * window * members),

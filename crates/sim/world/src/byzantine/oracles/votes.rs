@@ -1,4 +1,4 @@
-//! What an honest member may sign, over all its lives.
+//! Checks the votes that an honest member signs, across restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +12,17 @@ use synod_record::{NodeId, Violation};
 use super::{OracleResult, violation};
 use crate::byzantine::{labels, settings};
 
-/// A member has one vote for each place.
+/// A member may vote once per slot. The `u8` is the phase.
 type VoteSlot = (Epoch, u8, Sequence, View);
 
 pub(super) struct VoteChecker {
     number: NodeId,
     id: MemberId,
     window: u64,
-    /// The votes that its durable records would bring back.
+    /// The votes that the member would recover from its durable records.
     durable: BTreeSet<(VoteSlot, Hash)>,
     durable_epoch: Epoch,
-    /// The batches whose decisions are durable, and its newest durable snapshot.
+    /// The batches whose decisions are durable.
     decided: BTreeSet<Sequence>,
     snapshot: Sequence,
     sent: BTreeMap<VoteSlot, Hash>,
@@ -55,7 +55,7 @@ impl VoteChecker {
         self.durable_epoch
     }
 
-    /// A start may forget a view only if no vote of that view has left.
+    /// Checks that a restart loses a view only if the member sent no vote in it.
     pub(super) fn on_started(&mut self, status: &PbftStatus) -> OracleResult {
         (self.status.epoch, self.status.view) = self.voted_in;
         self.on_stepped(status)
@@ -92,7 +92,7 @@ impl VoteChecker {
         }
     }
 
-    /// Answers the member's vote in the message, the first time that it leaves.
+    /// Checks a sent message. Returns the member's own vote if this is its first transmission.
     pub(super) fn on_sent(&mut self, message: &PbftMessage) -> Result<Option<PbftVote>, Violation> {
         let signed = match message {
             PbftMessage::Checkpoint(signed)
@@ -120,7 +120,7 @@ impl VoteChecker {
         Ok(Some(vote))
     }
 
-    /// Answers whether the vote is new.
+    /// Records a sent vote. Returns whether it is new.
     fn record(&mut self, vote: &PbftVote) -> Result<bool, Violation> {
         match self.sent.insert(vote_slot(vote), vote.digest) {
             Some(before) if before != vote.digest => {
@@ -146,7 +146,7 @@ impl VoteChecker {
         violation(
             "durability",
             self.number,
-            &format!("sends {} before its disk has it", vote_label(vote)),
+            &format!("sends {} before it is durable", vote_label(vote)),
         )
     }
 
@@ -158,7 +158,8 @@ impl VoteChecker {
         violation("monotone", self.number, &message)
     }
 
-    /// It may execute beyond its window, but not order there (§4.3).
+    /// Checks the high watermark: a member may execute beyond its window, but not vote on the order
+    /// there (§4.3).
     fn check_window(&self, vote: &PbftVote) -> OracleResult {
         let high = self.status.stable.plus(self.window);
         if vote.phase == VotePhase::Checkpoint || vote.sequence <= high {
@@ -167,7 +168,8 @@ impl VoteChecker {
         violation("watermarks", self.number, &format!("sends {} above #{high}", vote_label(vote)))
     }
 
-    /// A view change has a certificate for each commit vote above its checkpoint (§4.4).
+    /// Checks that a view change has a certificate for each commit vote above its checkpoint
+    /// (§4.4).
     fn check_view_change(&self, change: &ViewChange) -> OracleResult {
         let (epoch, commit) = (change.signed.vote.epoch, VotePhase::Commit as u8);
         let low = change.stable.as_ref().map_or(Sequence::ZERO, |stable| stable.vote.sequence);
@@ -177,7 +179,7 @@ impl VoteChecker {
                 |it: &QuorumCertificate| it.vote.sequence == sequence && it.vote.view >= view;
             if !change.prepared.iter().any(covers) {
                 let message =
-                    format!("leaves its view and hides its commit of v{view} #{sequence}");
+                    format!("sends a view change that omits its commit of v{view} #{sequence}");
                 return violation("view-change", self.number, &message);
             }
         }
