@@ -1,4 +1,4 @@
-//! Watching an app until it is where it should get.
+//! Displays an app's status until it reaches the desired state.
 
 mod display_events;
 mod failure_logs;
@@ -26,61 +26,59 @@ use crate::needs::transitive_needs;
 use crate::view::{LiveDisplay, PendingServices};
 use display_events::{DisplayEvent, DisplayEvents};
 
-/// How many services are named that are waited for.
+/// The maximum number of pending services listed in a message.
 const LISTED_MAX: usize = 20;
 
-/// After so many failures in a row, waiting for a service is given up.
+/// The number of consecutive failures after which waiting for a service is abandoned.
 const FAILURES_MAX: u32 = 3;
 
-/// A wait this long is explained.
+/// The delay before a restart or stop prints its pending services.
 const SLOW_WAIT: Duration = Duration::from_secs(3);
 
-/// The same for a start, which takes longer.
+/// The delay before a start prints its pending services.
 const SLOW_START: Duration = Duration::from_secs(5);
 
-/// How long a daemon that restarts, or is started anew, is waited for.
+/// The time to wait for a new daemon after the current one exits.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long it may take to answer, and how often to ask.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitOutcome {
-    /// The app was taken down by someone else.
+    /// Another command stopped the app.
     Gone,
-    /// The user wants to end it.
     Interrupted,
-    /// Every service is ready, done, or stopped as asked.
+    /// Every service is in its desired state: ready, done or stopped.
     Settled,
 }
 
-/// What a command wants of a service.
+/// The state that a command waits for a service to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServiceGoal {
-    /// All its instances are new ones, and ready.
+    /// All instances are new and ready.
     Replaced,
-    /// It has no instances.
+    /// No instances remain.
     Stopped,
 }
 
-/// One app on the screen.
+/// Watches one app's status and displays it.
 pub(crate) struct AppWatcher {
     app: String,
     client: AdminClient,
     display: LiveDisplay,
     statuses: JsonLineStream,
     events: DisplayEvents,
-    /// Failed instances whose last lines were shown.
+    /// Failed instances whose last log lines were printed.
     reported_failures: BTreeSet<String>,
-    /// Instances of which is known whether the run before them was shown.
+    /// Instances whose failed predecessor was already looked up.
     checked_replacements: BTreeSet<String>,
-    /// Instances that were asked to end.
+    /// Instances that were deliberately stopped.
     stopping: BTreeSet<String>,
-    /// By service, the last lines that were shown. One that fails again for the same reason says the same.
+    /// The log lines last printed for each service, to avoid repeating them for identical failures.
     printed_tails: BTreeMap<String, Vec<String>>,
     terminal: Terminal,
-    /// Where the processes of ready instances are looked up.
+    /// If set, the directory used to verify that ready instances are still running.
     data_dir: Option<DataDir>,
 }
 
@@ -103,13 +101,13 @@ impl AppWatcher {
         })
     }
 
-    /// Believes no status that calls an instance of this directory ready whose process has ended.
+    /// Ignores statuses that report an instance as ready although its process has exited.
     pub(crate) fn with_process_check(self, data_dir: &DataDir) -> Self {
         Self { data_dir: Some(data_dir.clone()), ..self }
     }
 
-    /// Whether the store has yet to hear of an end. That takes long after the store was away, and a newer status
-    /// follows.
+    /// Returns whether `status` misses the exit of a ready instance. The store can lag after an
+    /// outage; a newer status will follow.
     fn is_stale(&self, status: &AppStatus) -> bool {
         let Some(data_dir) = self.data_dir.as_ref().filter(|_| status.is_settled()) else {
             return false;
@@ -122,14 +120,14 @@ impl AppWatcher {
         })
     }
 
-    /// Also shows what services print from then on, a line each, below what is said of the app.
+    /// Also streams the services' logs from `since`, and switches to scrolling output.
     pub(crate) async fn follow_logs(&mut self, since: Timestamp) -> Result<()> {
         self.events.follow_logs(&self.client, &self.app, since).await?;
         self.display.disable_redraw();
         Ok(())
     }
 
-    /// Asks anew how the app stands, as where another daemon runs now. What was said of it stays said.
+    /// Reopens the streams, for example after a daemon restart. Earlier output is not repeated.
     pub(crate) async fn reopen(&mut self) -> Result<()> {
         let health = self.client.show_health().await?;
         self.statuses = self.client.app(&self.app).watch().await?;
@@ -140,8 +138,8 @@ impl AppWatcher {
         Ok(())
     }
 
-    /// Waits for the next daemon after `error`, which says that there is none: it takes up what runs. Returns
-    /// what the wait came to if that was not a daemon.
+    /// Waits for a new daemon if `error` is `Unreachable`, and fails with `error` otherwise.
+    /// Returns `None` once reconnected, or the outcome that ended the wait.
     async fn reconnect(
         &mut self,
         error: anyhow::Error,
@@ -153,7 +151,8 @@ impl AppWatcher {
         self.display.clear();
         let (app, wait) = (self.app.clone(), humantime::format_duration(RECONNECT_TIMEOUT));
         self.terminal.info(&format!(
-            "the daemon has ended, and {app} runs on; waiting {wait} for the next one, which `synod up` starts"
+            "the daemon has exited, and {app} keeps running; waiting {wait} for a new daemon, \
+             which `synod up` starts"
         ));
         let reopened = async {
             loop {
@@ -171,15 +170,15 @@ impl AppWatcher {
             reopened = reopened => reopened,
             () = tokio::time::sleep(RECONNECT_TIMEOUT) => {
                 let message = format!(
-                    "no daemon has come for {wait}; {app} runs on: `synod up` shows it again, and `synod down` \
-                     stops it [SYN-0005]"
+                    "no daemon started within {wait}; {app} keeps running: `synod up` shows it \
+                     again, and `synod down` stops it [SYN-0005]"
                 );
                 return Err(Failure::new(FailureKind::Unreachable, message).into());
             }
         };
         match reopened {
             Ok(()) => {
-                self.terminal.info(&format!("the next daemon runs, and has taken up {app}"));
+                self.terminal.info(&format!("a new daemon has adopted {app}"));
                 Ok(None)
             }
             Err(error) if kind_of(&error) == FailureKind::NotFound => Ok(Some(self.report_gone())),
@@ -198,9 +197,9 @@ impl AppWatcher {
         }
     }
 
-    /// Waits until every service is where it should get.
+    /// Waits until every service is in its desired state.
     ///
-    /// `left` is what is said, where they do not get there, of what runs.
+    /// `hint` is appended to the error, and describes the state in which the app is left.
     pub(crate) async fn wait_until_settled(
         &mut self,
         interrupts: &mut Interrupts,
@@ -249,7 +248,7 @@ impl AppWatcher {
                     }
                     self.show(&status).await?;
                     if status.state == AppState::Remove {
-                        // Its services would count as stopped as asked.
+                        // Check this first, because a removed app would also count as settled.
                         return Ok(self.report_gone());
                     }
                     if status.is_settled() {
@@ -265,9 +264,9 @@ impl AppWatcher {
                     for task in retrying_tasks(&status) {
                         if failing.insert(task.to_owned()) {
                             self.display.info(&format!(
-                                "{}/{task} has failed; it is tried again and waited for, up to {deadline} in all, \
-                                 since a task may need a database that takes its time; Ctrl-C stops waiting, and \
-                                 `synod down` ends it",
+                                "{}/{task} has failed; retrying for up to {deadline}, in case it \
+                                 needs a database that is slow to start; Ctrl-C stops waiting, \
+                                 and `synod down` stops the app",
                                 self.app
                             ));
                         }
@@ -282,13 +281,13 @@ impl AppWatcher {
                     };
                     return Err(Failure::new(FailureKind::TimedOut, message).into());
                 }
-                // The last, since a service may print without a pause.
+                // Polled last, so that continuous log output cannot starve the other branches.
                 event = self.events.next() => self.handle_event(event?),
             }
         }
     }
 
-    /// Shows the app until the user ends it, here or elsewhere.
+    /// Displays the app until Ctrl-C, or until another command stops it.
     pub(crate) async fn wait_until_interrupted(
         &mut self,
         interrupts: &mut Interrupts,
@@ -306,7 +305,7 @@ impl AppWatcher {
         }
     }
 
-    /// `is_told` is whether the app was said to be ready.
+    /// Watches one connection. `ready_printed` persists across reconnects.
     async fn watch_until_interrupted(
         &mut self,
         interrupts: &mut Interrupts,
@@ -316,7 +315,7 @@ impl AppWatcher {
             tokio::select! {
                 biased;
                 () = interrupts.next() => {
-                    // What comes next has a table of its own.
+                    // The shutdown draws its own table.
                     self.display.clear();
                     return Ok(WaitOutcome::Interrupted);
                 }
@@ -340,8 +339,8 @@ impl AppWatcher {
         }
     }
 
-    /// Fails if another command has started the app since it was taken down. The watch can't tell: it may lag, and
-    /// it shows quick changes as one. A daemon that does not answer is no proof of a start.
+    /// Fails if another command has started the app since it was stopped. Queries the daemon,
+    /// because the watch may lag and coalesces changes. Succeeds if the daemon does not respond.
     pub(crate) async fn ensure_not_restarted(&self) -> Result<()> {
         match tokio::time::timeout(SHORT_DAEMON_TIMEOUT, self.client.app(&self.app).show()).await {
             Ok(Ok(status)) if status.state == AppState::Run => {
@@ -352,7 +351,7 @@ impl AppWatcher {
         }
     }
 
-    /// Shows an app that was taken down until nothing of it is left, or for as long as the patience lasts.
+    /// Displays a stopping app until it is gone or the deadline passes.
     pub(crate) async fn wait_until_gone(
         &mut self,
         deadline: Option<CommandDeadline>,
@@ -383,7 +382,7 @@ impl AppWatcher {
         Ok(())
     }
 
-    /// Waits until services are as a command wants them, or another command wants otherwise.
+    /// Waits until `services` reach `goal`. Fails if another command overrides it.
     pub(crate) async fn wait_for_goal(
         &mut self,
         goal: ServiceGoal,
@@ -435,12 +434,12 @@ impl AppWatcher {
         }
     }
 
-    /// Says something above the table.
+    /// Prints a message above the table.
     pub(crate) fn info(&mut self, text: &str) {
         self.display.info(text);
     }
 
-    /// Says what is wrong although all services are ready.
+    /// Prints problems that remain although all services are ready.
     async fn print_warnings(&mut self) -> Result<()> {
         let health = self.client.show_health();
         let (health, stalled) = tokio::join!(health, stalled(&self.client, &self.app));
@@ -465,7 +464,7 @@ impl AppWatcher {
         Ok(())
     }
 
-    /// Says of each service that is not ready why, with its last lines.
+    /// Prints the last log lines of unready services, and returns an error that lists the reasons.
     async fn unready_error(
         &mut self,
         status: &AppStatus,
@@ -479,7 +478,8 @@ impl AppWatcher {
             if reports.iter().any(|report| self.reported_failures.contains(&report.instance.id)) {
                 continue;
             }
-            // One that is merely starting can't say why another fails, whose lines were shown when it did.
+            // Prefer the instance that failed most often. The logs of one that is merely starting
+            // do not explain the failure.
             let worst =
                 reports.iter().max_by_key(|report| (report.instance.failures, is_unready(report)));
             if let Some(report) = worst.filter(|report| is_unready(report)) {
@@ -492,7 +492,8 @@ impl AppWatcher {
 }
 
 impl ServiceGoal {
-    /// Whether all the services are there; an error when another command has called them off.
+    /// Returns whether all `services` have reached the goal. Fails if another command has
+    /// overridden it.
     fn is_reached(self, status: &AppStatus, services: &[String]) -> Result<bool> {
         let mut all_reached = true;
         for name in services {
@@ -524,21 +525,21 @@ impl ServiceGoal {
     }
 }
 
-const IN_PROGRESS_HINT: &str = "it goes on; `synod ps` shows how far it is";
+const IN_PROGRESS_HINT: &str = "the operation continues; `synod ps` shows its progress";
 
-/// A command that waited as long as it was to, while what it began goes on.
+/// Returns the error for a wait that timed out while the operation continues.
 fn timeout_error(message: &str, pending: &str) -> Failure {
     Failure::new(FailureKind::TimedOut, format!("{message}:{pending}\n{IN_PROGRESS_HINT}"))
 }
 
-/// Those services that are not where they should get, a line each, and why. Some are but for an earlier instance
-/// that ends.
+/// Lists the services that have not settled, one per line with the reason. Includes services with
+/// an old instance that is still stopping.
 fn format_pending(status: &AppStatus, is_selected: impl Fn(&str) -> bool) -> String {
     let mut pending = PendingServices::from_status(status).services;
     let stopping = status.services.iter().flat_map(|service| {
         let stopping = service.instances.iter().map(|report| &report.instance);
         let stopping = stopping.filter(|instance| instance.desired == Desired::Stop);
-        stopping.map(|instance| (service.name.clone(), format!("{} ends", instance.id)))
+        stopping.map(|instance| (service.name.clone(), format!("{} is stopping", instance.id)))
     });
     let is_listed = |name: &str| pending.iter().any(|(service, _)| service == name);
     let stopping: Vec<_> = stopping.filter(|(service, _)| !is_listed(service)).collect();
@@ -555,7 +556,7 @@ fn format_pending(status: &AppStatus, is_selected: impl Fn(&str) -> bool) -> Str
     text
 }
 
-/// Completes after `patience`, with it in words.
+/// Completes at the deadline, if any, and returns the timeout as text.
 async fn elapsed(deadline: Option<CommandDeadline>) -> String {
     match deadline {
         Some(deadline) => deadline.elapsed().await,
@@ -563,18 +564,18 @@ async fn elapsed(deadline: Option<CommandDeadline>) -> String {
     }
 }
 
-/// Whether it was started and is not where it should get.
+/// Returns whether the instance has started but is not ready.
 fn is_unready(report: &InstanceReport) -> bool {
     report.status.as_ref().is_some_and(|status| status.started_ms.is_some() && !status.ready)
 }
 
-/// One of the services that are meant that failed so often that waiting is no use.
+/// Returns a selected service that has failed too often to keep waiting for it.
 fn find_failing(status: &AppStatus, is_selected: impl Fn(&str) -> bool) -> Option<&str> {
     let failing = status.services.iter().find(|service| {
         is_selected(&service.name)
             && service.instances.iter().any(|report| {
                 let Instance { failures, not_before_ms, .. } = report.instance;
-                // Beside one that serves, it is the new version that is judged.
+                // While an old instance still serves, only failures of the new version count.
                 let is_replacement =
                     report.status.is_none() && report.instance.version == service.version;
                 let has_failed = match service.summary.state {
@@ -588,7 +589,7 @@ fn find_failing(status: &AppStatus, is_selected: impl Fn(&str) -> bool) -> Optio
     failing.map(|service| service.name.as_str())
 }
 
-/// The same of what one of the services waits for, before its new instance can start.
+/// Like [`find_failing`], among the dependencies that block a new instance of `services`.
 fn find_failing_dependency<'a>(status: &'a AppStatus, services: &[String]) -> Option<&'a str> {
     let is_waiting = |name: &&String| {
         let listed = status.services.iter().find(|service| service.name == **name);
@@ -600,7 +601,7 @@ fn find_failing_dependency<'a>(status: &'a AppStatus, services: &[String]) -> Op
     })
 }
 
-/// The tasks that have failed and are tried again.
+/// Returns the tasks that have failed and will be retried.
 fn retrying_tasks(status: &AppStatus) -> impl Iterator<Item = &str> {
     let has_failed = |report: &InstanceReport| {
         let last_exit = report.status.as_ref().and_then(|status| status.exit.as_ref());
@@ -613,8 +614,8 @@ fn retrying_tasks(status: &AppStatus) -> impl Iterator<Item = &str> {
     failed.map(|service| service.name.as_str())
 }
 
-/// Whether it is a task that may just wait for a database, as many do by failing: one that has not been given up,
-/// and whose program is there.
+/// Returns whether `name` is a task that has retries left and whose program can start. Many tasks
+/// fail until their database is ready.
 fn is_retryable_task(status: &AppStatus, name: &str) -> bool {
     let Some(service) = status.services.iter().find(|service| service.name == name) else {
         return false;

@@ -1,5 +1,5 @@
-//! What `up` takes along for the services of an app: its environment, and the files beside the manifest
-//! that add to it.
+//! Collects the environment that services inherit: that of this process, `.env` and each
+//! `env_file`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,12 +12,12 @@ use synod_operation::{Failure, FailureKind};
 use synod_spec::{App, Service};
 use synod_term::Terminal;
 
-/// What programs need to run at all. It tells none of them whom to talk to.
+/// Variables that programs need in order to run. None of them points to an external system.
 const SYSTEM_VARIABLES: [&str; 10] =
     ["HOME", "LANG", "LC_ALL", "LC_CTYPE", "LOGNAME", "PATH", "SHELL", "TMPDIR", "TZ", "USER"];
 
-/// The environment of this process, with what the files say that the manifest means. Every variable that is
-/// missing has been shown when this fails.
+/// Returns this process's environment plus the manifest's env files. Prints every unset variable
+/// before it fails.
 pub(crate) fn collect(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
     let mut caller = from_process();
     let names = referenced_variables(app);
@@ -26,27 +26,26 @@ pub(crate) fn collect(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironm
         caller.dotenv = read_dotenv(app, &caller.environment)?;
     }
     add_env_files(app, &mut caller, terminal)?;
-    // What nothing refers to need not be kept anywhere.
+    // Do not store `.env` values that no service refers to.
     caller.dotenv.retain(|name, _| names.contains(name));
     reject_unset(app, &caller, terminal, |name| {
         format!(
-            "call `{name}=... synod up`, write {name}=... into .env beside the manifest, or give a default with \
-             ${{env.{name}:-...}}"
+            "run `{name}=... synod up`, write {name}=... into .env beside the manifest, or give \
+             a default with ${{env.{name}:-...}}"
         )
     })?;
     Ok(caller)
 }
 
-/// The same with what the manifest and the files of its `env_file` say, and nothing else of this process or of
-/// `.env`.
+/// Like [`collect`], but ignores `.env` and inherits only [`SYSTEM_VARIABLES`].
 pub(crate) fn collect_isolated(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
     let mut caller = from_process();
     caller.environment.retain(|name, _| SYSTEM_VARIABLES.contains(&name.as_str()));
     add_env_files(app, &mut caller, terminal)?;
     reject_unset(app, &caller, terminal, |name| {
         format!(
-            "a rehearsal takes nothing from the shell or .env: write another value for what uses {name} into \
-             [profile.rehearse], or give a default with ${{env.{name}:-...}}"
+            "a rehearsal ignores the shell's variables and .env: override the setting that uses \
+             {name} in [profile.rehearse], or give a default with ${{env.{name}:-...}}"
         )
     })?;
     Ok(caller)
@@ -62,15 +61,15 @@ fn from_process() -> SuppliedEnvironment {
     SuppliedEnvironment { environment, open_files, umask, ..SuppliedEnvironment::default() }
 }
 
-/// Adds what the files of each service's `env_file` say.
 fn add_env_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Terminal) -> Result<()> {
     for service in app.services.values().filter(|service| !service.env_files.is_empty()) {
         let added = read_env_files(service, caller)?;
         if service.ports.is_empty() && added.contains_key("PORT") {
             let name = &service.name;
             terminal.info(&format!(
-                "service.{name}.env_file: PORT is left out, since ports are Synod's to give; write \
-                 ports.http = \"auto\" to have one in $PORT, or env.PORT = \"...\" to set it yourself"
+                "service.{name}.env_file: PORT is ignored, because Synod assigns ports; write \
+                 ports.http = \"auto\" to get one in $PORT, or env.PORT = \"...\" to set it \
+                 yourself"
             ));
         }
         caller.env_files.insert(service.name.clone(), added);
@@ -78,14 +77,16 @@ fn add_env_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Termina
     Ok(())
 }
 
-/// The variables that services of the app refer to. Who names one for one service has decided about the others.
+/// Returns the variables that any service refers to. If one service refers to a variable, its
+/// absence from the others counts as deliberate.
 pub(crate) fn referenced_variables(app: &App) -> BTreeSet<String> {
     app.services.values().flat_map(references).map(|reference| reference.name.to_owned()).collect()
 }
 
 type Variables = BTreeMap<String, String>;
 
-/// What `.env` beside the manifest says, if it is there. Elsewhere the name is one for virtual environments.
+/// Reads the `.env` beside the manifest, if it is a file. Python virtual environments use that name
+/// too.
 fn read_dotenv(app: &App, environment: &Variables) -> Result<Variables> {
     let path = app.path.with_file_name(".env");
     if !path.is_file() {
@@ -97,7 +98,7 @@ fn read_dotenv(app: &App, environment: &Variables) -> Result<Variables> {
     })
 }
 
-/// What the files of a service's `env_file` say, one after the other.
+/// Reads a service's `env_file` entries in order.
 fn read_env_files(service: &Service, caller: &SuppliedEnvironment) -> Result<Variables> {
     let mut merged = Variables::new();
     for path in &service.env_files {
@@ -139,7 +140,7 @@ fn read_error(key: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::new(kind, message)
 }
 
-/// Refuses references to what is set nowhere; every one has been shown then.
+/// Fails if services refer to unset variables, after printing each one.
 fn reject_unset(
     app: &App,
     caller: &SuppliedEnvironment,

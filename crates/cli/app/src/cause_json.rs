@@ -3,7 +3,6 @@
 use serde::Serialize;
 use synod_diagnosis::{Cause, Reason};
 
-/// A cause as programs read it.
 #[derive(Serialize)]
 pub(crate) struct CauseJson<'a> {
     app: &'a Option<String>,

@@ -27,7 +27,7 @@ pub fn run(session: &CliSession, args: &CheckArgs) -> Result<Exit> {
     let file = args.manifest.file()?;
     let mut app = manifest_file::read(&args.manifest, session)?;
     if args.expanded {
-        // Its directories are named without links, too.
+        // Match the service directories, which are canonical too.
         app.path = fs::canonicalize(&app.path)?;
         session.terminal.print(&synod_manifest::expand(&app))?;
         return Ok(Exit::Success);
@@ -46,12 +46,12 @@ pub fn run(session: &CliSession, args: &CheckArgs) -> Result<Exit> {
             parts += &count(number, noun);
         }
     }
-    session.terminal.info(&format!("{} is good: app {}{parts}", file.display(), app.name));
+    session.terminal.info(&format!("{} is valid: app {}{parts}", file.display(), app.name));
     print_hints(session, &app);
     Ok(Exit::Success)
 }
 
-/// Says what is no mistake and may still be better otherwise.
+/// Prints suggestions for a valid manifest.
 pub(crate) fn print_hints(session: &CliSession, app: &App) {
     let is_root = synod_sys::user::id() == 0;
     for hint in synod_hints::hints(app, is_root, &read_config_file) {
@@ -59,7 +59,7 @@ pub(crate) fn print_hints(session: &CliSession, app: &App) {
     }
 }
 
-/// The text of a program's configuration file, which is never long.
+/// Reads a program's configuration file, unless it exceeds 1 MiB.
 fn read_config_file(path: &Path) -> Option<String> {
     let is_file = fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() <= 1 << 20);
     is_file.then(|| fs::read_to_string(path).ok())?

@@ -1,4 +1,4 @@
-//! A command that runs while an app does, and ends with the command line that started it.
+//! Runs the user's command against an app. The command does not outlive this process.
 
 use std::io::IsTerminal;
 use std::process::ExitStatus;
@@ -16,10 +16,10 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::watchdog::Watchdog;
 
-/// How long it may take to end when it is cut off.
+/// The time between an interrupt and SIGKILL.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Runs it to its end. `None` when the user cut it off; it was told so and has ended.
+/// Runs `command` to completion. On an interrupt, terminates it and returns `None`.
 pub(crate) async fn run(
     mut command: Command,
     watchdog: &Watchdog,
@@ -28,28 +28,29 @@ pub(crate) async fn run(
 ) -> Result<Option<ExitStatus>> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     command.kill_on_drop(true);
-    // What reads from a terminal must stay in its group, which is also told of Ctrl-C.
+    // To read from the terminal, the command must stay in the foreground process group, where it
+    // also receives Ctrl-C.
     let has_group = !std::io::stdin().is_terminal();
     if has_group {
         command.process_group(0);
     }
-    let mut term = signal(SignalKind::terminate()).context("signals cannot be listened for")?;
+    let mut term = signal(SignalKind::terminate()).context("failed to install a signal handler")?;
     watchdog.register(command.as_std_mut())?;
     let mut child = command.spawn().with_context(|| format!("cannot run {program}"))?;
-    let pid = child.id().expect("it has not been waited for");
+    let pid = child.id().expect("child is not reaped yet");
     tokio::select! {
         biased;
         () = interrupts.next() => {}
         status = child.wait() => {
-            return Ok(Some(status.context("the command was lost")?));
+            return Ok(Some(status.context("failed to wait for the command")?));
         }
     }
-    terminal.info(&format!("ending {program}; Ctrl-C again kills it"));
+    terminal.info(&format!("stopping {program}; Ctrl-C again kills it"));
     if has_group {
         signal_group(pid, Signal::TERM)?;
         watchdog.mark_signaled();
     } else if term.recv().now_or_never().is_some() {
-        // Unlike Ctrl-C this was for the command line alone.
+        // Unlike Ctrl-C, SIGTERM reached only this process, so forward it.
         Process::find(pid).map(|process| process.signal(Signal::TERM)).transpose()?;
         watchdog.mark_signaled();
     }
@@ -66,7 +67,7 @@ pub(crate) async fn run(
         () = tokio::time::sleep(GRACE_PERIOD) => {}
     }
     if has_group {
-        // Also what the command started and has not ended.
+        // Also kill the command's remaining descendants.
         signal_group(pid, Signal::KILL)?;
     }
     Ok(None)

@@ -54,12 +54,13 @@ async fn execute(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let client = AdminClient::new(&data_dir.socket());
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
-        let message = "no daemon runs, and the console is a part of it; `synod up` or `synod daemon start` starts one";
+        let message = "no daemon is running to serve the console; `synod up` or `synod daemon start` \
+             starts one";
         return Err(Failure::new(FailureKind::Unreachable, message).into());
     }
     if args.revoke {
         client.revoke_console().await.map_err(explain_missing_console)?;
-        terminal.info("no link works any more, and all browsers are signed out");
+        terminal.info("revoked all links and signed out all browsers");
         return Ok(Exit::Success);
     }
     let role = if args.viewer { ConsoleRole::Viewer } else { ConsoleRole::Operator };
@@ -74,15 +75,18 @@ fn print_link(terminal: &Terminal, args: &ConsoleArgs, link: &ConsoleLink) -> Re
         OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(link)?)?,
         OutputFormat::Table => {
             terminal.print(&link.url)?;
-            let access = if args.viewer { " and only reads" } else { "" };
-            terminal.info(&format!("it works once, within {} minutes{access}", link.seconds / 60));
+            let access = if args.viewer { ", and is read-only" } else { "" };
+            terminal.info(&format!(
+                "the link works once, within {} minutes{access}",
+                link.seconds / 60
+            ));
             print_tunnel_hint(terminal, link.port);
         }
     }
     Ok(())
 }
 
-/// Says a link to an app, if the daemon has a console.
+/// Prints a console link to `app`, if the daemon has a console.
 pub(crate) async fn print_app_link(client: &AdminClient, app: &str, terminal: &Terminal) {
     if terminal.is_quiet() {
         return;
@@ -98,8 +102,8 @@ fn explain_missing_console(error: anyhow::Error) -> anyhow::Error {
     if kind_of(&error) != FailureKind::NotFound {
         return error;
     }
-    let message = "this daemon has no console: it is of an earlier release, or its log says why; \
-                   `synod daemon restart` starts another one, and apps go on";
+    let message = "this daemon has no console: it is too old, or the console failed to start (see the \
+         daemon's log); `synod daemon restart` replaces the daemon while apps keep running";
     Failure::new(FailureKind::Failed, message).into()
 }
 
@@ -115,11 +119,12 @@ fn print_tunnel_hint(terminal: &Terminal, port: u16) {
     if let Some(line) =
         env::var("SSH_CONNECTION").ok().and_then(|ssh| tunnel_command(&ssh, user.as_deref(), port))
     {
-        terminal.info(&format!("where the browser is, run first: {}", printable(&line, false)));
+        terminal.info(&format!("on the browser's machine, first run: {}", printable(&line, false)));
     }
 }
 
-/// The command that brings the port to the other end of a connection, which `$SSH_CONNECTION` describes.
+/// Returns the `ssh` command that forwards `port` to the client. `connection` is the value of
+/// `$SSH_CONNECTION`.
 fn tunnel_command(connection: &str, user: Option<&str>, port: u16) -> Option<String> {
     let [_, _, host, ssh_port] = connection.split(' ').collect::<Vec<_>>()[..] else { return None };
     let port_flag = if ssh_port == "22" { String::new() } else { format!(" -p {ssh_port}") };

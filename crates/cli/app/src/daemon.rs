@@ -1,4 +1,4 @@
-//! `synod daemon …`: the process that outlives the command line.
+//! `synod daemon`: starts, stops and inspects the daemon.
 
 mod run_args;
 
@@ -70,20 +70,22 @@ async fn start(session: &CliSession) -> Result<Exit> {
 }
 
 fn report_running(session: &CliSession) -> Exit {
-    session.terminal.info(&format!("the daemon runs on {}", session.data_dir.path().display()));
+    session
+        .terminal
+        .info(&format!("the daemon is running in {}", session.data_dir.path().display()));
     Exit::Success
 }
 
 pub(crate) async fn restart(session: &CliSession) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
-    // One that was killed is followed by another.
+    // A killed daemon is restarted automatically, so wait for its successor.
     let CliSession { data_dir, terminal } = session;
     let health = match launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
         true => ignore_gone(client.show_health_json().await)?,
         false => None,
     };
     reject_systemd_unit(data_dir)?;
-    settings::check(&session.data_dir, health.as_ref()).context("the daemon stays as it is")?;
+    settings::check(&session.data_dir, health.as_ref()).context("the daemon was not restarted")?;
     data_dir.create()?;
     let _restarting = LockFile::acquire_blocking(&data_dir.restart_lock())?;
     stop(session).await?;
@@ -91,7 +93,7 @@ pub(crate) async fn restart(session: &CliSession) -> Result<Exit> {
     Ok(report_running(session))
 }
 
-/// The next daemon would run outside of the unit.
+/// Fails if systemd runs the daemon, because the new daemon would run outside the unit.
 fn reject_systemd_unit(data_dir: &DataDir) -> Result<()> {
     let Some(LockHolder::Process(pid)) = LockFile::holder(&data_dir.lock())? else { return Ok(()) };
     let Some(restart) = systemd::restart_command(pid) else { return Ok(()) };
@@ -116,11 +118,11 @@ async fn status(session: &CliSession, output: OutputFormat) -> Result<Exit> {
     }
     if !is_running? {
         let hint = if offline::is_any_running(data_dir.path())? {
-            "; instances run on, and `synod daemon start` takes them up"
+            "; instances are still running, and `synod daemon start` adopts them"
         } else {
             ""
         };
-        let message = format!("no daemon runs on {dir}{hint}");
+        let message = format!("no daemon is running in {dir}{hint}");
         if output == OutputFormat::Json {
             let status = json!({ "running": false, "data_dir": dir.to_string() });
             session.terminal.print(&status.to_string())?;
@@ -148,21 +150,21 @@ async fn stop(session: &CliSession) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let CliSession { data_dir, terminal } = session;
     if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
-        // One that was killed may be about to be followed by another.
+        // A killed daemon may be about to restart.
         restart_file::remove(data_dir)?;
         if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
-            terminal.info("no daemon runs");
+            terminal.info("no daemon is running");
             return Ok(Exit::Success);
         }
     }
     let daemon = LockFile::holder(&session.data_dir.lock())?;
     ignore_gone(client.shutdown().await)?;
     launch::wait_until_gone(&session.data_dir, daemon).await?;
-    session.terminal.info("the daemon has ended; instances keep running");
+    session.terminal.info("the daemon has stopped; instances keep running");
     Ok(Exit::Success)
 }
 
-/// The daemon may end by itself at this moment, with its last app.
+/// Returns `None` if the daemon is gone. It may exit with its last app at any moment.
 fn ignore_gone<T>(response: Result<T>) -> Result<Option<T>> {
     match response {
         Err(error) if is_gone(&error) => Ok(None),

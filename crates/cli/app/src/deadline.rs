@@ -1,4 +1,4 @@
-//! How long a command waits in all, whatever it waits for.
+//! The overall deadline of a command.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use anyhow::Result;
 use synod_operation::{Failure, FailureKind};
 use tokio::time::Instant;
 
-/// An answer may take as long even where the patience is shorter: what a command is to begin, it begins.
+/// Requests get this long even past the deadline, so that a command always starts its operation.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// A time from the beginning of a command, in which the daemon's answers count as well.
+/// A deadline that covers both waiting and requests to the daemon.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandDeadline {
     timeout: Duration,
@@ -18,26 +18,25 @@ pub(crate) struct CommandDeadline {
 }
 
 impl CommandDeadline {
-    /// It begins now.
     pub(crate) fn new(timeout: Duration) -> Self {
-        // Centuries from now are as good as never.
+        // Clamp the timeout to avoid overflow.
         let expires_at = Instant::now() + timeout.min(Duration::from_secs(1 << 32));
         Self { timeout, expires_at }
     }
 
-    /// Completes when it is over, with the whole of it in words.
+    /// Completes at the deadline, and returns the timeout as text.
     pub(crate) async fn elapsed(self) -> String {
         tokio::time::sleep_until(self.expires_at).await;
         self.to_string()
     }
 
-    /// What `asked` comes to, which the daemon is asked for.
+    /// Runs a request to the daemon, and fails if it exceeds the deadline.
     pub(crate) async fn run<T>(self, request: impl Future<Output = Result<T>>) -> Result<T> {
         let expires_at = self.expires_at.max(Instant::now() + REQUEST_TIMEOUT_MIN);
         tokio::time::timeout_at(expires_at, request).await.unwrap_or_else(|_| {
             let message = format!(
-                "the daemon has not answered after {self}: it may still do what it was asked to; `synod ps` \
-                 shows whether it does"
+                "the daemon did not respond after {self}: the request may still take effect; \
+                 check with `synod ps`"
             );
             Err(Failure::new(FailureKind::Unreachable, message).into())
         })
@@ -61,11 +60,11 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(4)).await;
             Ok(())
         };
-        deadline.run(slow).await.expect("it is in time");
+        deadline.run(slow).await.expect("request meets the deadline");
         let start = Instant::now();
         assert_eq!(deadline.elapsed().await, "5s");
         assert_eq!(start.elapsed(), Duration::from_secs(1));
         let result = deadline.run(std::future::pending::<Result<()>>()).await;
-        assert!(result.expect_err("it is over").to_string().contains("after 5s"));
+        assert!(result.expect_err("deadline has passed").to_string().contains("after 5s"));
     }
 }

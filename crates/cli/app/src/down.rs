@@ -24,12 +24,13 @@ use crate::deadline::CommandDeadline;
 use crate::wait::WaitArgs;
 use crate::watchdog;
 
-/// What the first interrupt does while an app stops.
+/// The effect of the first Ctrl-C while an app is stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FirstInterrupt {
-    /// It kills: the user was told so, or the app is one of a test.
+    /// Kills the app. Used if the user was already warned, or in a test.
     Kill,
-    /// It says that the next one kills. Whoever only wants to leave must not cost a database its data.
+    /// Warns that the next Ctrl-C kills. A user who only wants to stop waiting must not lose a
+    /// database's data.
     Warn,
 }
 
@@ -49,7 +50,7 @@ pub struct DownArgs {
     #[arg(long, conflicts_with = "app")]
     all: bool,
 
-    /// Wait until standard input closes, then stop the app, unless the input has called that off
+    /// Wait until standard input closes, then stop the app, unless the input cancelled that
     #[arg(long, hide = true)]
     when_abandoned: bool,
 
@@ -71,13 +72,13 @@ async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
             return stop_without_daemon(session, args, "there is no store in the data directory")
                 .await;
         }
-        return nothing_to_stop(args, "no app runs");
+        return nothing_to_stop(args, "no app is running");
     }
     let mut interrupts = Interrupts::new()?;
-    // Instances may run without a daemon: the one that starts here adopts them first.
+    // Instances may be running without a daemon. The daemon started here adopts them first.
     let client = match launch::ensure(&session.data_dir, &session.terminal).await {
         Ok(client) => client,
-        // It would start again what ends behind its back.
+        // An unresponsive daemon would restart any instances that are stopped without it.
         Err(error) if error.is::<DaemonUnresponsiveError>() => return Err(error),
         Err(error) => {
             if error.is::<DirectoryHeldError>()
@@ -86,7 +87,8 @@ async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
             {
                 let dir = dir.display();
                 let message = format!(
-                    "no app runs: {holder} holds {dir} and runs none, as `synod server` does"
+                    "no app is running: {holder} holds {dir} without running apps, as `synod \
+                     server` does"
                 );
                 return nothing_to_stop(args, &message);
             }
@@ -94,7 +96,7 @@ async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
         }
     };
     let outcome = stop_selected(session, &client, args, &mut interrupts).await;
-    // Whoever takes down the last app ends the daemon with it, also under another command that does so.
+    // A concurrent command may have stopped the last app, and the daemon with it.
     let is_unreachable =
         outcome.as_ref().is_err_and(|error| kind_of(error) == FailureKind::Unreachable);
     if is_unreachable && offline::apps(dir)?.is_empty() {
@@ -103,15 +105,15 @@ async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
     let is_aborted =
         |error| matches!(kind_of(error), FailureKind::Interrupted | FailureKind::Unreachable);
     if outcome.as_ref().is_err_and(is_aborted) {
-        // Nor would it be known now whether the daemon is idle.
+        // There is no way to check now whether the daemon is idle.
         return outcome.map(|()| Exit::Success);
     }
-    // Also a daemon that was started in vain ends.
+    // Do this after errors too, since this command may have started the daemon.
     launch::shutdown_if_idle(&client, &session.data_dir).await?;
     outcome.map(|()| Exit::Success)
 }
 
-/// Only who wants all apps down has what they want.
+/// Succeeds with `--all`, and fails with `message` otherwise.
 fn nothing_to_stop(args: &DownArgs, message: &str) -> Result<Exit> {
     if args.all {
         Ok(Exit::Success)
@@ -143,7 +145,7 @@ async fn stop_selected(
     };
     interrupts.defer_during(&session.terminal, warn).await?;
     if args.all || deadline.is_none() {
-        // They end side by side.
+        // Send all requests first, so that the apps stop concurrently.
         let requests = async {
             for app in &apps {
                 ignore_already_stopped(
@@ -157,12 +159,12 @@ async fn stop_selected(
     }
     for app in &apps {
         if deadline.is_none() {
-            session.terminal.info(&format!("{app} is going down"));
+            session.terminal.info(&format!("{app} is stopping"));
             continue;
         }
         let first_interrupt = FirstInterrupt::Warn;
         let stopped = if args.all {
-            // Taking it down again would overrule an `up` that came meanwhile.
+            // A second stop request would override a concurrent `synod up`.
             let open =
                 session.with_retry(async || AppWatcher::open(client, app, session.terminal).await);
             match interrupts.defer_during(&session.terminal, open).await {
@@ -179,7 +181,7 @@ async fn stop_selected(
     Ok(())
 }
 
-/// Who wants all apps down has that also where another command was faster.
+/// With `--all`, ignores an app that another command has already stopped.
 fn ignore_already_stopped(args: &DownArgs, stopped: Result<()>) -> Result<()> {
     match stopped {
         Err(error) if args.all && kind_of(&error) == FailureKind::NotFound => Ok(()),
@@ -191,8 +193,8 @@ async fn request_stop(client: &AdminClient, app: &str) -> Result<()> {
     client.app(app).delete().await
 }
 
-/// Stops the app and waits until nothing of it is left, or until an interrupt kills it. Without a `patience`
-/// it waits for as long as that takes. Who has followed the app already gives `follow`.
+/// Stops the app and waits until it is gone, without a limit if `deadline` is `None`. An interrupt
+/// can kill the app. Reuses `watcher` if given.
 pub(crate) async fn stop_app(
     session: &CliSession,
     client: &AdminClient,
@@ -226,7 +228,7 @@ pub(crate) async fn stop_app(
     wait_or_kill(session, app, interrupts, first_interrupt, deadline, watcher).await
 }
 
-/// Waits until nothing is left of an app that was taken down, or until an interrupt kills it.
+/// Waits until a stopping app is gone. An interrupt can kill the app.
 async fn wait_or_kill(
     session: &CliSession,
     app: &str,
@@ -246,7 +248,7 @@ async fn wait_or_kill(
             }
         }
         if !std::mem::replace(&mut should_kill, true) {
-            watcher.info("what runs is still ending; Ctrl-C again kills it");
+            watcher.info("the app is still stopping; Ctrl-C again kills it");
             continue;
         }
         watcher.info("killing");
@@ -269,7 +271,7 @@ async fn wait_or_kill(
     Ok(())
 }
 
-/// Also with the next daemon, if this one ends.
+/// Waits until the app is gone, reconnecting if the daemon restarts.
 async fn wait_until_gone(
     session: &CliSession,
     watcher: &mut AppWatcher,
@@ -288,19 +290,19 @@ async fn wait_until_gone(
     }
 }
 
-/// Stops instances through their shims, where no daemon can start.
+/// Stops instances through their shims. Used if no daemon can start.
 async fn stop_without_daemon(session: &CliSession, args: &DownArgs, reason: &str) -> Result<Exit> {
     session.terminal.error(&format!("warning: {reason}"));
     session.terminal.error("stopping the instances without the daemon");
     let dir = session.data_dir.path();
     if let StoreChoice::Members(size) = StoreChoice::load(&session.data_dir)? {
-        // Those of a daemon that was killed.
+        // A killed daemon leaves its members running.
         LocalCluster::new(&session.data_dir, size)?.stop().await?;
     }
     let mut stopped = 0;
     let apps = select_apps(args, offline::apps(dir)?)?;
     restart_file::remove(&session.data_dir)?;
-    // First of all: a daemon may start at any moment.
+    // Record the stop first, because a daemon may start at any moment.
     for app in &apps {
         pending_down::record(&session.data_dir, app)?;
     }
@@ -308,25 +310,25 @@ async fn stop_without_daemon(session: &CliSession, args: &DownArgs, reason: &str
         let ended = offline::stop_all(dir, &app, None)?;
         stopped += ended.iter().filter(|instance| instance.was_running).count();
     }
-    // One that another command has started meanwhile needs its gateway.
+    // A daemon that another command has started meanwhile needs the gateway.
     if LockFile::holder(&session.data_dir.lock())?.is_none() {
         data_plane::stop_orphaned(&session.data_dir).await?;
     }
     session.terminal.info(&format!(
-        "{stopped} instance{} stopped; the next daemon of this directory starts none of them again",
+        "{stopped} instance{} stopped; the next daemon of this directory will not restart them",
         if stopped == 1 { "" } else { "s" }
     ));
     Ok(Exit::Success)
 }
 
-/// Which of the apps that have instances are meant.
+/// Returns the `running` apps that `args` selects.
 fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
     if args.all {
         return Ok(running);
     }
     let requested = match &args.app {
         Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.clone())),
-        // Where the manifest does not tell, all that are there are named.
+        // An invalid manifest's path matches no app, so the error below lists the running ones.
         None => LocalManifest::find()
             .map(|own| own.app.unwrap_or_else(|| own.file.display().to_string())),
     };
@@ -335,8 +337,7 @@ fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
         (Some(app), _) if running.contains(&app) => Ok(vec![app]),
         (None, [_]) => Ok(running),
         (Some(app), _) => {
-            let message =
-                format!("no instance of {app} is there; there are: {}", running.join(", "));
+            let message = format!("{app} has no instances; running apps: {}", running.join(", "));
             Err(Failure::new(FailureKind::NotFound, message).into())
         }
         (None, _) => {
@@ -346,7 +347,7 @@ fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
     }
 }
 
-/// Ends the app's instances at once.
+/// Kills the app's instances without a grace period.
 async fn kill(session: &CliSession, app: &str) -> Result<()> {
     let (dir, app) = (session.data_dir.path().to_owned(), app.to_owned());
     let kill = move || offline::stop_all(&dir, &app, Some(Duration::ZERO));

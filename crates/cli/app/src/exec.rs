@@ -1,4 +1,4 @@
-//! `synod exec` and `synod env`: what an instance finds around it, for a command of one's own.
+//! `synod exec` and `synod env`: expose a service's environment to the user's commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -52,20 +52,22 @@ pub fn run(session: &CliSession, args: &ExecArgs) -> Result<Exit> {
     let program = &args.command[0];
     let mut command = service_command(session, &args.service, program)?;
     command.args(&args.command[1..]);
-    // The instance has no terminal, or that of somebody who is gone.
+    // Use this terminal's settings. The instance's are missing or stale.
     for name in ["COLORTERM", "TERM"] {
         if let Some(value) = std::env::var_os(name) {
             command.env(name, value);
         }
     }
-    // The terminal, the signals and the exit code are those of the command from here on.
+    // The command replaces this process, and takes over the terminal, signals and exit code.
     let error = command.exec();
     let (exit, reason) = match error.kind() {
-        ErrorKind::NotFound => (127, "there is no such program in the service's PATH".to_owned()),
-        // The search goes on behind a directory of PATH that is closed to the user, and tells only of that.
-        ErrorKind::PermissionDenied if !program.contains('/') => {
-            (127, "its user finds no such program in the service's PATH".to_owned())
-        }
+        ErrorKind::NotFound => (127, "program not found in the service's PATH".to_owned()),
+        // The PATH search skips inaccessible directories, but then reports `EACCES` instead of
+        // `ENOENT`.
+        ErrorKind::PermissionDenied if !program.contains('/') => (
+            127,
+            "program not found in the service's PATH, or not accessible to its user".to_owned(),
+        ),
         _ => (126, error.to_string()),
     };
     session.terminal.fatal(&format!("cannot run {program}: {reason}"));
@@ -87,14 +89,14 @@ pub fn run_env(session: &CliSession, args: &EnvArgs) -> Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// A command that runs as an instance of the service does, or did.
+/// Builds a command with the environment of the service's current or last instance.
 fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Command> {
     let mut found = None;
     block_on(async {
         found = Some(find_instance(session, arg).await?);
         Ok(Exit::Success)
     })?;
-    let (QualifiedService { app, service }, instance) = found.expect("it was found");
+    let (QualifiedService { app, service }, instance) = found.expect("lookup succeeded");
     let dir = session.data_dir.path();
     if let Some(instance) = instance
         && let Ok(command) = synod_agent::instance_command(dir, &app, &instance, program)
@@ -104,7 +106,7 @@ fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Com
     synod_agent::last_instance_command(dir, &app, &service, program).map_err(|error| {
         let reason = match error.kind() {
             ErrorKind::NotFound => {
-                "it was not started yet; `synod ps` shows what it waits for".to_owned()
+                "it has not started yet; `synod ps` shows what it waits for".to_owned()
             }
             _ => error.to_string(),
         };
@@ -113,14 +115,15 @@ fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Com
     })
 }
 
-/// The service, and the instance of it that is most likely at work.
+/// Resolves the service and picks its newest instance, preferring ready ones.
 async fn find_instance(
     session: &CliSession,
     arg: &str,
 ) -> Result<(QualifiedService, Option<String>)> {
     let client = AdminClient::new(&session.data_dir.socket());
     let CliSession { data_dir, terminal } = session;
-    // What instances run with is on disk. A daemon would start what else is to run, which nobody asked for.
+    // The environment is on disk. Starting a daemon would also start services, as an unwanted side
+    // effect.
     if !matches!(
         launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await,
         Ok(true)
@@ -144,7 +147,8 @@ async fn find_instance(
     Ok((target, instance))
 }
 
-/// The same among the instances that run on without a daemon, or with one that does not answer. A service that is named in full may have run before.
+/// Like [`find_instance`], if the daemon is absent or unresponsive. `APP/SERVICE` resolves even
+/// without a running instance.
 fn find_instance_offline(
     running: &[RunningInstance],
     arg: &str,
@@ -167,8 +171,8 @@ fn find_instance_offline(
     let newest = selected.iter().max_by_key(|instance| instance.started_ms);
     let Some(app) = newest.map(|instance| instance.app.clone()).or(app) else {
         let message = format!(
-            "no daemon runs, nor does an instance of {service}; write APP/{service}, or start what is to run \
-             with `synod daemon start`"
+            "neither a daemon nor an instance of {service} is running; write APP/{service}, or \
+             start the services with `synod daemon start`"
         );
         return Err(Failure::new(FailureKind::NotFound, message).into());
     };
@@ -178,7 +182,7 @@ fn find_instance_offline(
     ))
 }
 
-/// Whether a shell takes this as the name of a variable.
+/// Returns whether `name` is a valid shell variable name.
 fn is_shell_name(name: &str) -> bool {
     let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_';
     name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())

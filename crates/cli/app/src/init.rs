@@ -1,4 +1,4 @@
-//! `synod init`: a first manifest.
+//! `synod init`: generates a manifest.
 
 mod directory;
 
@@ -26,9 +26,9 @@ const EXAMPLE: [(&str, &str); 3] = [
 /// Write a manifest for a new or existing project.
 ///
 /// Reads a compose file, else a Procfile, else package files (package.json, pyproject.toml,
-/// requirements.txt, Cargo.toml, go.mod, pom.xml, Gemfile), and writes app.toml beside them. Comments
-/// say what was chosen. What could not be carried over is listed with its remedy, and marked TODO in
-/// the file. Nothing is run, and no other file is changed.
+/// requirements.txt, Cargo.toml, go.mod, pom.xml, Gemfile), and writes app.toml beside them.
+/// Comments explain the choices. Settings that could not be imported are listed with a remedy, and
+/// marked TODO in the file. Nothing is run, and no other file is changed.
 #[derive(Debug, Args)]
 pub struct InitArgs {
     /// The project's directory
@@ -47,7 +47,7 @@ pub struct InitArgs {
     #[arg(long)]
     print: bool,
 
-    /// Overwrite what is there
+    /// Overwrite existing files
     #[arg(long, conflicts_with = "print")]
     force: bool,
 }
@@ -69,7 +69,7 @@ pub fn run(session: &CliSession, args: &InitArgs) -> Result<Exit> {
     }
     print_report(terminal, &import);
     if import.services.is_empty() {
-        let message = "no service can run yet; the manifest has them as comments, to be completed";
+        let message = "no service can run yet; complete the commented-out services in the manifest";
         return Err(Failure::new(FailureKind::Failed, message).into());
     }
     validate(terminal, &args.dir, &import.manifest)?;
@@ -88,21 +88,21 @@ fn import(args: &InitArgs) -> Result<ImportedManifest> {
         let (kind, remedy) = match error {
             Error::Malformed { .. } => (FailureKind::Usage, "nothing was written"),
             Error::Unreadable(_) => {
-                (FailureKind::Usage, "it must be a file in UTF-8 of at most 1 MiB")
+                (FailureKind::Usage, "it must be a UTF-8 file of at most 1 MiB")
             }
             Error::NothingFound => (
                 FailureKind::NotFound,
-                "name a file with --from, or get an app to start from with `synod init --example`",
+                "name a file with --from, or create an example app with `synod init --example`",
             ),
         };
         Failure::new(kind, format!("{error}; {remedy}")).into()
     })
 }
 
-/// Writes all files or, where one is in the way, none.
+/// Writes the files. Without `--force`, writes none if any already exists.
 fn write_files(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
     let exists_error = |path: &Path| {
-        let message = format!("{} exists, and was kept; --force overwrites it", path.display());
+        let message = format!("{} already exists; --force overwrites it", path.display());
         anyhow::Error::from(Failure::new(FailureKind::Conflict, message))
     };
     let path_of =
@@ -153,7 +153,8 @@ fn suggest_gitignore(terminal: &Terminal, dir: &Path, import: &ImportedManifest)
     }
 }
 
-/// A source may say what no manifest can, such as a signal that Synod does not send.
+/// Validates the generated manifest. The source may hold unsupported values, such as a signal that
+/// Synod does not send.
 fn validate(terminal: &Terminal, dir: &Path, manifest: &str) -> Result<()> {
     let path = std::path::absolute(dir.join(NAME))?;
     let Err(problems) = synod_manifest::parse(manifest, &path, &ManifestOptions::default()) else {

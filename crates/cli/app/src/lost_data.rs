@@ -1,7 +1,7 @@
-//! Tasks that were done for data which somebody has removed since, to begin with an empty database.
+//! Reruns finished tasks whose data directory was deleted, for example to reset a database.
 //!
-//! Nothing that they run from has changed, and still what they made is gone: `initdb` has to run again, and so
-//! has the migration that needs the database.
+//! Their inputs are unchanged but their output is gone: `initdb` must run again, and so must a
+//! migration that depends on the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,8 +17,8 @@ use synod_spec::{App, Kind};
 
 use crate::needs::transitive_needs;
 
-/// The services whose data is gone. Looked for before an app is applied, which may start what makes a new
-/// directory.
+/// Returns the services whose data is gone. Call this before applying the app, which may recreate
+/// the directories.
 pub(crate) fn services_with_lost_data(app: &App) -> BTreeSet<String> {
     let services = app.services.values();
     let lost =
@@ -26,7 +26,8 @@ pub(crate) fn services_with_lost_data(app: &App) -> BTreeSet<String> {
     lost.map(|service| service.name.clone()).collect()
 }
 
-/// A task has filled its directory, where a service may have had nothing to keep yet.
+/// Returns whether `dir` is missing or, for a task, empty. A service may not have written anything
+/// yet.
 fn is_lost(kind: Kind, dir: &Path) -> bool {
     match fs::read_dir(dir) {
         Ok(mut entries) => kind == Kind::Task && entries.next().is_none(),
@@ -34,9 +35,11 @@ fn is_lost(kind: Kind, dir: &Path) -> bool {
     }
 }
 
-/// Has the tasks run again that were done for data that is gone, and names whose data that was. It comes before
-/// anything else is asked for: what needs them then waits for them, and does not begin with an empty directory.
-/// `may` is asked first, unless there are none.
+/// Restarts the finished tasks whose data is gone, and returns the data's owner for each task.
+/// Calls `precondition` first if there are any.
+///
+/// Must precede other requests, so that dependents wait for the tasks instead of starting with an
+/// empty directory.
 pub(crate) async fn rerun_tasks(
     client: &AdminClient,
     app: &App,
@@ -50,7 +53,7 @@ pub(crate) async fn rerun_tasks(
     let status = match client.app(&app.name).show().await {
         Ok(status) => status,
         Err(error) if kind_of(&error) == FailureKind::Unreachable => return Err(error),
-        // It does not run yet, or a daemon of an earlier release tells it otherwise.
+        // The app is not running yet, or an older daemon uses another response format.
         Err(_) => return Ok(reruns),
     };
     for task in app.services.keys() {
@@ -67,7 +70,8 @@ pub(crate) async fn rerun_tasks(
     Ok(reruns)
 }
 
-/// Whose data the task was done for, if that is lost.
+/// Returns the service whose lost data invalidates the finished `task`: the task itself or a
+/// dependency.
 pub(crate) fn lost_data_owner<'a>(
     status: &AppStatus,
     task: &str,
@@ -76,7 +80,7 @@ pub(crate) fn lost_data_owner<'a>(
     let service = status.services.iter().find(|service| service.name == task)?;
     let is_done = service.kind == Kind::Task && service.summary.state == ServiceState::Done;
     let needed = transitive_needs(status, task);
-    // What a rebuild has made is elsewhere, and what the manifest names is deleted then.
+    // A rebuilt read model uses a new directory, and the one in the manifest is deleted on purpose.
     let is_rebuilt = |name: &str| {
         let mut services = status.services.iter();
         services.any(|service| service.name == name && service.directories.current > 0)

@@ -1,18 +1,17 @@
-//! Which services of an app need which, as far as the daemon tells.
+//! Dependencies between an app's services, as reported by the daemon.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use synod_jobs::AppStatus;
 
-/// Puts each service before those that it needs. One that is to stop waits for its dependents, but only for
-/// those that are known to stop, too: what they say last must still arrive.
+/// Sorts each service before its dependencies. A stopping service waits only for dependents that
+/// are already marked as stopping, and must stay up for their last requests.
 pub(crate) fn sort_dependents_first(app: &AppStatus, services: &mut [String]) {
-    // Who needs another also needs all that the other one needs.
+    // A dependent has more transitive dependencies than any service that it needs.
     services.sort_by_key(|service| Reverse(transitive_needs(app, service).len()));
 }
 
-/// What a service needs, directly or not.
 pub(crate) fn transitive_needs<'a>(app: &'a AppStatus, service: &str) -> BTreeSet<&'a str> {
     let needs = |name: &str| {
         let found = app.services.iter().find(|service| service.name == name);

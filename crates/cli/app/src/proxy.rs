@@ -1,4 +1,4 @@
-//! `synod proxy`: the process that moves bytes, so that a daemon may die or be replaced meanwhile.
+//! `synod proxy`: the gateway process, which keeps serving while the daemon dies or is replaced.
 
 use std::path::PathBuf;
 

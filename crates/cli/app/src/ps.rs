@@ -74,7 +74,7 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
     }
     if view.services.is_empty() && view.instances.is_empty() {
         is_running?;
-        terminal.info("nothing runs; `synod up FILE` starts an app");
+        terminal.info("nothing is running; `synod up FILE` starts an app");
         return Ok(Exit::Success);
     }
     let stdout = terminal.for_stdout();
@@ -89,8 +89,8 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
         |job: &&JobSummary| job.kind == Kind::Service && job.state == ServiceState::Failed;
     for JobSummary { app, service, .. } in view.services.iter().filter(is_failed) {
         lines.push(format!(
-            "{app}/{service} fails, and nothing of it runs: `synod why {app}/{service}` says why; once that is \
-             mended, or the last change taken back, `synod up` starts it at once"
+            "{app}/{service} is failing and has no running instance: `synod why {app}/{service}` \
+             shows the cause; fix it or revert the last change, then run `synod up`"
         ));
     }
     for app in view.apps.iter().filter(|app| !app.urls.is_empty()) {
@@ -104,20 +104,22 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
     for app in &view.apps {
         stalled(&client, &app.app).await.iter().for_each(|line| terminal.info(line));
     }
-    // One that does not answer is an error: what waits or has ended is known to the daemon alone.
+    // An unresponsive daemon is an error, because only the daemon knows about waiting and exited
+    // instances.
     if !is_running? {
         let mut apps: Vec<&str> = view.instances.iter().map(|row| row.app.as_str()).collect();
         apps.dedup();
         terminal.info(&format!(
-            "no daemon runs, but there are instances of {}: `synod daemon start` takes them up, `synod down` ends them",
+            "no daemon is running, but there are instances of {}: `synod daemon start` adopts \
+             them, `synod down` stops them",
             apps.join(", ")
         ));
     }
     Ok(Exit::Success)
 }
 
-/// Adds the addresses that stay: all that there is of services that have no name at the gateway, as databases have
-/// none.
+/// Adds the stable service addresses. Services without a gateway host name, such as databases, have
+/// no other.
 async fn add_addresses(client: &AdminClient, view: &mut PsView) {
     for app in &view.apps {
         let rows = view.instances.iter_mut().filter(|row| row.app == app.app);
@@ -126,7 +128,7 @@ async fn add_addresses(client: &AdminClient, view: &mut PsView) {
             continue;
         }
         let addresses = client.addresses(&app.app).await;
-        // An app that has just gone has none.
+        // The app may just have been removed.
         let environment = client.app(&app.app).show_environment().await.unwrap_or_default();
         for row in rows {
             if row.url.is_none() {
@@ -163,11 +165,11 @@ async fn view_from_daemon(client: &AdminClient, only: &[String]) -> Result<PsVie
     Ok(view)
 }
 
-/// What the word means.
+/// Resolves `arg` as an app, or else as a service.
 pub(crate) async fn resolve_target(client: &AdminClient, arg: &str) -> Result<AppOrService> {
     match resolve::app(client, Some(arg)).await {
         Ok(app) => Ok((app, None)),
-        // A manifest that is named is no service, though its app may not run.
+        // A manifest's path is never a service, even if its app is not running.
         Err(error)
             if kind_of(&error) == FailureKind::NotFound
                 && LocalManifest::from_path(Path::new(arg)).is_none() =>
@@ -187,7 +189,7 @@ pub(crate) async fn resolve_target(client: &AdminClient, arg: &str) -> Result<Ap
     }
 }
 
-/// What the instances' own files say, since they run on without a daemon.
+/// Builds the view from the instances' files, since instances keep running without a daemon.
 fn view_from_disk(session: &CliSession, only: &[String]) -> Result<PsView> {
     let mut running = offline::running(session.data_dir.path())?;
     if only.is_empty() {
@@ -213,8 +215,8 @@ fn view_from_disk(session: &CliSession, only: &[String]) -> Result<PsView> {
 fn not_found_error<'a>(arg: &str, apps: impl Iterator<Item = &'a str>) -> anyhow::Error {
     let apps: Vec<&str> = apps.collect();
     let hint = match apps.as_slice() {
-        [] => "no app runs".to_owned(),
-        apps => format!("there are the apps {}", apps.join(", ")),
+        [] => "no app is running".to_owned(),
+        apps => format!("running apps: {}", apps.join(", ")),
     };
-    Failure::new(FailureKind::NotFound, format!("there is no app or service {arg}; {hint}")).into()
+    Failure::new(FailureKind::NotFound, format!("app or service {arg} not found; {hint}")).into()
 }

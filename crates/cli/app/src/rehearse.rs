@@ -1,4 +1,4 @@
-//! `synod rehearse`: the worst day, on a copy of the user's own app.
+//! `synod rehearse`: injects faults into a copy of the user's app.
 
 mod command_line;
 mod live_data;
@@ -35,7 +35,7 @@ use runner::SeedRunner;
 use scratch_dir::ScratchDir;
 use search::SeedSearch;
 
-/// The profile that is laid over the manifest when no other one is named.
+/// The profile that applies unless `--profile` is given.
 const DEFAULT_PROFILE: &str = "rehearse";
 
 /// Inject faults into a copy of an app, and report what breaks.
@@ -54,7 +54,7 @@ pub struct RehearseArgs {
     #[arg(long, value_name = "NAME")]
     allow: Vec<String>,
 
-    /// How to isolate the copy, where the kernel permits namespaces
+    /// The isolation of the copy, if the kernel permits namespaces
     #[arg(long, value_enum, default_value_t, value_name = "MODE")]
     sandbox: RehearsalSandboxMode,
 
@@ -88,7 +88,7 @@ pub struct RehearseArgs {
     #[arg(long, value_name = "M")]
     minutes: Option<u32>,
 
-    /// How long to wait for the app to become ready, and after the load for sagas and deliveries to
+    /// The time to wait for the app to become ready, and after the load for sagas and deliveries to
     /// finish
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
     wait: Duration,
@@ -129,7 +129,7 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
     let mut allowed = args.allow.clone();
     let mut unwatched = vec![session.data_dir.path().to_owned(), scratch.path().to_owned()];
     if sandbox.is_some() {
-        // These paths lead to the copy.
+        // Inside the sandbox, these paths resolve to the copy.
         for (real, _) in copy.copies().filter(|(real, _)| real.is_dir()) {
             allowed.push(real.to_string_lossy().into_owned());
             unwatched.push(real.to_owned());
@@ -168,9 +168,9 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
     outcome
 }
 
-/// Refuses an app that cannot be isolated; otherwise builds it and copies its data.
+/// Rejects an app that cannot be isolated; otherwise builds it and copies its data.
 async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedApp, Interrupts)> {
-    // Before there is anything that an interrupt could leave behind.
+    // Install the handler before creating anything that needs cleanup.
     let mut interrupts = Interrupts::new()?;
     let scratch = ScratchDir::new(session)?;
     let mut manifest = args.manifest.clone();
@@ -179,7 +179,8 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
     {
         manifest.profile = Some(DEFAULT_PROFILE.to_owned());
     }
-    // What the manifest puts into the daemon's directory belongs to that daemon: here it begins with nothing.
+    // Resolve `${daemon.dir}` to the rehearsal's empty directory. The real one belongs to the real
+    // daemon.
     let mut app = manifest_file::read(&manifest, scratch.session())?;
     let load = LoadSource::choose(&mut app, &args.load)?;
     let caller_env = caller_env::collect_isolated(&app, &session.terminal)?;
@@ -202,7 +203,7 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
         real.check_ports(&app, &args.allow)?;
     }
     let (terminal, changed) = (&session.terminal, BuildPolicy::IfChanged);
-    // As `synod up` would: its builds are up to date then, too.
+    // Build in the real data directory, so that `synod up` reuses the builds.
     let build_lock =
         builds::AppLock::acquire(&app, &session.data_dir, terminal, &mut interrupts).await?;
     drop(
@@ -218,20 +219,21 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
     Ok((prepared, interrupts))
 }
 
-/// The faults that are wanted and possible.
+/// Returns the requested faults, or by default all that apply.
 fn select_faults(args: &RehearseArgs) -> Result<Vec<CallFault>> {
     let is_possible = |fault: &CallFault| *fault != CallFault::KillMember || args.members.is_some();
     if args.faults.is_empty() {
         return Ok(CallFault::ALL.into_iter().filter(is_possible).collect());
     }
     if !args.faults.iter().all(is_possible) {
-        let message = "--faults kill-member: there are members to kill with --members 3";
+        let message = "--faults kill-member requires a cluster: pass --members 3";
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
     Ok(args.faults.clone())
 }
 
-/// Lists the addresses outside the app that were not allowed. Returns whether there are allowed ones.
+/// Prints and rejects the external addresses that `--allow` does not cover. Returns whether the app
+/// uses allowed ones.
 fn check_external_addresses(
     session: &CliSession,
     args: &RehearseArgs,
@@ -247,7 +249,7 @@ fn check_external_addresses(
     for external in &external {
         session
             .terminal
-            .error(&format!("{} leads out of the app, to {}", external.name, external.address));
+            .error(&format!("{} points outside the app, to {}", external.name, external.address));
     }
     let names: BTreeSet<&str> = external.iter().map(|external| external.name.as_str()).collect();
     if names.is_empty() {
@@ -255,14 +257,15 @@ fn check_external_addresses(
     }
     let allow: Vec<String> = names.iter().map(|name| format!("--allow {name}")).collect();
     let message = format!(
-        "nothing was started: a rehearsal does everything twice, also to what is out there. Give other values in \
-         [profile.{DEFAULT_PROFILE}], or let the app use these with {}",
+        "nothing was started: a rehearsal repeats requests, including those to external systems. \
+         Set other values in [profile.{DEFAULT_PROFILE}], or let the app use these with {}",
         allow.join(" ")
     );
     Err(Failure::new(FailureKind::Denied, message).into())
 }
 
-/// The services that are not to be killed, and the routes to them.
+/// Returns the services that must not be killed, and their routes. Validates `--spare` and
+/// `--only`.
 fn spared_targets(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
     let mut spared: BTreeSet<String> = args.spare.iter().cloned().collect();
     let services: Vec<&str> = app.services.keys().map(String::as_str).collect();
@@ -272,7 +275,7 @@ fn spared_targets(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
             return Ok(());
         };
         let message =
-            format!("{flag} {name}: there is no such service; there are {}", known.join(", "));
+            format!("{flag} {name}: no such service; expected one of: {}", known.join(", "));
         Err(Failure::new(FailureKind::Usage, message))
     };
     ensure_known("--spare", &args.spare, &services)?;

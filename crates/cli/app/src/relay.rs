@@ -17,7 +17,7 @@ pub struct RelayArgs {
 }
 
 fn parse_forward(text: &str) -> Result<(String, SocketAddr), String> {
-    let (port, address) = text.split_once('=').ok_or("write PORT=ADDRESS")?;
+    let (port, address) = text.split_once('=').ok_or("expected PORT=ADDRESS")?;
     Ok((port.to_owned(), address.parse().map_err(|error| format!("{address}: {error}"))?))
 }
 

@@ -79,7 +79,7 @@ async fn transition_selected(
     transition(session, &selection.services, goal, selection.wait.deadline()).await
 }
 
-/// Brings services, each named as on the command line, to a goal, and waits for it if there is a `patience`.
+/// Restarts or stops the services in `names`, and waits for them if there is a `deadline`.
 pub(crate) async fn transition(
     session: &CliSession,
     names: &[String],
@@ -92,8 +92,8 @@ pub(crate) async fn transition(
     let select = |filter: fn(&JobSummary) -> bool| {
         resolve::services(&apps, names, manifest.as_ref(), filter)
     };
-    // All are known before anything is done to the first. A task that is done need not be done again because of
-    // the others, nor does a service start that was stopped, unless all were.
+    // Resolve all names before acting on any. A whole-app restart skips tasks, and skips stopped
+    // services unless all are stopped.
     let mut targets = match goal {
         ServiceGoal::Replaced => {
             let running = select(|service| service.kind == Kind::Service && !is_stopped(service))?;
@@ -106,7 +106,7 @@ pub(crate) async fn transition(
         ServiceGoal::Stopped => select(|service| service.state != ServiceState::Done)?,
     };
     if targets.is_empty() {
-        let message = "the app has only tasks; name those that are to run again";
+        let message = "the app has only tasks; name the tasks to run again";
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
     let (progress_text, done_text) = match goal {
@@ -159,7 +159,7 @@ pub(crate) async fn transition(
         match outcome {
             WaitOutcome::Settled => {}
             WaitOutcome::Interrupted => return Ok(Exit::Interrupted),
-            // What is gone has stopped.
+            // A removed app counts as stopped.
             WaitOutcome::Gone if goal == ServiceGoal::Stopped => continue,
             WaitOutcome::Gone => return Ok(Exit::Conflict),
         }

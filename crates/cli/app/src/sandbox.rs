@@ -48,7 +48,7 @@ pub struct ProbeArgs {
     network: bool,
 }
 
-/// Runs in a process of its own, because a failed attempt cannot be undone.
+/// Runs in a separate process, because a failed attempt cannot be undone.
 pub fn probe(args: &ProbeArgs) -> Result<Exit> {
     let network = if args.network { NetworkMode::Private } else { NetworkMode::Shared };
     Namespaces::enter(network)?.hide(&env::temp_dir())?;

@@ -38,11 +38,11 @@ pub fn run(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
 async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let CliSession { data_dir, terminal } = session;
-    // Without a daemon, who runs on is known to `synod ps` alone.
+    // Instances that run without a daemon cannot be listed here; only `synod ps` shows them.
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await?
         && !offline::is_any_running(session.data_dir.path())?
     {
-        let message = "no app runs; `synod up` starts one";
+        let message = "no app is running; `synod up` starts one";
         if args.app.is_some() {
             return Err(Failure::new(FailureKind::NotFound, message).into());
         }
@@ -57,7 +57,8 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
         None => None,
     };
     let mut value = client.list_services_json(&ServiceParams { app, ..Default::default() }).await?;
-    let listing = RegistrationList::deserialize(&value).context("the list is not understood")?;
+    let listing =
+        RegistrationList::deserialize(&value).context("failed to parse the service list")?;
     let mut addresses = BTreeMap::new();
     for row in &listing.services {
         if !addresses.contains_key(&row.app) {
@@ -76,7 +77,7 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
     let mut environments = BTreeMap::new();
     for row in &listing.services {
         if !environments.contains_key(&row.app) {
-            // An app that has just gone has none.
+            // The app may just have been removed.
             environments.insert(
                 &row.app,
                 client.app(&row.app).show_environment().await.unwrap_or_default(),

@@ -32,7 +32,7 @@ use crate::watchdog::Watchdog;
 use mounts::SandboxMounts;
 use sagas::SagaArg;
 
-/// Instances end so long after a daemon that is gone, so that a test cut off leaves nothing.
+/// Instances stop after this long without a daemon, so that a killed test leaves nothing running.
 const ORPHAN_AFTER: Duration = Duration::from_secs(15);
 
 /// Start an app, run a command against it, and stop the app.
@@ -46,7 +46,7 @@ pub struct TestArgs {
     #[command(flatten)]
     manifest: ManifestArgs,
 
-    /// How long to wait for the app to become ready
+    /// The time to wait for the app to become ready
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
     wait: Duration,
 
@@ -54,7 +54,7 @@ pub struct TestArgs {
     #[arg(long)]
     in_place: bool,
 
-    /// How to keep a test that has a copy away from the real `data`, where the kernel permits namespaces
+    /// The isolation of a test's copy from the real `data`, if the kernel permits namespaces
     #[arg(long, value_enum, default_value_t, value_name = "MODE")]
     sandbox: mounts::TestSandboxMode,
 
@@ -101,7 +101,7 @@ pub fn run(session: &CliSession, args: &TestArgs) -> Result<Exit> {
     run_app_command(session, start_and_stop(session, args, prepared, is_sandboxed))
 }
 
-/// Returns `None` if it is interrupted.
+/// Runs the checks and prepares the data. Returns `None` if interrupted.
 async fn prepare(
     session: &CliSession,
     args: &TestArgs,
@@ -110,7 +110,7 @@ async fn prepare(
     let name = app.name.clone();
     let sagas = sagas::resolve(&app, &args.sagas)?;
     let mut interrupts = Interrupts::new()?;
-    // From here on no `up` can start the app before the test does.
+    // The lock keeps `synod up` from starting the app before the test does.
     let build_lock =
         AppLock::acquire(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
     tokio::select! {
@@ -118,7 +118,7 @@ async fn prepare(
         () = interrupts.next() => return Ok(None),
         checked = ensure_not_running(session, &name, args.wait) => checked?,
     }
-    // The daemon of a test that was killed may still be there.
+    // The daemon of a killed test may still be running.
     if test_sandbox::is_foreign(&session.data_dir) {
         stop_idle_daemon(session).await?;
     }
@@ -175,7 +175,7 @@ async fn start_and_stop(
     }
     let outcome =
         run_when_ready(session, &client, args, sagas, &name, &watchdog, &mut interrupts).await;
-    // Whatever came of it, nothing stays running.
+    // Stop the app even after an error.
     let first_interrupt = FirstInterrupt::Kill;
     let stopped =
         stop_app(session, &client, &name, &mut interrupts, first_interrupt, None, None).await;
@@ -183,7 +183,7 @@ async fn start_and_stop(
     watchdog.disarm();
     let exit = exit_code(&outcome?);
     match stopped.and(daemon_stopped) {
-        // Someone else has taken it down already.
+        // Another command has already stopped the app.
         Err(error)
             if matches!(kind_of(&error), FailureKind::NotFound | FailureKind::Unreachable) =>
         {
@@ -194,9 +194,9 @@ async fn start_and_stop(
     }
 }
 
-/// A test ends its app; one that someone works with is not its own.
+/// Fails if the app is running, because the test would stop an app that is in use.
 async fn ensure_not_running(session: &CliSession, app: &str, timeout: Duration) -> Result<()> {
-    // Also where no daemon runs: the one that was killed has left its apps, and the next takes them up.
+    // Check even if no daemon is running: the next daemon adopts the apps of a killed one.
     let client = match launch::find(&session.data_dir, &session.terminal).await {
         Err(error) if kind_of(&error) == FailureKind::NotFound => return Ok(()),
         client => client?,
@@ -204,7 +204,7 @@ async fn ensure_not_running(session: &CliSession, app: &str, timeout: Duration) 
     let apps = session.with_retry(async || client.list_apps().await).await?;
     match apps.iter().find(|running| running.app == app) {
         None => return Ok(()),
-        // Most likely of a test that was cut off just now.
+        // Probably left by a test that was just killed, so wait for it to stop.
         Some(stopping) if stopping.state == AppState::Remove => {
             let timeout = Some(CommandDeadline::new(timeout));
             let gone = session.with_retry(async || {
@@ -227,12 +227,11 @@ async fn ensure_not_running(session: &CliSession, app: &str, timeout: Duration) 
     Err(Failure::new(FailureKind::Conflict, message).into())
 }
 
-/// How the command of a test ended.
 enum TestOutcome {
     Exited(ExitStatus),
     Gone,
     Interrupted,
-    /// Sagas were tried, and whether all of their steps are safe to repeat.
+    /// Holds whether all saga steps are safe to repeat.
     SagasChecked(bool),
 }
 
@@ -248,7 +247,7 @@ async fn run_when_ready(
     let Some(mut watcher) = crate::up::watch_app(session, client, app).await? else {
         return Ok(TestOutcome::Gone);
     };
-    let hint = "it is taken down again, and the command was not run";
+    let hint = "the app is being stopped, and the command was not run";
     match watcher.wait_until_settled(interrupts, args.wait, hint).await? {
         WaitOutcome::Settled => {}
         WaitOutcome::Gone => return Ok(TestOutcome::Gone),
@@ -264,7 +263,7 @@ async fn run_when_ready(
         };
     }
     let mut environment = app_server::app_environment(&session.data_dir, app)?;
-    // A service may be called `synod`.
+    // A service named `synod` overrides `SYNOD_URL`.
     environment
         .extend(session.with_retry(async || client.app(app).show_environment().await).await?);
     let mut command = Command::new(&args.command[0]);
@@ -276,7 +275,7 @@ async fn run_when_ready(
     Ok(status.map_or(TestOutcome::Interrupted, TestOutcome::Exited))
 }
 
-/// As a shell would: the command's code, or 128 and the signal that ended it.
+/// Follows the shell's convention: the command's exit code, or 128 plus the signal number.
 fn exit_code(outcome: &TestOutcome) -> Exit {
     use std::os::unix::process::ExitStatusExt;
     match outcome {

@@ -108,7 +108,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     if let Some(store) = members.as_ref().or(args.store.as_ref())
         && store.choose(&session.data_dir).await? == ChoiceEffect::ForNextDaemon
     {
-        session.terminal.info("the store is noted for the next daemon, so the daemon is restarted");
+        session.terminal.info("restarting the daemon to apply the new store setting");
         crate::daemon::restart(session).await?;
     }
     if args.plan {
@@ -118,12 +118,13 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let mut interrupts = Interrupts::new()?;
     let build_lock =
         AppLock::acquire(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
-    // Commands that wait get their turns in no order, and the last must not apply the oldest manifest.
+    // Waiting commands get the lock in any order. Reread the manifest, so that the last one does
+    // not apply a stale version.
     let app =
         if build_lock.has_waited { manifest_file::read(&args.manifest, session)? } else { app };
     let name = app.name.clone();
     let mut logs_since = Timestamp::now();
-    // What is saved while it builds is not applied yet.
+    // Take the baseline before building, to detect files that are saved during the build.
     let baseline = reload::FileBaseline::new(session, args, &app);
     let started = start_or_update(
         session,
@@ -144,8 +145,8 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         watcher.follow_logs(logs_since).await?;
     }
     if args.detach {
-        let hint = "`synod why` says what to do; what runs goes on running; once what fails is mended, or the change \
-                    taken back, `synod up` tries again at once; `synod down` stops all";
+        let hint = "`synod why` suggests a fix; running instances keep running; fix the failure or \
+             revert the change, then run `synod up` again; `synod down` stops the app";
         return match watcher.wait_until_settled(&mut interrupts, args.wait, hint).await? {
             WaitOutcome::Settled => Ok(Exit::Success),
             WaitOutcome::Interrupted => {
@@ -182,7 +183,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     match stop_app(session, &client, &name, &mut interrupts, first_interrupt, None, Some(watcher))
         .await
     {
-        // Another command was faster.
+        // Another command has already stopped the app.
         Err(error) if kind_of(&error) == FailureKind::NotFound => {}
         stopped => stopped?,
     }
@@ -190,7 +191,8 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     Ok(Exit::Interrupted)
 }
 
-/// Follows the app that was just applied, unless another command has taken it down meanwhile.
+/// Watches the app that was just applied. Returns `None` if another command has stopped it
+/// meanwhile.
 pub(crate) async fn watch_app(
     session: &CliSession,
     client: &AdminClient,
@@ -237,17 +239,15 @@ async fn start_or_update(
     apply(session, desired, &selected, build_lock, policy, interrupts).await
 }
 
-/// An app that was applied.
 struct AppliedApp {
     client: AdminClient,
-    /// The files that its services run from, as they were then.
+    /// The services' source files at the time of the apply.
     sources: BTreeMap<String, Sources>,
-    /// Whether that changed nothing.
     is_unchanged: bool,
 }
 
-/// Builds what `seen` has of the app, looks at its files, and applies the app. What is known of the other
-/// services stays.
+/// Builds and scans the services in `selected`, then applies the app. Other services keep their
+/// recorded builds and sources.
 async fn apply(
     session: &CliSession,
     desired: ApplyParams,
@@ -284,7 +284,8 @@ async fn apply(
     let referenced = caller_env::referenced_variables(&request.apply.app);
     plan.ignored_variables.retain(|name| !referenced.contains(name));
     terminal.info(&plan.to_string());
-    // A new name is a change, and the daemon reads every instance for the list of apps.
+    // Listing apps makes the daemon read every instance. Skip it for an empty plan, which rules out
+    // a rename.
     if !plan.is_empty() {
         let warn = async || warn_if_renamed(session, &client, &request.apply.app).await;
         session.with_retry(warn).await?;
@@ -292,7 +293,7 @@ async fn apply(
     Ok(AppliedApp { client, sources: found.sources, is_unchanged: plan.is_empty() })
 }
 
-/// Has tasks run again whose data is gone. Whoever may not apply the app has none of them run.
+/// Reruns the tasks whose data is gone, but only if the daemon would accept the apply.
 async fn rerun_lost_tasks(
     session: &CliSession,
     client: &AdminClient,
@@ -304,7 +305,7 @@ async fn rerun_lost_tasks(
     lost_data::rerun_tasks(client, selected, precondition).await
 }
 
-/// Whoever has to hear that another manifest has the app's name hears it before a long build.
+/// Reports a conflict, such as another manifest with the same app name, before a long build.
 async fn check_conflicts(
     session: &CliSession,
     request: &mut ApplyRequest,
@@ -321,18 +322,19 @@ async fn check_conflicts(
         {
             Err(error)
         }
-        // Whatever else there is comes again.
+        // The apply itself reports any other error.
         _ => Ok(()),
     }
 }
 
-/// The app of this file may have had another name before; that one runs on.
+/// Warns if this manifest's app is still running under a previous name.
 async fn warn_if_renamed(session: &CliSession, client: &AdminClient, app: &App) -> Result<()> {
     let apps = client.list_apps().await?;
     for other in apps.iter().filter(|other| other.path == app.path && other.app != app.name) {
         let name = &other.app;
         session.terminal.info(&format!(
-            "warning: {name}, an earlier name of this app, still runs; `synod down {name}` ends it"
+            "warning: {name}, an earlier name of this app, still runs; `synod down {name}` stops \
+             it"
         ));
     }
     Ok(())

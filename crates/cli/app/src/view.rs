@@ -1,4 +1,4 @@
-//! What the command line shows of apps: rows for people and for programs, from the same values.
+//! Renders the status of apps. Tables and JSON share the same rows.
 
 mod instances;
 mod layout;

@@ -1,4 +1,4 @@
-//! How long commands wait for what they began.
+//! The `--wait` and `--no-wait` flags.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::deadline::CommandDeadline;
 
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// How long to wait for completion; after that the command exits with 5 and the operation
+    /// The time to wait for completion; after that the command exits with 5 and the operation
     /// continues
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
     wait: Duration,
@@ -19,7 +19,7 @@ pub(crate) struct WaitArgs {
 }
 
 impl WaitArgs {
-    /// From now on; `None` for who does not wait at all.
+    /// Returns a deadline that starts now, or `None` with `--no-wait`.
     pub(crate) fn deadline(&self) -> Option<CommandDeadline> {
         (!self.no_wait).then(|| CommandDeadline::new(self.wait))
     }

@@ -1,8 +1,8 @@
-//! What ends a test whose command line is gone: killed, or lost with its terminal.
+//! Watchdog process that stops the app if `synod test` is killed or loses its terminal.
 //!
-//! `synod test` starts a `synod down` that waits for the end of its standard input. Only the command line
-//! holds the other end. The process that it runs writes its id there before it does anything else, and the
-//! command line itself writes last that nothing is left to do.
+//! `synod test` spawns a `synod down` that waits for EOF on a pipe, whose write end only
+//! `synod test` holds. The user's command writes its pid to the pipe before it runs. On a clean
+//! exit, `synod test` writes a final line that disarms the watchdog.
 
 use std::io::{BufRead, Write};
 use std::os::fd::AsFd;
@@ -16,24 +16,25 @@ use synod_sys::signal::Signal;
 const DISARM: &str = "done";
 const SIGNALED: &str = "told";
 
-/// The process that waits, as the command line has it.
+/// A handle to the watchdog process.
 pub(crate) struct Watchdog {
     child: Child,
 }
 
 impl Watchdog {
-    /// Starts the process that will take the app down.
+    /// Spawns a watchdog that stops `app`.
     pub(crate) fn for_app(session: &CliSession, app: &str) -> Result<Self> {
         Self::spawn(session, "down", &[app.to_owned()])
     }
 
-    /// Starts a process that runs `synod VERB TARGETS` if this one exits without dismissing it.
+    /// Spawns a watchdog that runs `synod SUBCOMMAND TARGETS` if this process exits without
+    /// disarming it.
     pub(crate) fn spawn(
         session: &CliSession,
         subcommand: &str,
         targets: &[String],
     ) -> Result<Self> {
-        let program = std::env::current_exe().context("the path of this program is not known")?;
+        let program = std::env::current_exe().context("failed to locate the synod executable")?;
         let mut command = Command::new(program);
         command
             .args([subcommand, "--when-abandoned", "--data-dir"])
@@ -43,41 +44,46 @@ impl Watchdog {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        // The terminal may end, and it must not.
+        // The watchdog must outlive the terminal.
         synod_sys::spawn::detach(&mut command);
         let child = command.spawn().context("cannot start the watchdog process")?;
         Ok(Self { child })
     }
 
-    /// Leaves it what `command` will start: that is to end, too.
+    /// Makes `command` report its pid when spawned, so that the watchdog terminates it too.
     pub(crate) fn register(&self, command: &mut Command) -> Result<()> {
         if let Some(stdin) = &self.child.stdin {
-            let stdin = stdin.as_fd().try_clone_to_owned().context("no descriptor is left")?;
+            let stdin = stdin
+                .as_fd()
+                .try_clone_to_owned()
+                .context("failed to duplicate the watchdog's pipe")?;
             synod_sys::spawn::report_pid(command, stdin);
         }
         Ok(())
     }
 
-    /// Tells it that the process has got its TERM. A second one would cut its clean-up short.
+    /// Notifies the watchdog that the command already got SIGTERM. A second one would abort its
+    /// cleanup.
     pub(crate) fn mark_signaled(&self) {
-        // If somebody killed it, the test goes on without.
+        // If the watchdog was killed, continue without it.
         let _ = self.child.stdin.as_ref().map(|mut stdin| writeln!(stdin, "{SIGNALED}"));
     }
 
-    /// Tells it that everything has ended.
+    /// Makes the watchdog exit without acting.
     pub(crate) fn disarm(mut self) {
-        // If somebody killed it, the test went on without.
+        // The watchdog may have been killed.
         let _ = self.child.stdin.take().map(|mut stdin| writeln!(stdin, "{DISARM}"));
-        // It has nothing to do but to end.
+        // The watchdog exits immediately, so this does not block for long.
         let _ = self.child.wait();
     }
 }
 
-/// Waits for the end of the command line. Whether it left the app behind.
+/// Runs in the watchdog. Returns `false` if disarmed. If the parent exits first, terminates the
+/// registered command and returns `true`.
 pub(crate) fn wait_until_abandoned() -> Result<bool> {
     let mut registered: Option<Process> = None;
     for line in std::io::stdin().lock().lines() {
-        let line = line.context("the command line cannot be listened to")?;
+        let line = line.context("failed to read from the parent process")?;
         if line == DISARM {
             return Ok(false);
         }
@@ -85,7 +91,7 @@ pub(crate) fn wait_until_abandoned() -> Result<bool> {
             if line == SIGNALED { None } else { line.parse().ok().and_then(Process::find) };
     }
     if let Some(process) = registered.filter(Process::is_running) {
-        // It leads a group, unless it shares that of a terminal.
+        // The command leads its own process group, unless it reads from a terminal.
         if !signal_group(process.pid, Signal::TERM)? {
             process.signal(Signal::TERM)?;
         }

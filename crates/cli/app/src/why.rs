@@ -18,9 +18,9 @@ use crate::ps;
 /// Diagnose a problem and suggest a fix.
 ///
 /// Follows a symptom to its cause: from a URL to the service behind it, from a waiting service to
-/// its dependency, from an exit to what the program printed. The first line says what is wrong. The
-/// next lines give the evidence, each with a command that shows more, and the last line says what
-/// to do.
+/// its dependency, from an exit to what the program printed. The first line states the problem. The
+/// next lines give the evidence, each with a command that shows more, and the last line suggests a
+/// fix.
 #[derive(Debug, Args)]
 pub struct WhyArgs {
     /// A service, an app, a trace id, or a gateway URL, which is requested once with GET
@@ -51,7 +51,7 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
         let mut causes = why::diagnose_offline(data_dir, subject).await?;
         causes.extend(stalled::disk::full(data_dir));
         if is_running.is_ok() && offline::apps(data_dir.path())?.is_empty() {
-            terminal.info("nothing runs; `synod up FILE` starts an app");
+            terminal.info("nothing is running; `synod up FILE` starts an app");
             return print_causes(terminal, args.output, &causes, "everything that runs");
         }
         causes.insert(0, why::no_daemon(is_running.err()));
@@ -66,7 +66,7 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
         None => {
             let apps = client.apps(None).await?;
             if apps.is_empty() {
-                terminal.info("nothing runs; `synod up FILE` starts an app");
+                terminal.info("nothing is running; `synod up FILE` starts an app");
             }
             why::diagnose_all(&client, &reader, &apps).await?
         }
@@ -88,7 +88,7 @@ fn print_causes(
         return Ok(Exit::Success);
     }
     if causes.is_empty() {
-        terminal.print(&format!("{} is well", printable(subject, false)))?;
+        terminal.print(&format!("{} is healthy", printable(subject, false)))?;
     }
     let terminal = terminal.for_stdout();
     let blocks: Vec<_> =
@@ -99,7 +99,7 @@ fn print_causes(
     Ok(Exit::Success)
 }
 
-/// What is wrong, then why, each with the command that shows more, then what to do.
+/// Formats the problem, the evidence with commands for details, and the remedy.
 fn format_cause(cause: &Cause, terminal: &Terminal) -> Vec<String> {
     let mut lines = vec![terminal.paint(Tone::Bold, &printable(&cause.problem, false))];
     for Reason { text, at_ms, command } in &cause.reasons {

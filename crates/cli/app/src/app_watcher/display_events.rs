@@ -1,4 +1,4 @@
-//! What comes in while an app is watched, beside how it stands.
+//! Log lines and window resizes that arrive while an app is watched.
 
 use std::future::pending;
 
@@ -8,28 +8,26 @@ use synod_client::{AdminClient, JsonLineStream};
 use synod_logs::{LogLine, LogQuery};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The window, and what services print if that is wanted.
+/// A stream of window resizes and, optionally, log lines.
 pub(super) struct DisplayEvents {
     resized: Signal,
     logs: Option<JsonLineStream>,
-    /// The time of the line that came last, in microseconds since 1970.
+    /// The Unix time of the last line received.
     last_us: u64,
-    /// The same when this stream of lines began: what is older was shown.
+    /// The value of `last_us` when the log stream was opened. Lines up to this time were already
+    /// printed.
     resume_us: u64,
 }
 
-/// News from beside.
 pub(super) enum DisplayEvent {
-    /// A service printed something.
     Log(Box<LogLine>),
-    /// The window has another size.
     Resized,
 }
 
 impl DisplayEvents {
     pub(super) fn new() -> Result<Self> {
         let resized =
-            signal(SignalKind::window_change()).context("signals cannot be listened for")?;
+            signal(SignalKind::window_change()).context("failed to install a signal handler")?;
         Ok(Self { resized, logs: None, last_us: 0, resume_us: 0 })
     }
 
@@ -37,7 +35,7 @@ impl DisplayEvents {
         self.logs.is_some()
     }
 
-    /// Shows what services of `app` print from this time on, without what was shown before.
+    /// Streams the logs of `app` from `since`, skipping lines that were already received.
     pub(super) async fn follow_logs(
         &mut self,
         client: &AdminClient,
@@ -67,7 +65,7 @@ impl DisplayEvents {
     }
 }
 
-/// The next line that is not older than what was shown.
+/// Returns the next line after `resume_us`. Never completes without a log stream.
 async fn next_line(logs: &mut Option<JsonLineStream>, resume_us: u64) -> Result<LogLine> {
     while let Some(lines) = logs {
         match lines.next::<LogLine>().await? {

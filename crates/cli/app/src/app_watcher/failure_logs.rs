@@ -1,4 +1,4 @@
-//! What services printed before they failed.
+//! Prints the last log lines of failed instances.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use synod_term::Tone;
 
 use super::AppWatcher;
 
-/// How many lines are shown of a service that fails.
+/// The number of lines printed for a failed instance.
 const TAIL_LINES: usize = 20;
 
-/// Among how many lines of its service those of a run are looked for whose name is not known.
+/// The number of a service's lines to search for a failed instance whose id is unknown.
 const LINES_TO_SEARCH: usize = 1000;
 
 impl AppWatcher {
-    /// Shows once what each instance that failed printed last, or the one that it stands in for.
+    /// Prints the last lines of each failed instance once, even if it was already replaced.
     pub(super) async fn print_failures(&mut self, status: &AppStatus) -> Result<()> {
         let reports = || status.services.iter().flat_map(|service| &service.instances);
         let is_stopping = |report: &&InstanceReport| report.instance.desired == Desired::Stop;
@@ -47,13 +47,13 @@ impl AppWatcher {
         Ok(())
     }
 
-    /// Shows what this instance printed last. Its fellows run on, and their lines would bury why it
-    /// did not.
+    /// Prints the last lines of this instance only. Output of its running siblings would bury the
+    /// cause.
     pub(super) async fn print_instance_tail(&mut self, report: &InstanceReport) -> Result<()> {
         let InstanceReport { instance, status } = report;
         let query = LogQuery {
             instance: Some(instance.id.clone()),
-            // So what was printed long before need not be read.
+            // Avoid scanning older logs.
             since_ms: status.as_ref().and_then(|status| status.started_ms),
             tail: Some(TAIL_LINES),
             ..self.service_query(instance)
@@ -63,9 +63,11 @@ impl AppWatcher {
         Ok(())
     }
 
-    /// Shows the same of the failed run before `next`, unless that was done. What fails at once may be replaced
-    /// between two looks at the app. It may have printed nothing: others of its slot, which are `there` or were asked to
-    /// end, are not meant.
+    /// Prints the last lines of the failed predecessor of `replacement`, once.
+    ///
+    /// An instance that fails immediately may never appear in a status, so its id is taken from the
+    /// logs. It may have logged nothing, so current and deliberately stopped instances of the slot
+    /// are excluded.
     async fn print_predecessor_tail(
         &mut self,
         replacement: &Instance,
@@ -88,7 +90,7 @@ impl AppWatcher {
         LogQuery { services: vec![instance.service.clone()], ..LogQuery::new(&self.app) }
     }
 
-    /// Nothing where lines are shown when they are printed.
+    /// Runs the query. Returns no lines if the logs are already being streamed.
     async fn read_logs(&self, query: &LogQuery) -> Result<Vec<LogLine>> {
         let mut collected = Vec::new();
         if !self.events.has_logs() {
@@ -100,7 +102,7 @@ impl AppWatcher {
         Ok(collected)
     }
 
-    /// Shows the last lines of a run of `service`, unless the run before said the same.
+    /// Prints `lines`, unless they equal those of the service's previous failure.
     fn print_tail(&mut self, service: &str, lines: &[LogLine]) {
         let tail: Vec<_> = lines.iter().map(|line| line.text.clone()).collect();
         let is_new = self.printed_tails.get(service) != Some(&tail);
@@ -126,11 +128,12 @@ fn has_failed(report: &InstanceReport) -> bool {
     })
 }
 
-/// Whether it stands in for one that failed, and is not ready. One that ends was told of long ago.
+/// Returns whether the instance replaces a failed one and is not ready. Excludes stopping
+/// instances, whose predecessor was reported long ago.
 fn replaces_failed(report: &InstanceReport) -> bool {
     let InstanceReport { instance, status } = report;
     let has_failed = instance.previous_exit.as_ref().is_some_and(|exit| {
-        // One that could not be started has printed nothing.
+        // An instance that failed to start has no logs.
         exit.failure && !matches!(exit.cause, ExitCause::StartFailed(_))
     });
     let is_ready = status.as_ref().is_some_and(|status| status.ready);

@@ -1,4 +1,4 @@
-//! `synod console --roster`: the page of a PBFT store, which no daemon can serve.
+//! `synod console --roster`: serves the console of a PBFT store, which has no daemon.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -16,21 +16,24 @@ use synod_term::Exit;
 
 use super::{ConsoleArgs, print_link, user_name};
 
-/// Serves the page until Ctrl-C. Its link and session end with the command.
+/// Serves the page until Ctrl-C. The link and the browser session expire when the command exits.
 pub(super) async fn run(session: &CliSession, args: &ConsoleArgs, roster: &Path) -> Result<Exit> {
     let (epochs, mut interrupts, tasks) = (read_roster(roster)?, Interrupts::new()?, Tasks::new());
     let directory = tempfile::Builder::new()
         .prefix("synod-console-")
         .permissions(Permissions::from_mode(0o700))
         .tempdir()
-        .context("the console needs a temporary directory; name another with TMPDIR")?;
+        .context(
+            "failed to create a temporary directory for the console; set TMPDIR to a writable \
+             directory",
+        )?;
     let write_error = || format!("cannot write to {}", directory.path().display());
     let console = QuorumConsole::open(epochs, directory.path()).with_context(write_error)?;
     let (entry, port) = listen_anywhere(console.front(&tasks))?;
     entry.start(&ConnectionMetrics::default(), &tasks);
     let link = console.invite(args.name.clone().unwrap_or_else(user_name), port);
     print_link(&session.terminal, args, &link.with_context(write_error)?)?;
-    session.terminal.info("this command serves the page; Ctrl-C ends it");
+    session.terminal.info("this command serves the page; Ctrl-C stops it");
     interrupts.next().await;
     tasks.cancel();
     Ok(Exit::Success)

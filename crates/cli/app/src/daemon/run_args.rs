@@ -39,7 +39,7 @@ pub(crate) struct RunArgs {
     #[arg(long, hide = true)]
     detached: bool,
 
-    /// Take over from a daemon that died, unless that was called off
+    /// Take over from a daemon that died, unless that was cancelled
     #[arg(long, hide = true)]
     successor: bool,
 }

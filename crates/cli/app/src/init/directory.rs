@@ -1,4 +1,4 @@
-//! A project on this machine's disk.
+//! Implements [`Project`] on the local file system.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -8,9 +8,9 @@ use anyhow::Result;
 use synod_import::{Project, ProjectEntry};
 use synod_operation::{Failure, FailureKind};
 
-/// No file that describes a project is larger.
+/// Larger project files are not read.
 const FILE_LEN_MAX: u64 = 1 << 20;
-/// Where Debian and Ubuntu put each version of PostgreSQL's server, outside of `PATH`.
+/// Debian and Ubuntu install each PostgreSQL version here, outside `PATH`.
 const POSTGRESQL_DIR: &str = "/usr/lib/postgresql";
 
 pub(super) struct ProjectDir(PathBuf);
@@ -19,7 +19,7 @@ impl ProjectDir {
     pub(super) fn open(path: &Path) -> Result<Self> {
         let found = fs::canonicalize(path).ok().filter(|path| path.is_dir());
         let missing = || {
-            Failure::new(FailureKind::NotFound, format!("there is no directory {}", path.display()))
+            Failure::new(FailureKind::NotFound, format!("directory {} not found", path.display()))
         };
         Ok(Self(found.ok_or_else(missing)?))
     }
@@ -28,14 +28,16 @@ impl ProjectDir {
         self.0.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// The path in the project of a file that is named from the working directory, or from the project's.
+    /// Returns the project-relative path of `file`, which is relative to the working directory or
+    /// to the project.
     pub(super) fn relative_path(&self, file: &Path) -> Result<String> {
         let display_path = file.display();
         let found = [file.to_owned(), self.0.join(file)].into_iter().find(|path| path.exists());
         let found = found.ok_or_else(|| {
-            Failure::new(FailureKind::NotFound, format!("there is no file {display_path}"))
+            Failure::new(FailureKind::NotFound, format!("file {display_path} not found"))
         })?;
-        // The file may be a link; its paths count from where it is named.
+        // Resolve only the directory. If the file is a symlink, paths in it are relative to the
+        // link.
         let found = std::path::absolute(found)?;
         let dir = fs::canonicalize(found.parent().unwrap_or(&found))?;
         let path = dir.join(found.file_name().unwrap_or_default());
@@ -46,7 +48,7 @@ impl ProjectDir {
 impl Project for ProjectDir {
     fn text(&self, path: &str) -> Option<String> {
         let path = self.0.join(path);
-        // A pipe would never end.
+        // Reading a FIFO could block forever.
         fs::metadata(&path).ok().filter(|file| file.is_file() && file.len() <= FILE_LEN_MAX)?;
         let bytes = fs::read(path).ok()?;
         Some(

@@ -1,9 +1,9 @@
-//! The command that repeats one seed.
+//! Builds the command that reproduces one seed.
 
-/// The options that say what is tried.
+/// The flags that select seeds and targets.
 const SEARCH_FLAGS: [&str; 3] = ["--minutes", "--only", "--seed"];
 
-/// This command line with one seed in the place of those it had, for a shell.
+/// Returns `args` as a shell command, with the search flags replaced by `seed` and `only`.
 pub(super) fn for_seed(
     args: impl Iterator<Item = String>,
     seed: u64,

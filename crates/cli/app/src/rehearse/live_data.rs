@@ -70,7 +70,7 @@ async fn running_services(
         .collect())
 }
 
-/// Stops the services, saves the data and restarts them, also if this process is killed.
+/// Stops the services, saves the data and restarts them, even if this process is killed.
 async fn save_stopped(
     session: &CliSession,
     args: &RehearseArgs,

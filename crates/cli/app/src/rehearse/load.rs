@@ -1,4 +1,4 @@
-//! Who uses the app in a rehearsal: a command of the user, or a task of the manifest.
+//! The load of a rehearsal: the user's command, or a task of the manifest.
 
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
@@ -18,7 +18,7 @@ use tokio::process::Command;
 use super::runner::SeedRun;
 use crate::child_command;
 
-/// So many last lines are shown.
+/// The number of trailing output lines in a finding.
 const OUTPUT_LINES: usize = 20;
 
 #[derive(Clone, Debug)]
@@ -28,18 +28,20 @@ pub(super) enum LoadSource {
 }
 
 impl LoadSource {
-    /// The command if there is one. Then the task has nothing to do and leaves the app.
+    /// Prefers `command` if given, and then removes the unused load task from `app`.
     pub(super) fn choose(app: &mut App, command: &[String]) -> Result<Self> {
         let kind = app.services.get(LOAD).map(|service| service.kind);
         let message = match (kind, command) {
             _ if app.services.contains_key(relay::SERVICE) => {
-                "service.rehearsal: in a rehearsal that is the name of who passes events on; give the service another one"
+                "service.rehearsal: a rehearsal reserves this name for its event relay; rename \
+                 the service"
             }
             (Some(Kind::Service), _) => {
-                "service.load: in a rehearsal that is the name of who uses the app; give the service another one"
+                "service.load: a rehearsal reserves this name for its load; rename the service"
             }
             (None, []) => {
-                "nobody uses the app: write a command behind --, or a task [profile.rehearse.service.load] that does it"
+                "no load given: pass a command after --, or define the task \
+                 [profile.rehearse.service.load]"
             }
             (Some(Kind::Task), []) => return Ok(Self::Task),
             (_, command) => {
@@ -58,7 +60,7 @@ pub(super) enum LoadOutcome {
 }
 
 impl SeedRun<'_> {
-    /// Has the load use the app until it has enough.
+    /// Runs the load to completion.
     pub(super) async fn run_load(&self, interrupts: &mut Interrupts) -> Result<LoadOutcome> {
         match self.runner.load {
             LoadSource::Command(argv) => self.run_command(argv, interrupts).await,
@@ -99,7 +101,7 @@ impl SeedRun<'_> {
         command
             .args(&argv[1..])
             .envs(environment)
-            // So that it can ask about the app with `synod` itself.
+            // Point the load's own `synod` commands at the copy.
             .env("SYNOD_DATA_DIR", session.data_dir.path())
             .env("SYNOD_GATEWAY_PORT", "0")
             .env_remove("SYNOD_ENDPOINT")
@@ -121,7 +123,7 @@ impl SeedRun<'_> {
         Ok(LoadOutcome::Failed(RehearsalFinding::Load { reason: describe_exit(status), output }))
     }
 
-    /// Waits for the task's end. How it failed, if it did.
+    /// Waits for the load task to finish. Returns the reason if it failed.
     async fn wait_for_task(&self) -> Option<String> {
         loop {
             if let Ok(mut lines) = self.client.app(&self.runner.app.name).watch().await {
@@ -132,7 +134,8 @@ impl SeedRun<'_> {
                     };
                     match &load.summary.state {
                         ServiceState::Done => return None,
-                        // Its instance may be gone: it has one try, and the next instance waits for ever.
+                        // Use the summary, since the failed instance may be gone. The task gets one
+                        // attempt, and its replacement never starts.
                         ServiceState::Failed => {
                             let reason = load.summary.reason.as_deref().unwrap_or("failed");
                             let (cause, _) = reason.split_once(", ").unwrap_or((reason, ""));
@@ -147,7 +150,7 @@ impl SeedRun<'_> {
         }
     }
 
-    /// The last lines of the task.
+    /// Returns the last log lines of the load task.
     async fn task_output(&self) -> Result<Vec<String>> {
         let (dir, app) = (self.runner.scratch.session().data_dir.path(), self.runner.app);
         let query = LogQuery {
@@ -164,11 +167,10 @@ impl SeedRun<'_> {
     }
 }
 
-/// How a command ended that did not end well.
 fn describe_exit(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exited with code {code}"),
-        (_, signal) => format!("died of signal {}", signal.unwrap_or_default()),
+        (_, signal) => format!("was killed by signal {}", signal.unwrap_or_default()),
     }
 }

@@ -1,4 +1,4 @@
-//! One seed: the app is started, used and disturbed, judged and ended.
+//! Runs one seed: starts the app, injects faults under load, checks the result and stops the app.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -36,33 +36,35 @@ use crate::app_watcher::{AppWatcher, WaitOutcome};
 use crate::down::{FirstInterrupt, stop_app};
 use crate::watchdog::Watchdog;
 
-/// Instances end so long after a daemon that is gone for good.
+/// Instances stop after this long without a daemon.
 const ORPHAN_AFTER_MS: u64 = 15_000;
-/// How long the next daemon may take that follows a killed one.
+/// The time that a killed daemon gets to restart automatically.
 const DAEMON_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
-/// As often a daemon may be killed while the app is applied.
+/// Applying the app is retried, because a fault may kill the daemon meanwhile.
 const APPLY_RETRIES: u32 = 3;
-/// How long an app may take to be itself again when nothing is done to it any more.
+/// The time that the app gets to become ready again after the faults stop.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long faults go on after the load, for sagas and deliveries that it has left under way.
+/// Faults continue for up to this long after the load, to hit the sagas and deliveries still in
+/// flight.
 const FAULTS_AFTER_LOAD_MAX: Duration = Duration::from_secs(5);
-/// How long what is left of connections may take to end.
+/// The time that remaining connections get to close.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// From one look for a daemon, or for services' ports, to the next: nobody tells of those while no daemon runs.
+/// The poll interval for the daemon and for service ports, which cannot be watched without a
+/// daemon.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The gateway tells of requests once a second.
+/// The gateway exports its spans once a second.
 const TRACE_TIMEOUT: Duration = Duration::from_secs(3);
 const TRACE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What all seeds have in common.
+/// Runs seeds, and holds the configuration that they share.
 pub(super) struct SeedRunner<'a> {
     pub(super) scratch: &'a ScratchDir,
     pub(super) copy: &'a DataCopy,
     pub(super) sandbox: Option<&'a Sandbox>,
     pub(super) app: &'a App,
     pub(super) caller_env: &'a SuppliedEnvironment,
-    /// What outside the app it may use.
+    /// The external resources that the app may use.
     pub(super) allowed: &'a [String],
     pub(super) files: &'a UserFiles,
     pub(super) load: &'a LoadSource,
@@ -71,7 +73,7 @@ pub(super) struct SeedRunner<'a> {
     pub(super) store: StoreChoice,
 }
 
-/// The app of one seed.
+/// The running app of one seed.
 pub(super) struct SeedRun<'a> {
     pub(super) runner: &'a SeedRunner<'a>,
     pub(super) client: AdminClient,
@@ -79,24 +81,23 @@ pub(super) struct SeedRun<'a> {
     pub(super) watchdog: Watchdog,
     proxy: FaultProxy,
     exits: ExitMonitor,
-    /// The user's files before the app started.
+    /// The state of the user's files before the app started.
     stamps: FileStamps,
 }
 
-/// The calls, what is wrong, and what is still under way.
+/// The recorded calls, the findings, and a description of unfinished work.
 type RunObservations = (Vec<Disturbed>, Vec<RehearsalFinding>, Option<String>);
 
-/// What a seed brought to light.
 pub(super) struct SeedResult {
     pub(super) case: RehearsalReport,
-    /// The trace of the call that tells most, as the API has it, if something is wrong.
+    /// The trace of the most relevant call in the API's JSON form, if there are findings.
     pub(super) trace: Option<Value>,
-    /// The sagas and deliveries that had not ended and were not judged, in words.
+    /// Describes the sagas and deliveries that did not finish and so were not checked.
     pub(super) unfinished: Option<String>,
 }
 
 impl SeedRunner<'_> {
-    /// What the plan of a seed brings to light; `None` when the user ends it.
+    /// Runs one seed with the faults of `plan`. Returns `None` if interrupted.
     pub(super) async fn run_seed(
         &self,
         seed: u64,
@@ -134,15 +135,15 @@ impl SeedRunner<'_> {
         let case = observed.map(|observed| observed.map(to_case));
         let completed = case.as_ref().ok().and_then(Option::as_ref);
         let trace_id = completed.and_then(|(case, _)| relevant_trace_id(case));
-        // Whatever came of it, nothing stays running.
+        // Stop the app even after an error.
         let stopped = run.shutdown(trace_id, interrupts).await;
         run.watchdog.disarm();
-        // Callers that still wait belong to processes that are gone.
+        // Any remaining connections belong to processes that have exited.
         let _ = tasks.shutdown(DRAIN_TIMEOUT).await;
         let case = case?;
         let trace = stopped?;
         let Some((case, unfinished)) = case else { return Ok(None) };
-        // Some write when they end.
+        // Check again, because some programs write on exit.
         self.files.ensure_unchanged(&run.stamps)?;
         Ok(Some(SeedResult { case, trace, unfinished }))
     }
@@ -166,13 +167,13 @@ impl SeedRun<'_> {
             LoadOutcome::Passed => Vec::new(),
             LoadOutcome::Failed(finding) => vec![finding],
         };
-        // What can't be asked in the storm is asked again after it.
+        // Ignore errors while faults are active. The wait is repeated below.
         if let Ok(None) = self.wait_for_pending_work(FAULTS_AFTER_LOAD_MAX, interrupts).await {
             return Ok(None);
         }
         self.proxy.disable_faults();
         victims.disable();
-        // Some open their files when they are used.
+        // Check again, because some programs open files on first use.
         self.wait_for_daemon().await?;
         self.check_file_isolation().await?;
         let mut unfinished = None;
@@ -192,14 +193,14 @@ impl SeedRun<'_> {
         Ok(Some((self.proxy.finish(), findings, unfinished)))
     }
 
-    /// Starts the app and waits until it is ready; false when the user ends it.
+    /// Starts the app and waits until it is ready. Returns `false` if interrupted.
     async fn start(&self, interrupts: &mut Interrupts) -> Result<bool> {
         self.apply(false).await?;
         let settled = self.wait_until_ready(self.runner.wait, interrupts);
         tokio::pin!(settled);
         tokio::select! {
             settled = &mut settled => settled,
-            // Services may need each other to become ready.
+            // Route calls during startup, because services may need each other to become ready.
             configured = self.configure_upstreams() => {
                 configured?;
                 settled.await
@@ -213,11 +214,11 @@ impl SeedRun<'_> {
         files.ensure_unchanged(&self.stamps)
     }
 
-    /// Has the app run, with the task that uses it or without.
+    /// Applies the app, with or without its load task.
     pub(super) async fn apply(&self, with_load: bool) -> Result<()> {
         let mut app = self.detours.rewrite_app(self.runner.app)?;
         match app.services.get_mut(LOAD) {
-            // Once it fails it has said that something is wrong.
+            // A failure of the load is a finding, so do not retry it.
             Some(load) if with_load => load.restart.tries = Some(1),
             _ => drop(app.services.remove(LOAD)),
         }
@@ -242,7 +243,7 @@ impl SeedRun<'_> {
         }
     }
 
-    /// Tells the intermediary where services are, as soon as they are somewhere.
+    /// Passes the services' addresses to the fault proxy as soon as they are assigned.
     async fn configure_upstreams(&self) -> Result<()> {
         loop {
             if let Some(upstreams) = upstreams(self.runner.app, &self.client).await? {
@@ -262,7 +263,7 @@ impl SeedRun<'_> {
         let session = self.runner.scratch.session();
         let app = &self.runner.app.name;
         let mut watcher = AppWatcher::open(&self.client, app, session.terminal).await?;
-        let hint = "the rehearsal ends it, and nothing stays running";
+        let hint = "the rehearsal stops the copy and leaves nothing running";
         let outcome = watcher.wait_until_settled(interrupts, timeout, hint).await?;
         Ok(outcome == WaitOutcome::Settled)
     }
@@ -289,7 +290,7 @@ impl SeedRun<'_> {
         Ok(())
     }
 
-    /// Ends the app and what is behind it, and brings the trace that is wanted, if it is there.
+    /// Stops the app and its daemon. Returns the trace whose id is `trace`, if given and found.
     async fn shutdown(
         &self,
         trace: Option<&str>,
@@ -299,13 +300,14 @@ impl SeedRun<'_> {
         self.wait_for_daemon().await?;
         let first_interrupt = FirstInterrupt::Kill;
         match stop_app(session, &self.client, app, interrupts, first_interrupt, None, None).await {
-            // It was never applied.
+            // The app was never applied.
             Err(error) if kind_of(&error) == FailureKind::NotFound => {}
-            // It is down, and the daemon still writes among its records, which go with the stage.
+            // The app is down, but the daemon is still writing to its directory, which is removed
+            // with the scratch directory.
             Err(error) if is_directory_not_empty(&error) => {}
             stopped => stopped?,
         }
-        // Services that tell of traces have told all when they end.
+        // Fetch the trace now, because services flush their spans on exit.
         let trace = match trace {
             Some(trace) => self.fetch_trace(trace).await,
             None => None,
@@ -314,7 +316,7 @@ impl SeedRun<'_> {
         Ok(trace)
     }
 
-    /// A trace as soon as the gateway has told of it.
+    /// Polls for a trace until the gateway has exported it.
     async fn fetch_trace(&self, id: &str) -> Option<Value> {
         let deadline = Instant::now() + TRACE_TIMEOUT;
         loop {
@@ -331,7 +333,7 @@ fn is_directory_not_empty(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == ErrorKind::DirectoryNotEmpty)
 }
 
-/// The trace that shows what is wrong, if something is.
+/// Returns the trace id of the most relevant call, if there are findings.
 fn relevant_trace_id(case: &RehearsalReport) -> Option<&str> {
     let call = case.most_relevant_call().filter(|_| !case.findings.is_empty())?;
     case.calls[call].trace.as_deref()

@@ -1,4 +1,4 @@
-//! Where a rehearsal takes place: a directory of its own, with a daemon's state and copies of the app's data.
+//! The temporary directory of a rehearsal.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,7 +10,7 @@ use synod_datadir::DataDir;
 use synod_isolation::temporary_directory;
 use tempfile::TempDir;
 
-/// A directory that goes when the rehearsal ends.
+/// Holds the rehearsal's daemon state and copies of the app's data. Deleted on drop.
 pub(super) struct ScratchDir {
     dir: TempDir,
     session: CliSession,
@@ -24,17 +24,16 @@ impl ScratchDir {
         Ok(Self { dir, session })
     }
 
-    /// What commands work with that are about the rehearsal's own daemon.
+    /// Returns the session for the rehearsal's own daemon.
     pub(super) fn session(&self) -> &CliSession {
         &self.session
     }
 
-    /// Where all that belongs to the rehearsal is.
     pub(super) fn path(&self) -> &Path {
         self.dir.path()
     }
 
-    /// What the load prints.
+    /// Returns the path of the file that captures the load's output.
     pub(super) fn load_log(&self) -> PathBuf {
         self.dir.path().join("load.log")
     }

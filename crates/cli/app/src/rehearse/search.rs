@@ -1,4 +1,4 @@
-//! Goes through seeds until one brings something to light, and looks for the service that is enough for it.
+//! Runs seeds until one has a finding, then narrows the finding down to one service.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,10 @@ use synod_term::{Exit, OutputFormat, Tone};
 use super::runner::{SeedResult, SeedRunner};
 use super::{RehearseArgs, command_line, retries};
 
-const NO_CALLS: &str = "nothing was rehearsed: no call was seen. The load has to use the app, by the NAME_URL of a \
-    service, by events, or by sagas of the manifest";
-const NO_FAULTS: &str = "nothing was rehearsed: no call was disturbed. Have the load make more calls, or try more seeds \
-    with --minutes, and without --faults, --only or --spare";
+const NO_CALLS: &str = "nothing was rehearsed: the load made no calls. It must use the app through a service's \
+     NAME_URL, events, or the manifest's sagas";
+const NO_FAULTS: &str = "nothing was rehearsed: no fault was injected. Make more calls in the load, or try more \
+     seeds with --minutes, and without --faults, --only or --spare";
 
 pub(super) struct SeedSearch<'a> {
     pub(super) session: &'a CliSession,
@@ -27,18 +27,18 @@ pub(super) struct SeedSearch<'a> {
     pub(super) runner: &'a SeedRunner<'a>,
 }
 
-/// What `--output json` prints.
+/// The output of `--output json`.
 #[derive(Debug, Serialize)]
 struct SearchReport<'a> {
-    /// How many seeds were rehearsed.
+    /// The number of seeds that ran.
     seeds: u64,
-    /// How many calls met something.
+    /// The number of calls with a fault.
     faults: usize,
-    /// The first seed that found something.
+    /// The first seed with a finding.
     case: Option<&'a RehearsalReport>,
-    /// The command that repeats it.
+    /// The command that reproduces `case`.
     repeat: Option<String>,
-    /// The trace of the call that tells most of it.
+    /// The trace of the most relevant call of `case`.
     #[serde(skip_serializing_if = "Option::is_none")]
     trace: Option<Value>,
 }
@@ -49,7 +49,7 @@ impl SeedSearch<'_> {
         let started = Instant::now();
         let should_continue = |done: u64| match args.minutes {
             Some(minutes) => started.elapsed() < Duration::from_secs(60 * u64::from(minutes)),
-            // So many seeds in a row have every fault among them.
+            // This many consecutive seeds cover every kind of fault.
             None => done < args.seed.map_or(self.faults.len() as u64, |_| 1),
         };
         let (mut seeds, mut faults) = (0, 0);
@@ -63,15 +63,14 @@ impl SeedSearch<'_> {
             seeds += 1;
             faults += case.fault_count();
             let (calls, faulted) = (case.calls.len(), case.fault_count());
-            let verdict = if case.findings.is_empty() { "well" } else { "something is wrong" };
-            let message =
-                format!("seed {seed}: {calls} calls, {faulted} of them disturbed: {verdict}");
+            let verdict = if case.findings.is_empty() { "passed" } else { "failed" };
+            let message = format!("seed {seed}: {calls} calls, {faulted} with a fault: {verdict}");
             session.terminal.info(&message);
             if let Some(unfinished) = unfinished {
-                session.terminal.info(&format!("  not judged: {unfinished}"));
+                session.terminal.info(&format!("  not checked: {unfinished}"));
             }
             if case.findings.is_empty() {
-                // No other seed would have more.
+                // The load would make no calls with other seeds either.
                 if calls == 0 && faults == 0 {
                     return Err(Failure::new(FailureKind::Usage, NO_CALLS).into());
                 }
@@ -110,13 +109,14 @@ impl SeedSearch<'_> {
         }
     }
 
-    /// Refuses an app or a load that is not well when nothing is done to it. False when the user has enough.
+    /// Reruns the seed without faults, and fails if that has findings too. Returns `false` if
+    /// interrupted.
     async fn check_baseline(
         &self,
         case: &RehearsalReport,
         interrupts: &mut Interrupts,
     ) -> Result<bool> {
-        self.session.terminal.info("trying the same without any fault");
+        self.session.terminal.info("running the seed again without faults");
         let baseline =
             self.runner.run_seed(case.seed, FaultPlan::new(case.seed, &[]), interrupts).await?;
         let Some(SeedResult { case: baseline, .. }) = baseline else { return Ok(false) };
@@ -125,14 +125,16 @@ impl SeedSearch<'_> {
         }
         self.session.terminal.error(&baseline.to_string());
         let mut message =
-            "this happens without any fault, too, so a rehearsal tells nothing; try it with `synod test`".to_owned();
+            "this also happens without any fault, so the rehearsal is inconclusive; debug it \
+             with `synod test`"
+                .to_owned();
         if let Some(name) = baseline.findings.iter().find_map(allow_name) {
-            message += &format!(". If it is meant to be so, write --allow {name}");
+            message += &format!(". If it is intended, pass --allow {name}");
         }
         Err(Failure::new(FailureKind::Usage, message).into())
     }
 
-    /// The first service that is enough: something is wrong also when nothing but calls to it is disturbed.
+    /// Returns the first service for which faults in calls to it alone still cause a finding.
     async fn narrow(
         &self,
         case: &RehearsalReport,
@@ -141,7 +143,7 @@ impl SeedSearch<'_> {
         for service in case.faulted_services() {
             self.session
                 .terminal
-                .info(&format!("trying it with nothing but calls to {service} disturbed"));
+                .info(&format!("running the seed again with faults only in calls to {service}"));
             let plan = self.plan(case.seed, Some(service));
             let Some(narrowed) = self.runner.run_seed(case.seed, plan, interrupts).await? else {
                 return Ok(None);
@@ -163,8 +165,9 @@ impl SeedSearch<'_> {
         let SearchReport { seeds, faults, .. } = report;
         let (Some(case), Some(repeat)) = (report.case, &report.repeat) else {
             let text = format!(
-                "{seeds} seeds, {faults} calls disturbed: the load found nothing wrong, no saga is stuck, no event \
-                 was given up, no service ended, and none answered a call twice as if there were two"
+                "{seeds} seeds, {faults} calls with a fault: the load passed, no saga is stuck, \
+                 there are no dead letters, no service exited, and no repeated call took effect \
+                 twice"
             );
             terminal.print(&terminal.paint(Tone::Success, &text))?;
             return Ok(());
@@ -177,20 +180,19 @@ impl SeedSearch<'_> {
                     count => format!("({count} more retries failed in the same way)\n"),
                 };
                 let trace = waterfall::render_json(trace, &self.session.terminal)?;
-                format!("\nWhat services did for call {}:\n{trace}\n{folded}", call + 1)
+                format!("\nTrace of call {}:\n{trace}\n{folded}", call + 1)
             }
             _ => String::new(),
         };
         // The diagnosis comes last, so that it stays on the screen.
         let (calls, diagnosis) = (case.history(), case.diagnosis());
         let diagnosis = diagnosis.trim_end();
-        terminal
-            .print(&format!("{calls}{trace}\nIt happens again with\n  {repeat}\n\n{diagnosis}"))?;
+        terminal.print(&format!("{calls}{trace}\nReproduce it with\n  {repeat}\n\n{diagnosis}"))?;
         Ok(())
     }
 }
 
-/// Whether it says which service is to be mended.
+/// Returns whether a finding already identifies the faulty service.
 fn identifies_service(case: &RehearsalReport) -> bool {
     let has_service = |finding: &RehearsalFinding| {
         matches!(finding, RehearsalFinding::AppliedTwice { .. } | RehearsalFinding::Exited { .. })

@@ -13,8 +13,8 @@ use crate::caller_env;
 
 const CANNOT_ISOLATE: &str = "cannot test on a copy of the data (--in-place uses the real data)";
 
-/// Gives the app a copy of its `data` if the data directory is one for tests. Returns the mounts of
-/// the sandbox, if the test gets one.
+/// Gives the app a copy of its `data` if the data directory is used only for tests. Returns the
+/// sandbox's mounts, if the test gets a sandbox.
 pub(super) fn prepare(
     session: &CliSession,
     args: &TestArgs,

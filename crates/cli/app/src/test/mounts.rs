@@ -45,7 +45,7 @@ impl SandboxMounts {
     }
 }
 
-/// Returns why the test cannot have a sandbox, if it cannot.
+/// Returns the reason, if the test cannot have a sandbox.
 pub(super) fn unavailable_reason(
     mode: TestSandboxMode,
     data_dir: &DataDir,

@@ -1,4 +1,5 @@
-//! Keeps a test's copy of `data` for later tests in the same data directory, which keeps the events.
+//! Keeps a test's copy of `data` for later tests in the same data directory, so that it matches the
+//! stored events.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
@@ -10,7 +11,7 @@ use synod_isolation::{DataCopy, resolve, temporary_directory};
 use synod_operation::{Failure, FailureKind};
 use synod_term::Terminal;
 
-/// The directory of the app's copy, or a link to it.
+/// Returns the path of the app's copy, which may be a symlink.
 pub(super) fn path(data_dir: &DataDir, app: &str) -> PathBuf {
     resolve(data_dir.path()).join("test-data").join(app)
 }
@@ -45,7 +46,7 @@ fn locate(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
         Err(Failure::new(FailureKind::Conflict, message).into())
     };
     if let Ok(target) = fs::read_link(path) {
-        // Once it has been deleted, any user can take its name.
+        // If the temporary directory was deleted, another user may have recreated it.
         let is_own = fs::symlink_metadata(&target)
             .is_ok_and(|found| found.is_dir() && found.uid() == synod_sys::user::id());
         return if is_own {

@@ -1,4 +1,4 @@
-//! `synod test --saga`: whether the steps of a saga are safe to repeat.
+//! `synod test --saga`: checks that a saga's steps are safe to repeat.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use synod_spec::{App, Listener, SagaAction, SagaSpec};
 use synod_term::Terminal;
 use synod_text::did_you_mean;
 
-/// A saga, and what its services are given.
+/// The value of `--saga`: a saga's name and input.
 #[derive(Clone, Debug)]
 pub(super) struct SagaArg {
     name: String,
@@ -29,13 +29,13 @@ impl std::str::FromStr for SagaArg {
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, input) = text.split_once('=').unwrap_or((text, "null"));
         let input = serde_json::from_str(input).map_err(|error| {
-            format!("what follows the first `=` is JSON, as in checkout='{{\"total\":9}}': {error}")
+            format!("expected JSON after the first `=`, as in checkout='{{\"total\":9}}': {error}")
         })?;
         Ok(Self { name: name.to_owned(), input })
     }
 }
 
-/// The sagas that are meant.
+/// Looks up each saga in the manifest, and pairs it with its input.
 pub(super) fn resolve(app: &App, args: &[SagaArg]) -> Result<Vec<(SagaSpec, Box<RawValue>)>> {
     let find = |SagaArg { name, input }: &SagaArg| match app.sagas.get(name) {
         Some(saga) => Ok((saga.clone(), input.clone())),
@@ -48,7 +48,7 @@ pub(super) fn resolve(app: &App, args: &[SagaArg]) -> Result<Vec<(SagaSpec, Box<
     args.iter().map(find).collect()
 }
 
-/// Tries them out, and prints which steps do harm. Whether none does.
+/// Runs the sagas and prints the steps that are unsafe to repeat. Returns whether all are safe.
 pub(super) async fn check_all(
     client: &AdminClient,
     terminal: &Terminal,
@@ -61,18 +61,18 @@ pub(super) async fn check_all(
     };
     let post = http_transport(ServiceClient::new(Arc::new(address)));
     let mut all_safe = true;
-    terminal.info("the services do this for real, with the data that they have");
+    terminal.info("the services really execute these steps, on their current data");
     for (saga, input) in sagas {
         let name = saga.name.clone();
         let nested = saga.steps.iter().filter_map(|step| match &step.action {
             SagaAction::Saga(nested) => {
-                Some(format!("{name}: {} is tried by --saga {nested}", step.name))
+                Some(format!("{name}: {} is tested by --saga {nested}", step.name))
             }
             _ => None,
         });
         nested.for_each(|line| terminal.info(&line));
         if !saga.steps.iter().any(|step| matches!(step.action, SagaAction::Call(_))) {
-            terminal.print(&format!("{name}: no step calls a service, so nothing was tried"))?;
+            terminal.print(&format!("{name}: no step calls a service, so nothing was tested"))?;
             continue;
         }
         let undos: Vec<String> = saga
@@ -87,25 +87,27 @@ pub(super) async fn check_all(
             terminal.print(&format!("{name}: {step} {problem}"))?;
         }
         if let Some((step, reason)) = &failed {
-            terminal.print(&format!("{name}: {step} can't be tried: {reason}"))?;
-            terminal.info(&format!("give it what all steps take: --saga {name}='{{…}}'"));
+            terminal.print(&format!("{name}: {step} cannot be tested: {reason}"))?;
+            terminal.info(&format!("pass an input that all steps accept: --saga {name}='{{…}}'"));
         }
         if violations.is_empty() && failed.is_none() {
-            let text = "asked twice, too late and after its undo, each service answered as if once";
+            let text = "each step took effect once when it was repeated, sent late, or sent after its \
+                 undo";
             terminal.print(&format!("{name}: {text}"))?;
         }
         if !unverified.is_empty() {
             let steps = unverified.join(" and ");
             terminal.print(&format!(
-                "{name}: the answers of {steps} name nothing, so only their status was compared, and \
-                 work that is done twice is not seen; answer with the id of what was made"
+                "{name}: the responses of {steps} contain no id, so only their status was \
+                 compared and duplicate work cannot be detected; return the id of the created \
+                 object"
             ))?;
         }
         if !undos.is_empty() && failed.is_none() {
             let steps = undos.join(" and ");
             terminal.print(&format!(
-                "{name}: the undo of {steps} was not judged: only its status was checked, so check in \
-                 the service's data that a repeated undo changes nothing"
+                "{name}: the undo of {steps} was not verified: only its status was checked, so \
+                 check in the service's data that a repeated undo changes nothing"
             ))?;
         }
         all_safe &= violations.is_empty() && failed.is_none();

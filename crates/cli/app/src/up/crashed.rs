@@ -1,10 +1,10 @@
-//! Services that crashed while a file was edited, and run what it said then.
+//! Restarts services that picked up temporary edits when they crashed.
 //!
-//! What an instance runs from is what the last `up` recorded, until it crashes: the next instance reads the
-//! files as they are. Where such a file is then as it was before, as after a switch of branches and back, its
-//! bytes no longer tell. So a file that was written since the start of the new instance counts as changed, unless its
-//! agent saw at that start that it ran from what was applied.
-//! Tasks whose data is [lost](crate::lost_data) run again, too.
+//! An instance runs the sources that the last `up` recorded, but after a crash its replacement
+//! reads the current files. If a file is then reverted, as when switching branches and back, its
+//! digest hides the difference. A file written after the replacement started therefore counts as
+//! changed, unless the agent verified at that start that the sources matched. Tasks whose data is
+//! [lost](crate::lost_data) run again too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,7 +17,7 @@ use synod_spec::{App, Service};
 
 use crate::lost_data::lost_data_owner;
 
-/// Adds these services to a plan that leaves them as they are.
+/// Marks the affected services for restart if `plan` leaves them unchanged. Returns their names.
 pub(super) async fn plan_restarts(
     client: &AdminClient,
     app: &App,
@@ -43,7 +43,9 @@ pub(super) async fn plan_restarts(
         });
         let owner = status.as_ref().and_then(|status| lost_data_owner(status, &row.name, lost));
         let reason = match (file, owner) {
-            (Some(file), _) => format!("{file} was written after a crash had started it anew"),
+            (Some(file), _) => {
+                format!("{file} was written after the service restarted from a crash")
+            }
             (None, Some(owner)) => rerun_reason(owner),
             (None, None) => continue,
         };
@@ -53,7 +55,7 @@ pub(super) async fn plan_restarts(
     Ok(added)
 }
 
-/// The same of those that crashed, and replaces them.
+/// Marks the affected services in `plan` and restarts them. Ignores lost data.
 pub(super) async fn restart_stale(
     client: &AdminClient,
     app: &App,
@@ -66,7 +68,8 @@ pub(super) async fn restart_stale(
     Ok(())
 }
 
-/// Names tasks that run again because data is gone, and whose that was, in a plan that leaves them as they are.
+/// Records in `plan` the tasks that were rerun. `reruns` maps each task to the owner of the lost
+/// data.
 pub(super) fn record_reruns(reruns: &BTreeMap<String, String>, plan: &mut ApplyPlan) {
     for row in &mut plan.rows {
         if row.target == PlanTarget::Service
@@ -82,7 +85,8 @@ fn rerun_reason(owner: &str) -> String {
     format!("the data of {owner} is gone")
 }
 
-/// A file that the service runs from and that was written since. What its build makes is known by its bytes.
+/// Returns a source file written after `since_ms`. Skips built executables, which are compared by
+/// digest.
 fn written_since(since_ms: u64, service: &Service, sources: &Sources) -> Option<String> {
     let paths = sources.files.keys().chain(sources.trees.values().flat_map(BTreeMap::keys));
     let is_newer = |name: &&String| {

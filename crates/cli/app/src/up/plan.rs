@@ -1,4 +1,4 @@
-//! `synod up --plan`: what `up` would change, without starting anything.
+//! `synod up --plan`: prints the changes that `up` would make, without starting anything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,9 +32,9 @@ pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<E
     let stale = builds::stale(&app, data_dir);
     let caller_env = Some(caller_env::collect(&app, terminal)?);
     let referenced = caller_env::referenced_variables(&app);
-    // Without a store there never was a daemon.
+    // Without a store, no daemon has run here yet.
     let mut plan = if StoreChoice::may_have_state(data_dir)? {
-        // What is yet to be built may come out as it was.
+        // Omit stale builds, since rebuilding may produce the same output.
         let mut builds = builds::digests(&app)?;
         builds.retain(|name, _| stale.iter().all(|(service, _)| service != name));
         let sources = sources::find(&app, data_dir).sources;
@@ -48,14 +48,15 @@ pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<E
     let mut text = plan.to_string();
     for (service, command) in stale {
         text.push_str(&format!(
-            "\n  build {service} first, and replace it if that changes it: {command}"
+            "\n  build {service} first, and replace it if its output changes: {command}"
         ));
     }
     terminal.print(&text)?;
     Ok(Exit::Success)
 }
 
-/// Asks the daemon, or its store where none runs: a daemon would start every app that it keeps.
+/// Gets the plan from the daemon, or else from its store. Starting a daemon would start every
+/// stored app.
 async fn fetch_plan(session: &CliSession, mut request: ApplyRequest) -> Result<ApplyPlan> {
     let client = AdminClient::new(&session.data_dir.socket());
     if !client.is_up().await
@@ -63,7 +64,7 @@ async fn fetch_plan(session: &CliSession, mut request: ApplyRequest) -> Result<A
     {
         return plan_from_store(session, request).await;
     }
-    // One that starts at this moment is waited for.
+    // Wait for a daemon that is just starting.
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
     let mut plan = session
         .with_retry(async || submit(session, &client, AdminClient::plan_app, &mut request).await)
@@ -83,7 +84,7 @@ async fn plan_from_store(session: &CliSession, request: ApplyRequest) -> Result<
         let environments = EnvironmentStore::new(session.data_dir.path());
         jobs = jobs.with_caller(Arc::new(environments.caller(&handle.node, environment)?));
     }
-    // Nobody asks it for the time here.
+    // Planning never reads the clock.
     let keyspaces = AppKeyspaces::new(handle.store.clone());
     let subscriptions = Subscriptions::new(handle.store.clone(), keyspaces, Arc::new(|| 0));
     let sagas = Sagas::new(handle.store.clone(), Arc::new(|| 0));
@@ -109,7 +110,7 @@ async fn plan_from_store(session: &CliSession, request: ApplyRequest) -> Result<
     })
 }
 
-/// What `up` does where there is no daemon yet.
+/// Returns the plan for a new data directory, which creates everything.
 fn initial_plan(app: &App) -> ApplyPlan {
     let row =
         |target, name: &String| PlanRow { target, name: name.clone(), change: PlanChange::Create };

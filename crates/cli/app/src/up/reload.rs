@@ -1,4 +1,4 @@
-//! Restarts on save: an `up` that stays notices what changed, and does what a new `up` would do.
+//! Rebuilds and reapplies the app when files change while `synod up` runs in the foreground.
 
 mod build_loop;
 mod throttle;
@@ -24,13 +24,13 @@ use super::{UpArgs, apply};
 use build_loop::BuildLoopDetector;
 use throttle::ReloadThrottle;
 
-/// How often a daemon that does not answer is asked again: nothing tells when it does.
+/// The poll interval for an unreachable daemon.
 const DAEMON_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The manifest and the files that it reads variables from, by path.
+/// The contents of the manifest and its env files, by path.
 type ConfigContents = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
-/// What there was before an `up` began to build.
+/// The state of the files before the first build.
 pub(super) struct FileBaseline {
     config: ConfigContents,
     files: Option<FileStamps>,
@@ -43,7 +43,7 @@ impl FileBaseline {
     }
 }
 
-/// What an `up` that stays has applied, and what tells it of more.
+/// Watches an app's files, and compares them with the last applied state.
 pub(super) struct AppReloader<'a> {
     session: &'a CliSession,
     args: &'a UpArgs,
@@ -51,28 +51,27 @@ pub(super) struct AppReloader<'a> {
     app: App,
     sources: BTreeMap<String, Sources>,
     config: ConfigContents,
-    /// Whether the manifest can be used. While it can't, as on a branch without one, nothing else matters.
+    /// While the manifest is invalid or missing, changes to other files are ignored.
     is_manifest_valid: bool,
     throttle: ReloadThrottle,
-    /// How long the last change took to come.
+    /// The time spent waiting for the last change.
     change_interval: Duration,
-    /// What builds found when they had nothing to do.
+    /// The build inputs at the last time that all builds were up to date.
     built_from: Option<FileStamps>,
-    /// The files for which something is to be built.
+    /// The changed files that trigger the next build.
     changed_files: Vec<PathBuf>,
     build_loop: BuildLoopDetector,
 }
 
-/// What a look at the files came to.
 enum FileScan {
     Changed,
-    /// Something is to be built, but not before its reasons have been left alone for so long.
+    /// A build is due once the files have been quiet for this long.
     Debounce(Duration),
     Unchanged,
 }
 
 impl<'a> AppReloader<'a> {
-    /// Without `--watch` only services that have a `watch` of their own are looked after.
+    /// Creates a reloader. Without `--watch`, it watches only services that set `watch`.
     pub(super) fn new(
         session: &'a CliSession,
         args: &'a UpArgs,
@@ -104,10 +103,10 @@ impl<'a> AppReloader<'a> {
         reloader
     }
 
-    /// Waits until something changed that the app depends on. The first time it looks at once, since something
-    /// may have been saved since the app was applied.
+    /// Waits until a file that the app depends on has changed. Scans first, to catch changes since
+    /// the last apply.
     ///
-    /// Cancel safety: nothing is lost.
+    /// Cancel safety: no change is lost.
     pub(super) async fn changed(&mut self) {
         tokio::time::sleep(self.throttle.delay()).await;
         let started = Instant::now();
@@ -155,12 +154,13 @@ impl<'a> AppReloader<'a> {
                 }
                 return self.classify(builds.is_stale, builds.files, is_edited);
             }
-            // What is saved between a look and its watch would be missed: so there is another look.
+            // Scan again after adding watches, or a save between the scan and the watch would be
+            // missed.
             if let Some(reason) =
                 self.watcher.as_mut().and_then(|watcher| watcher.watch(dirs.clone()))
             {
                 let message =
-                    format!("warning: files are looked at every 2 seconds only: {reason}");
+                    format!("warning: falling back to polling files every 2 seconds: {reason}");
                 self.session.terminal.info(&message);
             }
             previous = Some(dirs);
@@ -182,7 +182,7 @@ impl<'a> AppReloader<'a> {
         }
     }
 
-    /// Says what is built for, and whether that goes in circles.
+    /// Prints the files that trigger the build, and warns about a build loop.
     fn report_changes(&mut self) {
         let Some(first) = self.changed_files.first() else { return };
         let terminal = self.session.terminal;
@@ -194,15 +194,15 @@ impl<'a> AppReloader<'a> {
         }
         if self.build_loop.on_build(&self.changed_files, self.change_interval) {
             terminal.info(&format!(
-                "warning: {name} changes again and again, as if a service wrote it. Name it in `.gitignore`, \
-                 or let the service write into its `data` directory; until then it is built for less and less \
-                 often, and soon only when something else is saved"
+                "warning: {name} keeps changing; a service may be writing it. Add it to \
+                 `.gitignore`, or make the service write to its `data` directory; until then it \
+                 triggers builds less and less often, and eventually not at all"
             ));
         }
     }
 
-    /// Brings the app to what is there now. Where that can't be, what runs goes on. Returns whether to go on
-    /// watching: not after Ctrl-C.
+    /// Applies the current files. On failure, the app keeps running unchanged. Returns `false`
+    /// after Ctrl-C.
     pub(super) async fn apply(&mut self, interrupts: &mut Interrupts) -> Result<bool> {
         let CliSession { data_dir, terminal } = self.session;
         let previous = std::mem::replace(&mut self.config, read_config(self.args, &self.app));
@@ -238,22 +238,22 @@ impl<'a> AppReloader<'a> {
                 self.sources = started.sources;
                 if self.throttle.on_applied(self.change_interval, started.is_unchanged) {
                     terminal.info(
-                        "warning: each restart is followed by the next, as if a service wrote the files that \
-                         it is restarted for. Let it write into its `data` directory, or name in `watch` \
-                         only what it reads; until then restarts come less often",
+                        "warning: restart loop detected; a service may be writing its own \
+                         watched files. Make it write to its `data` directory, or list only its \
+                         inputs in `watch`; until then restarts are delayed",
                     );
                 }
             }
             Err(error) if kind_of(&error) == FailureKind::Interrupted => return Ok(false),
             Err(error) => {
                 let label = terminal.paint(Tone::Error, "error:");
-                // Another command has taken it down.
+                // Another command has stopped the app.
                 let is_gone = self.is_manifest_valid
                     && matches!(kind_of(&error), FailureKind::Conflict | FailureKind::NotFound);
-                let hint = if is_gone { "" } else { "\nwhat runs goes on as it was" };
+                let hint = if is_gone { "" } else { "\nthe app keeps running unchanged" };
                 terminal.error(&format!("{label} {error:#}{hint}"));
                 if kind_of(&error) == FailureKind::Unreachable {
-                    // What was saved is still to be applied.
+                    // Restore the old contents, so that the next scan retries the change.
                     self.config = previous;
                     return Ok(self.wait_for_daemon(interrupts).await);
                 }
@@ -263,7 +263,7 @@ impl<'a> AppReloader<'a> {
         Ok(true)
     }
 
-    /// Waits until the daemon answers again. Returns whether to go on watching: not after Ctrl-C.
+    /// Waits until the daemon responds again. Returns `false` after Ctrl-C.
     async fn wait_for_daemon(&self, interrupts: &mut Interrupts) -> bool {
         let client = AdminClient::new(&self.session.data_dir.socket());
         let is_up = async {
@@ -281,16 +281,16 @@ impl<'a> AppReloader<'a> {
     fn read_manifest(&self) -> Result<App> {
         let path = &self.app.path;
         if !path.exists() {
-            bail!("{} is gone; it is applied again when it is back", path.display());
+            bail!("{} is gone; it will be applied when it reappears", path.display());
         }
         let app = manifest_file::read(&self.args.manifest, self.session)?;
         if app.name != self.app.name {
-            bail!("the app has another name now, {}: call `up` anew", app.name);
+            bail!("the app was renamed to {}: run `synod up` again", app.name);
         }
         Ok(app)
     }
 
-    /// The part of the app that is looked after.
+    /// Returns `app` with only its watched services.
     fn watched_subset(&self, app: &App) -> App {
         let mut watched = app.clone();
         if !self.args.watch {
@@ -300,7 +300,7 @@ impl<'a> AppReloader<'a> {
     }
 }
 
-/// The manifest and the files that it reads variables from, as they are now.
+/// Reads the manifest and its env files.
 fn read_config(args: &UpArgs, app: &App) -> ConfigContents {
     if !args.watch {
         return ConfigContents::new();

@@ -1,4 +1,4 @@
-//! Has the daemon plan or apply an app, also one of an earlier release.
+//! Sends plan and apply requests, with fallbacks for older daemons.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ use synod_spec::App;
 /// [`AdminClient::plan_app`] or [`AdminClient::apply_app`].
 type PlanRoute = for<'a> fn(&'a AdminClient, &ApplyRequest) -> ResponseFuture<'a, ApplyPlan>;
 
-/// What the daemon answers, also where the manifest has moved since the last time.
+/// Sends the request. Retries with `force` if it conflicts only because the manifest has moved.
 pub(super) async fn submit(
     session: &CliSession,
     client: &AdminClient,
@@ -52,23 +52,23 @@ async fn send_with_fallbacks(
         let Err(error) = response else { return response };
         let is_unknown_field =
             |field: &str| error.to_string().contains(&format!("unknown field `{field}`"));
-        // Only what the first release does not know is sent with a format.
+        // `format` is sent only for manifest features that the first release lacks.
         if is_unknown_field("format") {
-            let message = "the daemon that runs is of an earlier release, which knows neither `data` nor \
-                           `update`; nothing was changed. `synod daemon restart` finishes the upgrade and \
-                           keeps every instance running [SYN-0012]";
+            let message = "the running daemon is from an earlier release, which supports neither `data` \
+                 nor `update`; nothing was changed. `synod daemon restart` finishes the upgrade \
+                 and keeps every instance running [SYN-0012]";
             return Err(Failure::new(FailureKind::Failed, message).into());
         } else if is_unknown_field("surroundings") && request.caller_env.is_some() {
-            // One of the first release gives instances its own environment.
+            // A daemon of the first release passes its own environment to instances.
             request.caller_env = None;
         } else if is_unknown_field("on_save") && request.apply.on_save {
-            // One that starts on each save what was stopped.
+            // Such a daemon restarts stopped services on each save.
             request.apply.on_save = false;
         } else if is_unknown_field("sources") && !request.apply.sources.is_empty() {
             session.terminal.info(
-                "the daemon that runs is of an earlier release, which does not see edited files: `synod restart \
-                 SERVICE` runs them. `synod daemon restart` finishes the upgrade and keeps every instance \
-                 running [SYN-0012]",
+                "the running daemon is from an earlier release, which does not detect edited \
+                 files: `synod restart SERVICE` runs them. `synod daemon restart` finishes the \
+                 upgrade and keeps every instance running [SYN-0012]",
             );
             request.apply.sources.clear();
         } else {
@@ -77,12 +77,12 @@ async fn send_with_fallbacks(
     }
 }
 
-/// Whether the app that runs from the manifest at `known` runs from what is the same one under another path, or
-/// was, until it was moved.
+/// Returns whether the manifest at `existing` is the manifest of `app` under another path, or no
+/// longer exists.
 pub(super) fn has_moved(session: &CliSession, existing: &Path, app: &App) -> Result<bool> {
     Ok(match fs::canonicalize(existing) {
         Ok(path) => fs::canonicalize(&app.path).is_ok_and(|current| current == path),
-        // With a store elsewhere it may be a file of another machine.
+        // With an external store, the path may belong to another machine.
         Err(_) => !matches!(StoreChoice::load(&session.data_dir)?, StoreChoice::External(_)),
     })
 }

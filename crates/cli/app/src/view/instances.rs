@@ -1,4 +1,4 @@
-//! Instances and links as people see them.
+//! Renders instance tables and links.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,13 +7,13 @@ use synod_term::{Table, TableCell, Terminal, Tone, display_width};
 
 use super::{AppRow, InstanceRow};
 
-/// Columns in which a reason can be understood.
+/// The minimum width at which a reason is readable.
 const REASON_WIDTH_MIN: usize = 30;
 
-/// Until then a start is nothing to explain.
+/// An instance that takes longer to start counts as stuck.
 const SLOW_START_MS: u64 = 3_000;
 
-/// Instances as a table; every state is a word, colour only repeats it.
+/// Renders the table of `synod ps`. States are readable without colour.
 pub(crate) fn instance_table(
     rows: &[InstanceRow],
     terminal: &Terminal,
@@ -23,8 +23,8 @@ pub(crate) fn instance_table(
     build_table(rows, name, |_| true).render(terminal, width)
 }
 
-/// The instances of one app that is watched. Where links or reasons have no room, other columns give way, and do
-/// so before there is anything to show: a table that changes its columns is hard to read.
+/// Renders the live table of one app. Hides columns to leave space for links and reasons even
+/// before there are any, so that the layout stays stable.
 pub(crate) fn live_table<'a>(
     rows: impl IntoIterator<Item = &'a InstanceRow>,
     terminal: &Terminal,
@@ -35,7 +35,7 @@ pub(crate) fn live_table<'a>(
     let min_width = links.max().unwrap_or(0).max(REASON_WIDTH_MIN);
     let has_restarts = rows.iter().any(|row| row.restarts > 0);
     let mut table = build_table(rows, |row| row.id.clone(), is_stuck);
-    // It is drawn when something changes, and would show an old age in between.
+    // The table is redrawn only on changes, so the age would be stale.
     table.hide_column("AGE");
     if !has_restarts {
         table.hide_column("RESTARTS");
@@ -48,19 +48,19 @@ pub(crate) fn live_table<'a>(
     table.render(terminal, width)
 }
 
-/// Whether somebody may have to do something about it, and so needs the whole reason.
+/// Returns whether the instance may need the user's attention, and so its full reason.
 fn is_stuck(row: &InstanceRow) -> bool {
     let is_slow = row.age_ms.is_some_and(|age| age >= SLOW_START_MS);
     row.failures > 0 || row.state == "unready" || row.state == "starting" && is_slow
 }
 
-/// `is_whole` tells of which instances the reason is never cut.
+/// `keeps_full_reason` selects the instances whose reason is never truncated.
 fn build_table<'a>(
     rows: impl IntoIterator<Item = &'a InstanceRow>,
     name: impl Fn(&InstanceRow) -> String,
     keeps_full_reason: fn(&InstanceRow) -> bool,
 ) -> Table<7> {
-    let header = ["INSTANCE", "STATE", "AGE", "RESTARTS", "PID", "PORTS", "WHERE OR WHY"];
+    let header = ["INSTANCE", "STATE", "AGE", "RESTARTS", "PID", "PORTS", "URL OR REASON"];
     let mut table = Table::new(header);
     for row in rows {
         let note = match (&row.reason, &row.url) {
@@ -84,7 +84,7 @@ fn build_table<'a>(
     table
 }
 
-/// Where a service is reached, with each of its ports where there are several.
+/// Formats a service's URL, and the address of each port if there are several.
 fn format_service_url(url: &str, addresses: &BTreeMap<String, String>) -> String {
     match addresses.len() {
         0 | 1 => url.to_owned(),
@@ -93,7 +93,7 @@ fn format_service_url(url: &str, addresses: &BTreeMap<String, String>) -> String
     }
 }
 
-/// Where ports are reached, with their names where there are several.
+/// Formats the ports' URLs, with names if there are several.
 pub(crate) fn format_urls(addresses: &BTreeMap<String, String>) -> String {
     let is_single = addresses.len() == 1;
     let entry = |(name, url): (&String, &String)| {
@@ -102,7 +102,7 @@ pub(crate) fn format_urls(addresses: &BTreeMap<String, String>) -> String {
     addresses.iter().map(entry).collect::<Vec<_>>().join(" ")
 }
 
-/// The ports, with their names where there are several.
+/// Formats the port numbers, with names if there are several.
 fn format_ports(row: &InstanceRow) -> String {
     let is_single = row.ports.len() == 1;
     let port = |(name, number): (&String, &u16)| {
@@ -111,7 +111,7 @@ fn format_ports(row: &InstanceRow) -> String {
     row.ports.iter().map(port).collect::<Vec<_>>().join(" ")
 }
 
-/// A duration in its greatest unit, which is enough to tell today's start from last week's.
+/// Formats a duration in a single coarse unit.
 fn format_age(age_ms: u64) -> String {
     let seconds = Duration::from_millis(age_ms).as_secs();
     match seconds {
@@ -130,7 +130,7 @@ fn state_tone(state: &str) -> Tone {
     }
 }
 
-/// Where to look at an app, a line each.
+/// Formats the app's route URLs, one per line.
 pub(crate) fn format_links(app: &AppRow, terminal: &Terminal) -> Vec<String> {
     let width = app.urls.keys().map(String::len).max().unwrap_or(0);
     let line = |(name, url): (&String, &String)| {
@@ -185,7 +185,7 @@ mod tests {
         );
 
         let row = InstanceRow::example("web-0-1", "ready");
-        let url = row.url.as_deref().expect("it has one");
+        let url = row.url.as_deref().expect("row has a URL");
         for (width, lines) in [(80, 2), (47, 2), (40, 3)] {
             let table = live_table([&row], &plain, width);
             assert!(table.len() == lines && table[lines - 1].ends_with(url), "{table:#?}");

@@ -1,4 +1,4 @@
-//! What of a watched app fits a window.
+//! Fits the live table into the terminal window.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use synod_term::{Terminal, WindowSize};
 
 use super::{InstanceRow, live_table};
 
-/// The table of an app and its links. What has no room is counted at the end, and what is ready gives way
-/// to what is not.
+/// Renders the table and links within `size`. Omits ready instances first, and appends counts of
+/// omitted lines.
 pub(crate) fn fit_to_window(
     rows: &[InstanceRow],
     links: &[String],
@@ -35,12 +35,12 @@ pub(crate) fn fit_to_window(
         if size.fits(&lines) || (row_count, link_count) == (0, 0) {
             return lines;
         }
-        // Of instances a few stay as long as there are links to leave out.
+        // Keep three instances until all links have been dropped.
         if row_count > 3 || link_count == 0 { row_count -= 1 } else { link_count -= 1 }
     }
 }
 
-/// A line for the instances that are not shown, by state.
+/// Summarises the omitted instances by state.
 fn omitted_summary<'a>(rows: impl Iterator<Item = &'a InstanceRow>) -> Option<String> {
     let mut states = BTreeMap::<&str, usize>::new();
     rows.for_each(|row| *states.entry(row.state).or_default() += 1);

@@ -1,4 +1,4 @@
-//! The table that redraws itself while an app starts; a line per change where it can't.
+//! Displays an app's status as a table that is redrawn in place, or else as one line per change.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,18 @@ use synod_term::{Canvas, Terminal, WindowSize};
 use super::layout::fit_to_window;
 use super::{AppRow, InstanceRow, format_links, live_table};
 
-/// So many instances that do the same at once have a line each.
+/// If more instances than this enter the same state at once, only their count is printed.
 const LINES_MAX: usize = 20;
 
-/// What is on the screen.
 pub(crate) struct LiveDisplay {
     terminal: Terminal,
     gateway_port: u16,
     /// Whether the table is redrawn in place.
     redraws: bool,
     canvas: Canvas,
-    /// What the table shows.
+    /// The status that the table shows.
     last: Option<AppStatus>,
-    /// The state last said of each instance, where nothing can be redrawn.
+    /// The last printed state of each instance, when not redrawing.
     printed_states: BTreeMap<String, &'static str>,
 }
 
@@ -32,23 +31,21 @@ impl LiveDisplay {
         Self { terminal, gateway_port, redraws, canvas, last: None, printed_states }
     }
 
-    /// Another daemon may have another gateway.
+    /// Updates the port, which may change when the daemon restarts.
     pub(crate) fn set_gateway_port(&mut self, port: u16) {
         self.gateway_port = port;
     }
 
-    /// From now on says a line per change, so that other lines can follow.
+    /// Switches to one line per change, so that other output can be interleaved.
     pub(crate) fn disable_redraw(&mut self) {
         self.erase();
         self.redraws = false;
     }
 
-    /// Whether the table is on the screen all the time.
     pub(crate) fn redraws(&self) -> bool {
         self.redraws
     }
 
-    /// Shows how the app stands now.
     pub(crate) fn update(&mut self, status: &AppStatus) {
         if self.redraws {
             self.erase();
@@ -60,19 +57,19 @@ impl LiveDisplay {
         }
     }
 
-    /// Draws the table anew for a window that has another size.
+    /// Redraws the table after a window resize.
     pub(crate) fn resize(&mut self) {
         if let Some(status) = self.last.take() {
             self.update(&status);
         }
     }
 
-    /// Leaves the table, with the app's links, as the last thing said.
+    /// Prints the final table and the app's links, which stay on the screen.
     pub(crate) fn finish(&mut self, status: &AppStatus) {
         self.clear();
         let rows = self.rows(status);
         let app = AppRow::new(status, self.gateway_port);
-        // Where it is no screen, the lines are as long as they need to be.
+        // Truncate lines only on an interactive terminal.
         let width = if self.terminal.can_redraw() { self.terminal.width() } else { usize::MAX };
         let mut lines = live_table(&rows, &self.terminal, width);
         if !app.urls.is_empty() {
@@ -82,13 +79,13 @@ impl LiveDisplay {
         self.terminal.info(&lines.join("\n"));
     }
 
-    /// Takes the table away.
+    /// Removes the table until the next update.
     pub(crate) fn clear(&mut self) {
         self.erase();
         self.last = None;
     }
 
-    /// Says something above the table.
+    /// Prints a message above the table.
     pub(crate) fn info(&mut self, text: &str) {
         self.erase();
         self.terminal.info(text);
@@ -120,9 +117,9 @@ impl LiveDisplay {
         self.canvas.erase(&self.terminal);
     }
 
-    /// What rows have to tell that was not told before, a line each.
+    /// Returns the lines that describe state changes since the last call.
     fn changes(&mut self, rows: &[InstanceRow]) -> Vec<String> {
-        // Only what an instance does is news, not each new reason for it.
+        // A new reason for the same state does not count as a change.
         let printed_states = &mut self.printed_states;
         let mut changed: Vec<&InstanceRow> = rows.iter().filter(|row| !is_unplaced(row)).collect();
         changed.retain(|row| printed_states.insert(row.id.clone(), row.state) != Some(row.state));
@@ -143,13 +140,14 @@ impl LiveDisplay {
 }
 
 fn format_change(row: &InstanceRow) -> String {
-    // A start is over soon. What holds up one that is not, whoever waits for it explains.
+    // Most starts are quick. The waiting command explains slow ones.
     let reason = row.reason.as_ref().filter(|_| row.state != "starting");
     let reason = reason.map(|reason| format!(": {}", printable(reason, false)));
     format!("{}/{} {}{}", row.app, row.id, row.state, reason.unwrap_or_default())
 }
 
-/// Whether it waits for a node, as a first one does for a moment: nobody needs to know.
+/// Returns whether the instance waits for a node. The first instance briefly does, which is not
+/// worth printing.
 fn is_unplaced(row: &InstanceRow) -> bool {
     row.state == "waiting" && row.reason.as_deref() == Some("no node is there")
 }

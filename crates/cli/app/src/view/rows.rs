@@ -11,7 +11,7 @@ use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus};
 use synod_placement::{Desired, JobSummary, ServiceState};
 use synod_spec::Kind;
 
-/// Everything that runs.
+/// The running apps, services and instances.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct PsView {
     /// The gateway's port on loopback; none without a daemon.
@@ -20,7 +20,7 @@ pub(crate) struct PsView {
     #[serde(with = "synod_jobs::format")]
     pub(crate) services: Vec<JobSummary>,
     pub(crate) instances: Vec<InstanceRow>,
-    /// What the gateway does not apply.
+    /// Objects that the gateway has rejected.
     pub(crate) rejected: Vec<RejectedObject>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct AppRow {
     pub(crate) path: PathBuf,
     #[serde(with = "synod_jobs::format")]
     pub(crate) state: AppState,
-    /// Where people look at it: its routes, by name.
+    /// The URL of each route, by name.
     pub(crate) urls: BTreeMap<String, String>,
 }
 
@@ -42,47 +42,47 @@ pub(crate) struct InstanceRow {
     pub(crate) slot: u32,
     /// One word: waiting, starting, unready, ready, running, done, draining, stopping, failed, exited.
     pub(crate) state: &'static str,
-    /// Whether it takes requests; of a task, whether it is done.
+    /// Whether the instance accepts requests or, for a task, is done.
     pub(crate) ready: bool,
-    /// Why it is not further.
+    /// The reason for the current state.
     pub(crate) reason: Option<String>,
     pub(crate) pid: Option<u32>,
     pub(crate) node: Option<String>,
     pub(crate) ports: BTreeMap<String, u16>,
     pub(crate) created_ms: u64,
     pub(crate) started_ms: Option<u64>,
-    /// How long ago that was. For people only: else what programs read would differ each time.
+    /// The time since the start. Omitted from JSON, to keep that output stable.
     #[serde(skip)]
     pub(crate) age_ms: Option<u64>,
-    /// Failures in a row before this instance.
+    /// The number of consecutive failures before this instance.
     pub(crate) failures: u32,
-    /// How often its slot was started again because an instance of this version ended by itself.
+    /// The number of times an instance of this version and slot exited by itself and was restarted.
     pub(crate) restarts: u32,
     pub(crate) version: String,
-    /// Where the gateway offers the service, whichever instances there are.
+    /// The service's URL at the gateway.
     pub(crate) url: Option<String>,
-    /// The same of each of its ports, at the address that stays.
+    /// The stable service address of each port.
     pub(crate) addresses: BTreeMap<String, String>,
-    /// Whether it has ended as it was asked to: nothing of it is left but this row, for a moment.
+    /// Whether the instance has exited on request and its record is about to be removed.
     #[serde(skip)]
     pub(crate) is_gone: bool,
 }
 
-/// How far an app is.
+/// The services of an app that have not settled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PendingServices {
-    /// Services that are not, with the reason. Those that merely wait for others come last.
+    /// Each service's name and reason. Services that only wait for others come last.
     pub(crate) services: Vec<(String, String)>,
 }
 
 impl PsView {
-    /// What runs on this machine where no daemon tells more.
+    /// Builds the view from local processes, when no daemon is available.
     pub(crate) fn offline(running: &[RunningInstance]) -> Self {
         let instances = running.iter().map(InstanceRow::offline).collect();
         Self { instances, ..Self::default() }
     }
 
-    /// Leaves the services that are meant, by app and name.
+    /// Keeps the services for which `is_selected(app, service)` holds.
     pub(crate) fn retain(&mut self, is_selected: impl Fn(&str, &str) -> bool) {
         self.services.retain(|job| is_selected(&job.app, &job.service));
         self.instances.retain(|row| is_selected(&row.app, &row.service));
@@ -119,7 +119,7 @@ impl AppRow {
 }
 
 impl InstanceRow {
-    /// The instances of an app, in the order of services and slots.
+    /// Returns an app's instances, ordered by service and slot.
     pub(crate) fn from_app(status: &AppStatus, gateway_port: u16) -> Vec<Self> {
         let rows = status.services.iter().flat_map(|service| {
             let app = &status.app;
@@ -139,7 +139,7 @@ impl InstanceRow {
             slot: running.slot,
             state: "running",
             ready: false,
-            reason: Some("no daemon asks how it is".into()),
+            reason: Some("health unknown without a daemon".into()),
             pid: Some(running.pid),
             node: None,
             ports: running.ports.clone(),
@@ -186,7 +186,7 @@ impl InstanceRow {
     }
 }
 
-/// The time since then; none where the clock was set back.
+/// Returns the time since `since_ms`, or 0 if the clock was set back.
 fn age_ms(since_ms: u64) -> u64 {
     let now_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0);
     now_ms.saturating_sub(since_ms)
@@ -210,7 +210,7 @@ impl PendingServices {
     }
 }
 
-/// What there is of a service while its new instances fail.
+/// Returns a suffix that names the instance that still serves while new ones fail.
 fn availability_note(service: &ServiceStatus) -> String {
     let is_failing = service.instances.iter().any(|report| report.instance.failures > 0);
     if !is_failing || service.kind == Kind::Task {
@@ -219,15 +219,15 @@ fn availability_note(service: &ServiceStatus) -> String {
     let is_ready =
         |report: &&InstanceReport| report.status.as_ref().is_some_and(|status| status.ready);
     match service.serving().find(is_ready) {
-        Some(report) => format!("; meanwhile {} serves", report.instance.id),
-        None if service.summary.running == 0 => "; nothing of it runs meanwhile".to_owned(),
+        Some(report) => format!("; {} is still serving", report.instance.id),
+        None if service.summary.running == 0 => "; no instance is running".to_owned(),
         None => String::new(),
     }
 }
 
 #[cfg(test)]
 impl InstanceRow {
-    /// One of the service `web`, for tests.
+    /// Returns an instance of `shop/web`.
     pub(super) fn example(id: &str, state: &'static str) -> Self {
         Self {
             app: "shop".into(),

@@ -1,36 +1,37 @@
-//! Builds that run for what the app itself writes.
+//! Detects builds that are triggered by the app's own writes.
 //!
-//! A service may write where it is built, at each start or all the time. Nobody can tell who wrote a file.
-//! But people seldom save the same one again right after each build, nor images and tables all the time.
+//! A service may write into its build inputs, at startup or continuously. File events do not
+//! identify the writer, so this is a heuristic: people rarely save the same file right after each
+//! build, or keep saving images and data files.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use synod_base::Backoff;
 
-/// People save the same file less often than this.
+/// A file that changes again within this time was probably written by a program.
 const REPEAT_WINDOW: Duration = Duration::from_secs(2);
-/// The same for files that programs write more often than people.
+/// Like [`REPEAT_WINDOW`], for data files, which people rarely edit.
 const DATA_REPEAT_WINDOW: Duration = Duration::from_secs(60);
 const DATA_EXTENSIONS: [&str; 18] = [
     "bin", "cache", "csv", "dat", "gif", "jpeg", "jpg", "json", "jsonl", "mp4", "parquet", "pdf",
     "pickle", "png", "txt", "webp", "xlsx", "zip",
 ];
-/// After so many builds in a row the files are no reason any more.
+/// After this many repeats, the files no longer trigger builds.
 const REPEATS_MAX: u32 = 4;
 const QUIET_PERIOD_MIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct BuildLoopDetector {
-    /// What the last build ran for.
+    /// The files that triggered the last build.
     files: Vec<PathBuf>,
-    /// How many builds in a row ran for the same again.
+    /// The number of consecutive rebuilds triggered by the same files.
     repeats: u32,
 }
 
 impl BuildLoopDetector {
-    /// A build runs for `files`, which changed so long after the one before. Returns whether to tell that this
-    /// goes in circles: once for each series.
+    /// Records a build for `files`, which changed `interval` after the previous build. Returns
+    /// `true` once per loop, when a warning is due.
     pub(super) fn on_build(&mut self, files: &[PathBuf], interval: Duration) -> bool {
         let window =
             if files.iter().all(|file| is_data(file)) { DATA_REPEAT_WINDOW } else { REPEAT_WINDOW };
@@ -40,7 +41,8 @@ impl BuildLoopDetector {
         self.repeats == 1
     }
 
-    /// How long `files` must be left alone before something is built for them alone.
+    /// Returns how long `files` must stay unchanged before they trigger a build, if they are part
+    /// of a loop.
     pub(super) fn quiet_period(&self, files: &[PathBuf]) -> Option<Duration> {
         if self.repeats == 0 || !self.matches_last_build(files) {
             return None;
@@ -53,7 +55,8 @@ impl BuildLoopDetector {
         })
     }
 
-    /// Whether there are no others than those that were built for. Of data each time another file may come.
+    /// Returns whether all `files` also triggered the last build. Data files count as
+    /// interchangeable, since their names often vary.
     fn matches_last_build(&self, files: &[PathBuf]) -> bool {
         let had_data = self.files.iter().any(|file| is_data(file));
         let is_known = |file: &PathBuf| self.files.contains(file) || had_data && is_data(file);
@@ -65,7 +68,7 @@ fn is_data(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     match file.extension().and_then(|extension| extension.to_str()) {
         Some(extension) => DATA_EXTENSIONS.contains(&extension),
-        // As in `Makefile`.
+        // Capitalised names such as `Makefile` are sources.
         None => !name.starts_with(char::is_uppercase),
     }
 }
@@ -98,6 +101,9 @@ mod tests {
             assert_eq!(detector.quiet_period(&file), None);
             assert!(!detector.on_build(&file, REPEAT_WINDOW));
         }
-        assert!(detector.on_build(&file, REPEAT_WINDOW / 2), "but not at once after each build");
+        assert!(
+            detector.on_build(&file, REPEAT_WINDOW / 2),
+            "an immediate repeat counts as a loop"
+        );
     }
 }

@@ -1,15 +1,15 @@
-//! How soon after a change to look for the next one.
+//! Delays the next scan when changes arrive in quick succession.
 //!
-//! Something that runs may write where it is built or watched, all the time and for nothing. Each look then
-//! finds a change, and would restart what wrote it.
+//! A service may keep writing to its own watched files. Every scan would then find a change and
+//! restart it.
 
 use std::time::Duration;
 
 use synod_base::Backoff;
 
-/// People save less often than this, and seldom several times in a row.
+/// Changes within this time count as rapid. People rarely save that fast several times in a row.
 const RAPID_WINDOW: Duration = Duration::from_secs(2);
-/// So many quick changes in a row come from a program.
+/// This many consecutive rapid changes indicate a loop.
 const LOOP_THRESHOLD: u32 = 4;
 const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(10);
@@ -17,18 +17,18 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct ReloadThrottle {
     delay: Duration,
-    /// How many changes in a row came soon after the one before.
+    /// The number of consecutive rapid changes.
     rapid_changes: u32,
 }
 
 impl ReloadThrottle {
-    /// How long to wait before the next look.
+    /// Returns the delay before the next scan.
     pub(super) fn delay(&self) -> Duration {
         self.delay
     }
 
-    /// A change was applied that came so long after the pause; `is_idle` when that replaced nothing. Returns
-    /// whether to tell that restarts go in circles: once for each series of them.
+    /// Records a change that arrived `interval` after the delay ended. `is_noop` means that it
+    /// replaced nothing. Returns `true` once per restart loop, when a warning is due.
     pub(super) fn on_applied(&mut self, interval: Duration, is_noop: bool) -> bool {
         self.rapid_changes =
             if interval < RAPID_WINDOW { self.rapid_changes.saturating_add(1) } else { 0 };
