@@ -1,4 +1,4 @@
-//! Keys and values as text. Any client may have written them, so they must not steer a terminal.
+//! Formats keys and values as text. They are untrusted, so control characters are escaped.
 
 use std::fmt::Write;
 
@@ -7,8 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use synod_correlate::printable;
 
-/// On one line, with escapes for what is no printable text. A backslash is doubled, so that no two
-/// values look the same.
+/// Escapes `bytes` onto one line. Doubles backslashes, so that distinct values never look the same.
 pub(crate) fn escape_line(bytes: &[u8]) -> String {
     bytes.split(|byte| *byte == b'\\').map(escape).collect::<Vec<_>>().join(r"\\")
 }
@@ -16,7 +15,7 @@ pub(crate) fn escape_line(bytes: &[u8]) -> String {
 fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        // `printable` would take colours out without a trace, and leave tabs in.
+        // `printable` would silently drop colour codes, and keep tabs.
         text += &printable(&chunk.valid().replace('\x1b', "\\u{1b}").replace('\t', "\\t"), false);
         for byte in chunk.invalid() {
             let _ = write!(text, "\\x{byte:02x}");
@@ -25,12 +24,12 @@ fn escape(bytes: &[u8]) -> String {
     text
 }
 
-/// For people to read: line breaks and backslashes stay.
+/// Escapes `bytes` for reading, keeping line breaks and backslashes.
 pub(crate) fn escape_multiline(bytes: &[u8]) -> String {
     bytes.split(|byte| *byte == b'\n').map(escape).collect::<Vec<_>>().join("\n")
 }
 
-/// Sets the field `name` of a JSON object, or `name_base64` if the bytes are no UTF-8.
+/// Sets the field `name` of a JSON object, or `name_base64` if the bytes are not UTF-8.
 pub(crate) fn set_field(object: &mut Value, name: &str, bytes: &[u8]) {
     match str::from_utf8(bytes) {
         Ok(text) => object[name] = text.into(),

@@ -1,7 +1,7 @@
-//! `synod doctor`: is the cluster, or a data directory, well?
+//! `synod doctor`: checks the health of a cluster or a data directory.
 //!
-//! A running member asks the others how they stand. A data directory whose
-//! member is down is read as a start would read it, and left as it is.
+//! For a cluster, one running member queries the others. The directory of a stopped member is read
+//! as at startup, without modifying it.
 
 use std::env;
 use std::path::PathBuf;
@@ -17,8 +17,8 @@ use crate::endpoint::EndpointArgs;
 /// Check the health of a cluster or a data directory.
 ///
 /// Without DIR, checks the cluster's quorum, versions, clocks, states, hosts, addresses, disks,
-/// certificates and authority. The member that you name asks the others. With DIR, checks
-/// that directory and its disk. With --roster, checks a PBFT store, and whether its members share a
+/// certificates and authority. The member that you name queries the others. With DIR, checks that
+/// directory and its disk. With --roster, checks a PBFT store, and whether its members share a
 /// host, an operator or a key. Exits with 1 if a check is `bad`.
 #[derive(Debug, Args)]
 pub struct DoctorArgs {

@@ -1,4 +1,4 @@
-//! Which member a command asks, and how members are spoken to.
+//! Selects the member that a command contacts, and the TLS settings and credentials.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -47,7 +47,7 @@ pub(crate) struct EndpointArgs {
     #[arg(long, global = true, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
 
-    /// Kept once it is read, since the file may be a pipe.
+    /// Cached, because the file may be a pipe that can be read only once.
     #[arg(skip)]
     password: OnceLock<String>,
 }
@@ -63,8 +63,8 @@ impl EndpointArgs {
         self.endpoint.is_some()
     }
 
-    /// A way to ask one of the named members. Without any, that is whoever runs on the data directory, or else a
-    /// member that the directory has learned of.
+    /// Returns a client for the members in `--endpoint`. Defaults to the process on the data
+    /// directory, and falls back to the members that its daemon has learned.
     pub(crate) fn client(&self, session: &CliSession) -> Result<AdminClient> {
         let mut explicit = self.explicit_urls().map(|url| self.explicit_client(url, session));
         let Some(first) = explicit.next() else {
@@ -81,14 +81,14 @@ impl EndpointArgs {
 
     fn explicit_client(&self, url: &str, session: &CliSession) -> Result<AdminClient> {
         if self.cacert.is_some() && !is_tls(url) {
-            let message = format!("{url} asks for no TLS, and --cacert does; write https://");
+            let message = format!("--cacert requires TLS, but {url} is unencrypted; use https://");
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
         let is_remote = host_and_port(url).is_some_and(|address| !is_loopback(&address));
         if let Some(user) = self.user(&session.data_dir)?.filter(|_| is_remote && !is_tls(url)) {
             let message = format!(
-                "the password of {} would go to {url} in clear, and was not sent; write https://, and \
-                 name the authority of the cluster's certificates with --cacert",
+                "the password of {} was not sent, because {url} is unencrypted; use https://, \
+                 and pass the cluster's CA certificate with --cacert",
                 user.name
             );
             return Err(Failure::new(FailureKind::Usage, message).into());
@@ -96,7 +96,7 @@ impl EndpointArgs {
         self.client_at(url, session)
     }
 
-    /// The members of the cluster that keeps the data directory's apps.
+    /// Returns the known members of the data directory's external store.
     fn learned_members(&self, session: &CliSession) -> Result<Vec<MemberCandidate>> {
         let data_dir = &session.data_dir;
         let Ok(StoreChoice::External(store)) = StoreChoice::load(data_dir) else {
@@ -119,8 +119,8 @@ impl EndpointArgs {
         book.addresses().into_iter().map(candidate).collect()
     }
 
-    /// A way to ask the member whose clients connect to `url`. A member that was not named gets the password only
-    /// once its certificate is checked.
+    /// Returns a client for the client URL `url`. The password is sent only over TLS, or to a
+    /// loopback address in `--endpoint`.
     pub(crate) fn client_at(&self, url: &str, session: &CliSession) -> Result<AdminClient> {
         let client = self.anonymous_client_at(url, session)?;
         let address = host_and_port(url);
@@ -132,7 +132,8 @@ impl EndpointArgs {
         })
     }
 
-    /// The user that was named. Else that of `--store`, as long as only that store's members are asked.
+    /// Returns the user of `--user`. Defaults to the user of `--store`, but only if the command
+    /// contacts that store's members.
     fn user(&self, data_dir: &DataDir) -> Result<Option<EtcdCredentials>> {
         let Some(name) = self.user.clone() else {
             return match StoreChoice::load(data_dir) {
@@ -150,8 +151,8 @@ impl EndpointArgs {
             (Some(password), ..) | (None, None, Some(password)) => password,
             (None, Some(file), _) => access::read_password(file)?,
             (None, None, None) => {
-                let message = "--user takes a name alone, and needs a password: name a file with \
-                               --password-file FILE, or set SYNOD_PASSWORD";
+                let message = "--user takes only a name, and needs a password: pass --password-file FILE, \
+                     or set SYNOD_PASSWORD";
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
         };
@@ -164,15 +165,15 @@ impl EndpointArgs {
         }
         let Some(tls) = self.tls(&session.data_dir)? else {
             let message = format!(
-                "{url}: name the authority of its certificate with --cacert, and yours with --cert and \
-                 --key if it asks for one"
+                "{url}: pass its CA certificate with --cacert, and a client certificate with \
+                 --cert and --key if it requires one"
             );
             return Err(Failure::new(FailureKind::Denied, message).into());
         };
         AdminClient::from_url(url, Some(tls))
     }
 
-    /// By the files that were named, or as whom the members know the data directory.
+    /// Returns the TLS configuration from the flags, or else from the data directory's credentials.
     fn tls(&self, data_dir: &DataDir) -> Result<Option<Arc<ClientConfig>>> {
         const PROTOCOLS: &[&str] = &["http/1.1"];
         let cert = self.cert.clone().zip(self.key.clone());

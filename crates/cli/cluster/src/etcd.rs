@@ -16,7 +16,7 @@ pub fn run_as_etcd() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if args.iter().any(|arg| matches!(&**arg, "--help" | "-help" | "--h" | "-h")) {
-        // Whoever reads it may have read enough.
+        // Ignore a closed pipe.
         let _ = std::io::stdout().write_all(flags::help().as_bytes());
         return ExitCode::SUCCESS;
     }
@@ -35,12 +35,11 @@ fn serve(args: Vec<String>) -> anyhow::Result<Exit> {
     let flags = flags::EtcdFlags::parse(args, environment)?;
     synod_process::log_to_stderr(flags.get("log-level"));
     for note in &flags.ignored {
-        tracing::info!("without effect: {note}");
+        tracing::info!("ignoring {note}");
     }
     crate::server::serve(&config::from_flags(&flags)?, None)
 }
 
-/// Whether the program was started under the name `etcd`.
 pub fn is_invoked_as_etcd() -> bool {
     let name = std::env::args_os().next().map(std::path::PathBuf::from);
     name.is_some_and(|name| name.file_name().is_some_and(|name| name == "etcd"))

@@ -1,4 +1,4 @@
-//! `synod evidence …`: proofs that a member has signed two votes that contradict each other.
+//! `synod evidence`: proofs that a member has signed two conflicting votes.
 
 use std::path::{Path, PathBuf};
 
@@ -71,7 +71,7 @@ fn list(session: &CliSession, survey: &PbftClusterStatus, output: OutputFormat) 
         OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&list_json(survey))?)?,
         OutputFormat::Table if survey.evidence.is_empty() => {
             terminal.info(&format!(
-                "the {} members that answer hold no evidence",
+                "the {} members that responded hold no evidence",
                 survey.response_count()
             ));
         }
@@ -82,7 +82,8 @@ fn list(session: &CliSession, survey: &PbftClusterStatus, output: OutputFormat) 
     Ok(())
 }
 
-/// Evidence proves itself, so one member that answers is enough to find it.
+/// Prints the newest evidence against `name`. Evidence is self-verifying, so one responding member
+/// suffices.
 fn get(session: &CliSession, survey: PbftClusterStatus, name: &str) -> Result<()> {
     if let Some((_, newest)) =
         convictions(&survey).into_iter().rfind(|(member, _)| member.name == name)
@@ -102,7 +103,10 @@ fn get(session: &CliSession, survey: PbftClusterStatus, name: &str) -> Result<()
 fn verify(session: &CliSession, args: &EvidenceArgs, file: &Path) -> Result<()> {
     let (epochs, text) = (args.roster.read()?, read_proof(file)?);
     let invalid = |error| {
-        Failure::new(FailureKind::Failed, format!("{} proves nothing: {error}", file.display()))
+        Failure::new(
+            FailureKind::Failed,
+            format!("{} is not valid evidence: {error}", file.display()),
+        )
     };
     let evidence::Equivocation { member, key, epoch, view, sequence, phase, digests } =
         evidence::verify(&text, &epochs).map_err(invalid)?;
@@ -156,7 +160,7 @@ pub(crate) fn list_json(survey: &PbftClusterStatus) -> Value {
     convictions(survey).into_iter().map(entry).collect()
 }
 
-/// Oldest first.
+/// Returns the valid evidence with each culprit, oldest first.
 fn convictions(survey: &PbftClusterStatus) -> Vec<(&RosterMember, &Evidence)> {
     let all = survey.evidence.iter();
     let mut all: Vec<_> =

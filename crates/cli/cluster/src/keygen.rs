@@ -54,11 +54,17 @@ fn roster_hint(args: &KeygenArgs, public: &str) -> String {
     let name =
         args.file.file_stem().and_then(|stem| stem.to_str()).filter(is_bare_key).unwrap_or("NAME");
     format!(
-        "wrote the secret key to {}; keep it to yourself. In a roster, list its owner as a member:\n\n\
-         [member.{name}]\nkey = \"{public}\"\npeer = \"HOST:2380\"\nclient = \"HOST:7979\"\n\
+        "wrote the secret key to {}; keep it private. In a roster, list its owner as a \
+         member:\n\n\
+         [member.{name}]\n\
+         key = \"{public}\"\n\
+         peer = \"HOST:2380\"\n\
+         client = \"HOST:7979\"\n\
          operator = \"WHO RUNS IT\"\n\n\
          or as a client:\n\n\
-         [client.{name}]\nkey = \"{public}\"\naccess = \"write\"",
+         [client.{name}]\n\
+         key = \"{public}\"\n\
+         access = \"write\"",
         args.file.display()
     )
 }

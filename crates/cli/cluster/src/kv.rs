@@ -1,4 +1,5 @@
-//! `synod kv …`: the keys of a PBFT store, with answers that f + 1 members have signed.
+//! `synod kv`: reads and writes a PBFT store, accepting only responses that f + 1 members have
+//! signed.
 
 mod client;
 mod watch;
@@ -21,9 +22,9 @@ use crate::signers::ResponseSigners;
 use crate::trust::{RosterFileArgs, SigningArgs};
 pub(crate) use client::VerifiedKvClient;
 
-/// Read and write the keys of a PBFT store, and verify every answer.
+/// Read and write the keys of a PBFT store, and verify every response.
 ///
-/// Each request is signed and sent to all members. An answer counts once f + 1 members have signed
+/// Each request is signed and sent to all members. A response counts once f + 1 members have signed
 /// it, and stderr names them. These are the keys that the members' etcd API serves unverified.
 #[derive(Debug, Args)]
 pub struct KvArgs {
@@ -78,7 +79,7 @@ struct KeySelection {
     prefix: bool,
 }
 
-/// Where the results go.
+/// Prints results in the selected format.
 #[derive(Clone, Copy)]
 struct KvPrinter {
     terminal: Terminal,
@@ -137,7 +138,7 @@ async fn get(
             response.kvs.iter().try_for_each(|kv| terminal.print(&kv_line(kv)))?;
         }
         (OutputFormat::Table, Some(kv)) => {
-            // The value may end without a line break, so nothing follows it.
+            // Print the signers first, because the value may lack a final newline.
             signers.print(&terminal);
             return Ok(print_value(&terminal, &kv.value)?);
         }
@@ -146,13 +147,13 @@ async fn get(
     signers.print(&terminal);
     if response.kvs.is_empty() && !selection.prefix {
         let key = bytes::escape_line(selection.key.as_bytes());
-        let message = format!("there is no key {key}; --prefix lists the keys that begin so");
+        let message = format!("key {key} not found; --prefix lists the keys with this prefix");
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     Ok(())
 }
 
-/// A file or a pipe gets the bytes as they are.
+/// Prints a value: escaped on a terminal, and raw to a file or pipe.
 fn print_value(terminal: &Terminal, value: &[u8]) -> io::Result<()> {
     if terminal.stdout_is_terminal() {
         return terminal.print(&bytes::escape_multiline(value));
@@ -188,7 +189,7 @@ fn read_value(arg: Option<&OsStr>, terminal: &Terminal) -> Result<Bytes> {
     io::stdin().take(max as u64 + 1).read_to_end(&mut value).context("cannot read stdin")?;
     if value.len() > max {
         let message =
-            format!("stdin has more than the {max} bytes of a request; nothing was written");
+            format!("stdin exceeds the request limit of {max} bytes; nothing was written");
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
     Ok(value.into())
@@ -196,17 +197,14 @@ fn read_value(arg: Option<&OsStr>, terminal: &Terminal) -> Result<Bytes> {
 
 pub(crate) fn checked_key(key: &OsStr) -> Result<Bytes, Failure> {
     if key.is_empty() {
-        return Err(Failure::new(
-            FailureKind::Usage,
-            "a key has at least one byte; nothing was done",
-        ));
+        return Err(Failure::new(FailureKind::Usage, "a key must not be empty; nothing was done"));
     }
     Ok(key.as_bytes().into())
 }
 
 fn parse_ttl(text: &str) -> Result<Duration, String> {
     let ttl = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    if ttl < Duration::from_secs(1) { Err("a key lives for at least 1s".into()) } else { Ok(ttl) }
+    if ttl < Duration::from_secs(1) { Err("the TTL must be at least 1s".into()) } else { Ok(ttl) }
 }
 
 impl KeySelection {
@@ -219,7 +217,6 @@ impl KeySelection {
 }
 
 impl KvPrinter {
-    /// Reports a write.
     fn report_write(self, object: Value, text: &str, signers: &ResponseSigners) -> io::Result<()> {
         match self.output {
             OutputFormat::Json => self.terminal.print(&signers.add_to_json(object).to_string())?,

@@ -1,4 +1,4 @@
-//! `synod member …`: who belongs to the cluster.
+//! `synod member`: lists and changes the members of a cluster.
 
 mod readdress;
 
@@ -34,7 +34,8 @@ pub struct MemberArgs {
     verb: MemberCommand,
 }
 
-/// How long a quorum may take to say who belongs to it: one that was just lost finds itself anew.
+/// The timeout for a quorum read of the member list. It allows for a quorum that is just
+/// re-forming.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
@@ -58,8 +59,8 @@ enum MemberCommand {
     Invite,
     /// Hand the certificate authority to another member, which can then invite and admit members
     ///
-    /// Ask a member that has authority.pem. It sends the key over the members' encrypted connection,
-    /// and the receiver needs no restart.
+    /// Contact a member that has authority.pem. It sends the key over the members' encrypted
+    /// connection, and the receiver needs no restart.
     ShareAuthority {
         /// The receiving member's name or id
         member: String,
@@ -169,13 +170,13 @@ async fn dispatch(
         MemberCommand::Invite => {
             let invitation = client.create_invitation().await?;
             if args.output == OutputFormat::Table {
-                // The token is data: it is to be handed on.
+                // Print the token to stdout, so that scripts can capture it.
                 session.terminal.print(&invitation.token)?;
             }
-            let text = format!("good for {} s and one member", invitation.seconds);
+            let text = format!("valid for {} s and one member", invitation.seconds);
             MemberChangeReport { json: json!(invitation), text }
         }
-        MemberCommand::Readdress { .. } => unreachable!("it asks no member"),
+        MemberCommand::Readdress { .. } => unreachable!("handled before connecting"),
         MemberCommand::ShareAuthority { member } => {
             let id = resolve_member_id(client, member).await?;
             client.share_authority(&id).await?;
@@ -207,7 +208,7 @@ async fn dispatch(
                 None => None,
             };
             let leader = client.transfer_leadership(to).await?;
-            let text = format!("member {} leads", leader.leader);
+            let text = format!("member {} is the leader", leader.leader);
             MemberChangeReport { json: json!(leader), text }
         }
     };
@@ -218,13 +219,14 @@ async fn dispatch(
     Ok(Exit::Success)
 }
 
-/// One member of a PBFT store can only give its own list.
+/// Points to `synod roster` for a PBFT store. Only `list` is allowed, and shows one member's
+/// unverified view.
 fn check_pbft_command(session: &CliSession, command: &MemberCommand) -> Result<(), Failure> {
     let hint = match command {
         MemberCommand::List { .. } => {
             session
                 .terminal
-                .info("unverified: this member runs PBFT; `synod roster show` asks all members");
+                .info("unverified: this member runs PBFT; `synod roster show` queries all members");
             return Ok(());
         }
         MemberCommand::Add { .. }
@@ -249,7 +251,7 @@ fn check_pbft_command(session: &CliSession, command: &MemberCommand) -> Result<(
     ))
 }
 
-/// What a change is answered with.
+/// The result of a change, as JSON and as text.
 struct MemberChangeReport {
     json: Value,
     text: String,
@@ -261,7 +263,8 @@ impl MemberChangeReport {
     }
 }
 
-/// Without a quorum this shows what the member that is asked knows, and ends as the doctor would.
+/// Lists the members. Without a quorum, prints the contacted member's view and exits with 1, like
+/// `synod doctor`.
 async fn list(
     session: &CliSession,
     client: &AdminClient,
@@ -290,7 +293,8 @@ async fn list(
     Ok(exit)
 }
 
-/// The members that a quorum agrees on, if there is one. It is not waited for in vain.
+/// Returns the member list confirmed by a quorum. Returns `None` without waiting if too many voters
+/// are missing.
 async fn quorum_members(
     client: &AdminClient,
     members: &[ClusterMember],
@@ -313,7 +317,7 @@ fn is_missing(member: &ClusterMember, status: &MemberStatus) -> bool {
 fn no_quorum_message(members: &[ClusterMember], status: &MemberStatus) -> String {
     let missing = members.iter().filter(|member| is_missing(member, status));
     let missing: Vec<&str> = missing.map(ClusterMember::display_name).collect();
-    let mut text = "no quorum answers; this is what the member that was asked knows".to_owned();
+    let mut text = "no quorum; showing the local view of the contacted member".to_owned();
     if !missing.is_empty() {
         text += &format!(". It has no connection to {}", missing.join(", "));
     }
@@ -347,14 +351,13 @@ fn print_table(
 
 fn display_name<'a>(member: &'a ClusterMember, status: &MemberStatus) -> &'a str {
     match &*member.name {
-        // Names are written down by a quorum.
+        // Recording a name requires a quorum.
         "" if status.leader.is_none() => "(not known yet)",
         "" => "(not started)",
         name => name,
     }
 }
 
-/// The id of the member that is called so.
 async fn resolve_member_id(client: &AdminClient, name_or_id: &str) -> Result<String> {
     let listing = client.list_members().await?;
     let id = name_or_id.trim_start_matches("0x");

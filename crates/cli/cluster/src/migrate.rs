@@ -1,4 +1,4 @@
-//! `synod migrate etcd://…`: the content of a running etcd moves to a running Synod.
+//! `synod migrate`: copies a running etcd to a running Synod cluster.
 
 mod access;
 

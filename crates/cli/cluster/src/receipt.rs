@@ -1,4 +1,4 @@
-//! `synod receipt …`: proofs of what a key held, which anyone can check offline.
+//! `synod receipt`: proofs of a key's value that can be verified offline.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use crate::kv::{VerifiedKvClient, checked_key};
 use crate::signers::warn_about_liars;
 use crate::trust::{RosterFileArgs, SigningArgs, read_proof, require_witnesses, store_failure};
 
-/// How long the first member of a Raft store may take to accept a connection.
+/// The timeout for connecting to any member of a Raft store.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Get a signed proof of a key's value, or check one offline.
@@ -99,13 +99,14 @@ async fn execute(session: &CliSession, args: &ReceiptArgs) -> Result<Exit> {
                 OutputFormat::Json => serde_json::to_string_pretty(&to_json(&verified))?,
                 OutputFormat::Table => to_text(&verified),
             })?;
-            terminal.info("the receipt holds");
+            terminal.info("the receipt is valid");
         }
     }
     Ok(Exit::Success)
 }
 
-/// A roster does not say which protocol its store runs. It is PBFT if f + 1 members answer so.
+/// Fetches a receipt. A roster does not name its protocol, so this uses PBFT if f + 1 members
+/// respond to it, and Raft otherwise.
 async fn get(session: &CliSession, args: &ReceiptGetArgs, roster: &RosterFile) -> Result<Receipt> {
     let key = checked_key(&args.wanted)?;
     let pbft_status = match roster.epochs() {
@@ -123,7 +124,7 @@ async fn get(session: &CliSession, args: &ReceiptGetArgs, roster: &RosterFile) -
     Ok(receipt?)
 }
 
-/// `not_pbft` is the error if the store runs PBFT after all.
+/// Fetches a receipt from a Raft store. Fails with `not_pbft` if the store runs PBFT after all.
 async fn get_under_raft(
     args: &ReceiptGetArgs,
     roster: &RosterFile,
@@ -141,7 +142,7 @@ async fn get_under_raft(
     let mut options = synod_remote::RemoteOptions::new(&addresses);
     (options.security, options.timeout) = (security.clone(), CONNECT_TIMEOUT);
     let unavailable =
-        |error| Failure::new(FailureKind::Unreachable, format!("there is no receipt: {error}"));
+        |error| Failure::new(FailureKind::Unreachable, format!("failed to get a receipt: {error}"));
     let store = match RemoteStore::connect(options).await {
         Err(StoreError::Unsupported { .. }) => return Err(not_pbft.into()),
         connected => connected.map_err(unavailable)?,
@@ -159,9 +160,10 @@ fn verify(file: &Path, roster: &RosterFile) -> Result<VerifiedReceipt, Failure> 
         Receipt::from_json(&read_proof(file)?).and_then(|receipt| receipt.verify(roster));
     verified.map_err(|error| match error {
         ReceiptError::Roster(error) => Failure::from_error(FailureKind::Usage, error),
-        _ => {
-            Failure::new(FailureKind::Failed, format!("{} proves nothing: {error}", file.display()))
-        }
+        _ => Failure::new(
+            FailureKind::Failed,
+            format!("{} is not a valid receipt: {error}", file.display()),
+        ),
     })
 }
 

@@ -1,4 +1,4 @@
-//! `synod roster …`: who belongs to a PBFT store.
+//! `synod roster`: shows and changes the members and clients of a PBFT store.
 
 mod change;
 mod endorse;
@@ -91,7 +91,8 @@ async fn export(session: &CliSession, args: &RosterArgs, file: Option<&Path>) ->
     Ok(Exit::Success)
 }
 
-/// A slip of the hand must not cost a secret key, or the roster of another cluster.
+/// Fails unless `file` is missing, empty or a roster of this cluster, so that a typo cannot
+/// overwrite a secret key or another roster.
 fn check_replaceable(file: &Path, epochs: &EpochChain) -> Result<()> {
     let metadata = match fs::metadata(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -104,7 +105,7 @@ fn check_replaceable(file: &Path, epochs: &EpochChain) -> Result<()> {
         return Ok(());
     }
     let message = format!(
-        "{} exists and is no roster of this cluster; nothing was changed. Name another file",
+        "{} exists and is not a roster of this cluster; nothing was changed. Name another file",
         file.display()
     );
     Err(Failure::new(FailureKind::Conflict, message).into())

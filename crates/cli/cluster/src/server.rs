@@ -31,8 +31,8 @@ use synod_term::Exit;
 /// On SIGHUP the member reads its certificates, keys and CAs again, and logs what it reloaded. If a
 /// file cannot be used, the old ones stay in force.
 ///
-/// With --consensus pbft, the members need not trust each other. Give each the same --roster and its
-/// own --signing-key; the roster says where it listens.
+/// With --consensus pbft, the members need not trust each other. Give each the same --roster and
+/// its own --signing-key; the roster has its addresses.
 #[derive(Clone, Debug, Args)]
 pub struct ServerArgs {
     /// This member's name [default: the name in the data directory, or `default`]
@@ -100,17 +100,17 @@ pub struct ServerArgs {
     #[arg(long, value_name = "TOKEN", env = "SYNOD_JOIN_TOKEN", hide_env = true)]
     token: Option<String>,
 
-    /// Vouch that the data directory was copied here after the member last ran, so that the member
-    /// need not wait for all other voters; use it for one start, and never for an old copy
+    /// Confirm that the data directory was copied here after the member last ran, so that the
+    /// member need not wait for all other voters; use it for one start, and never for an old copy
     #[arg(long, conflicts_with = "roster")]
     moved: bool,
 
-    /// Begin a new cluster from this data directory, when most members are lost for good
+    /// Start a new cluster from this data directory, when most members are permanently lost
     ///
     /// The member applies its whole log and becomes the only voter of a cluster with a new id.
     /// Writes that it never received are lost, so choose the survivor for which `synod doctor DIR`
     /// prints the highest position. The old store is kept. The flag acts once, and is refused while
-    /// a quorum of the old members answers.
+    /// a quorum of the old members responds.
     #[arg(long)]
     force_new_cluster: bool,
 
@@ -146,13 +146,14 @@ pub struct ServerArgs {
     #[arg(long, value_name = "FILE", requires = "peer_cert")]
     peer_ca: Option<PathBuf>,
 
-    /// The most that the keys of the etcd API may take, such as 8GiB, or `none`; the cluster keeps
+    /// The maximum total size of the etcd API's keys, such as 8GiB, or `none`; the cluster keeps
     /// the value that a member was last started with [default: unchanged; at first 2GiB]
     #[arg(long, value_name = "SIZE", value_parser = budgets::quota, conflicts_with = "roster")]
     quota: Option<u64>,
 
-    /// How much history the etcd API keeps: a duration such as 10m, a number of revisions, or
-    /// `default`; the cluster keeps the value that a member was last started with [default: unchanged]
+    /// The history that the etcd API keeps: a duration such as 10m, a number of revisions, or
+    /// `default`; the cluster keeps the value that a member was last started with [default:
+    /// unchanged]
     #[arg(long, value_name = "DURATION|REVISIONS", value_parser = budgets::retention,
         conflicts_with = "roster")]
     retention: Option<HistoryBudget>,
@@ -162,7 +163,7 @@ pub struct ServerArgs {
     #[arg(long)]
     insecure_listen: bool,
 
-    /// How the members agree
+    /// The consensus protocol
     #[arg(long, value_enum, default_value_t, value_name = "PROTOCOL")]
     consensus: ConsensusArg,
 
@@ -188,7 +189,7 @@ enum ConsensusArg {
 }
 
 impl ServerArgs {
-    /// Who the member is under PBFT; `None` under Raft.
+    /// Returns the member's PBFT identity, or `None` under Raft.
     fn party(&self) -> Result<Option<PbftServerConfig>, Failure> {
         let overrides = ListenOverrides {
             peer: self.listen_peer.as_deref(),
@@ -196,19 +197,24 @@ impl ServerArgs {
         };
         match (self.consensus, &self.roster, &self.signing_key) {
             (ConsensusArg::Pbft, ..) if self.force_new_cluster => Err(force::pbft_unsupported()),
-            (ConsensusArg::Pbft, Some(roster), Some(key)) => PbftServerConfig::read(roster, key, overrides).map(Some),
-            (ConsensusArg::Raft, Some(_), _) => {
-                Err(usage_error("--roster is for PBFT; add --consensus pbft, or leave it out".into()))
+            (ConsensusArg::Pbft, Some(roster), Some(key)) => {
+                PbftServerConfig::read(roster, key, overrides).map(Some)
             }
-            (ConsensusArg::Raft, None, Some(_)) if self.listen_native.is_none() => Err(usage_error(
-                "receipts are asked for at the native port; add --listen-native to --signing-key"
-                    .into(),
+            (ConsensusArg::Raft, Some(_), _) => Err(usage_error(
+                "--roster is for PBFT; add --consensus pbft, or leave it out".into(),
             )),
+            (ConsensusArg::Raft, None, Some(_)) if self.listen_native.is_none() => {
+                Err(usage_error(
+                    "receipts are served on the native port; add --listen-native to --signing-key"
+                        .into(),
+                ))
+            }
             _ => Ok(None),
         }
     }
 
-    /// The configuration that the arguments ask for. A party has its own native and peer ports.
+    /// Builds the member's configuration. Under PBFT, `party` provides the native and peer
+    /// listeners.
     fn config(&self, data_dir: PathBuf, party: Option<&PbftServerConfig>) -> Result<MemberConfig> {
         let stored_name = || identity::saved_name(&DataDir::resolve(Some(data_dir.clone()))?);
         let name = party.map(|party| &party.name).or(self.name.as_ref());
@@ -278,7 +284,8 @@ impl ServerArgs {
         Ok(config.check()?)
     }
 
-    /// A file that was named goes before a variable that may still be set.
+    /// Reads the join token. `--token-file` takes precedence over a possibly stale environment
+    /// variable.
     fn join_token(&self) -> Result<Option<JoinToken>, Failure> {
         let (text, origin) = match (&self.token_file, &self.token) {
             (Some(file), _) => {

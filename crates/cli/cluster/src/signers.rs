@@ -1,4 +1,4 @@
-//! Who has signed an answer, and who has signed another one.
+//! The members that signed a response, and those that signed a conflicting one.
 
 use std::collections::BTreeSet;
 
@@ -15,25 +15,25 @@ pub(crate) struct ResponseSigners {
 }
 
 impl ResponseSigners {
-    /// Parts an answer from its signers.
+    /// Splits a verified response into its value and its signers.
     pub(crate) fn split<T>(verified: Attested<T>) -> (T, Self) {
         let Attested { value, sequence, signers, dissenters } = verified;
         let (names, dissenters) = (signers.into_iter().collect(), dissenters.into_iter().collect());
         (value, Self { position: sequence, names, dissenters })
     }
 
-    /// Adds the signers of a further page of the same answer.
+    /// Adds the signers of another page of the same response.
     pub(crate) fn extend(&mut self, page: Self) {
         self.names.extend(page.names);
         self.dissenters.extend(page.dissenters);
     }
 
-    /// Adds liars that other answers have shown.
+    /// Adds members that were caught lying in other responses.
     pub(crate) fn add_dissenters(&mut self, liars: Vec<String>) {
         self.dissenters.extend(liars);
     }
 
-    /// Says who vouched, and who lied.
+    /// Prints the signers, and warns about dissenters.
     pub(crate) fn print(&self, terminal: &Terminal) {
         terminal.info(&format!(
             "verified by {} at position {}",
@@ -43,7 +43,7 @@ impl ResponseSigners {
         warn_about_liars(terminal, &Vec::from_iter(self.dissenters.clone()));
     }
 
-    /// The JSON object with `position`, `vouchers` and `dissenters`.
+    /// Returns `object` with the keys `position`, `vouchers` and `dissenters` added.
     pub(crate) fn add_to_json(&self, mut object: Value) -> Value {
         object["position"] = self.position.get().into();
         object["vouchers"] = json!(self.names);
@@ -52,12 +52,14 @@ impl ResponseSigners {
     }
 }
 
-/// Names the members that have signed another answer than f + 1 others, even under `--quiet`.
+/// Warns, even with `--quiet`, about members whose signed response conflicts with that of f + 1
+/// others.
 pub(crate) fn warn_about_liars(terminal: &Terminal, liars: &[String]) {
     if !liars.is_empty() {
         let warning = format!(
-            "WARNING: {} signed a different answer, which no honest member does. The answer of the \
-             others holds. Tell the operators; `synod roster replace-member` retires a member",
+            "WARNING: {} signed a different response, which no honest member does. The response \
+             of the others is valid. Notify the operators; `synod roster replace-member` retires \
+             a member",
             liars.join(", ")
         );
         terminal.error(&terminal.paint(Tone::Error, &warning));

@@ -1,4 +1,4 @@
-//! `synod snapshot …`: a backup of everything the store holds, and a new cluster from one.
+//! `synod snapshot`: backs up the store, and restores a backup as a new cluster.
 
 mod save;
 
@@ -38,7 +38,7 @@ pub struct SnapshotArgs {
 enum SnapshotCommand {
     /// Save the whole store to a file
     ///
-    /// A member without a quorum saves what it alone holds, including its whole log, and the command
+    /// A member without a quorum saves its local state, including its whole log, and the command
     /// warns.
     Save {
         /// The file to write, or - for standard output; an existing file is replaced only when the
@@ -108,7 +108,8 @@ async fn execute(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
 }
 
 fn open_backup(file: &Path) -> Result<Backup> {
-    synod_member::read_backup(file).with_context(|| format!("{} is no backup", file.display()))
+    synod_member::read_backup(file)
+        .with_context(|| format!("{} is not a valid backup", file.display()))
 }
 
 fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exit> {
@@ -137,7 +138,7 @@ fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exi
         ]);
     }
     session.terminal.info(&format!(
-        "whole; cluster {} at log entry {}",
+        "intact; cluster {} at log entry {}",
         backup.cluster(),
         backup.position().index
     ));
@@ -152,14 +153,14 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     let invalid_cluster = |error: InitialClusterError| {
         Failure::new(
             FailureKind::Usage,
-            format!("{error}; --initial-cluster NAME=URL,... names them"),
+            format!("{error}; list the members with --initial-cluster NAME=URL,..."),
         )
     };
     let listed = InitialCluster::parse(&args.initial_cluster_token, &args.initial_cluster);
     let members = listed.map_err(invalid_cluster)?.members().count();
     let warnings = prepare(&mut backup, args.skip_revisions, members)?;
-    // The new cluster must not be taken for the old one, though it may have the same members; all
-    // of them begin with the same, or do not find each other.
+    // The digest distinguishes the new cluster from the old one, even with the same members. It
+    // also keeps members that were restored from different backups apart.
     let token = format!("{} after {}", args.initial_cluster_token, backup.digest());
     let cluster = InitialCluster::parse(&token, &args.initial_cluster).map_err(invalid_cluster)?;
     let bootstrap = cluster.bootstrap_config(&args.name).map_err(invalid_cluster)?;
@@ -167,7 +168,8 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     session.data_dir.create()?;
     let store = session.data_dir.store();
     reject_leftovers(&session.data_dir, authority.is_some())?;
-    // The certificate comes first: a store without it would start, and not ask who its peers are.
+    // Write the certificate first. Without it, the store would start and not authenticate its
+    // peers.
     if let Some(authority) = &authority {
         let this_member = cluster.members().filter(|(name, _)| *name == args.name);
         let urls: Vec<String> = this_member.flat_map(|(_, urls)| urls).collect();
@@ -178,7 +180,9 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
             let message = format!("{}: {error}", store.display());
             anyhow::Error::from(Failure::new(FailureKind::Conflict, message))
         }
-        error => anyhow::Error::new(error).context(format!("{} is of no use", store.display())),
+        error => {
+            anyhow::Error::new(error).context(format!("failed to restore into {}", store.display()))
+        }
     })?;
     save_name(&session.data_dir, &args.name)?;
     session.terminal.info(&format!(
@@ -201,7 +205,7 @@ fn prepare(backup: &mut Backup, skip: Option<u64>, members: usize) -> Result<Vec
     let skip = match skip {
         Some(skip) => skip,
         None if members == 1 => clock_skip,
-        // Each member is restored at another time, and all must get the same state.
+        // Each member is restored at a different time, and all must get the same state.
         None => {
             warnings.push(format!(
                 "if another cluster was restored or forced from the same store, this one may reuse \
@@ -228,7 +232,8 @@ fn read_authority(file: &Path) -> Result<ClusterCa, Failure> {
     })
 }
 
-/// Refuses a directory whose member would lose its certificate, or whose certificates the new member can't use.
+/// Fails if the directory has a store, whose certificate would be overwritten, or certificates that
+/// the new member cannot use.
 fn reject_leftovers(data_dir: &DataDir, has_authority: bool) -> Result<(), Failure> {
     let store = data_dir.store();
     let mut files = std::fs::read_dir(&store).into_iter().flatten().flatten();
@@ -241,8 +246,8 @@ fn reject_leftovers(data_dir: &DataDir, has_authority: bool) -> Result<(), Failu
         return Ok(());
     };
     let message = format!(
-        "{} is of a cluster with certificates; nothing was restored. Add --authority FILE for every \
-         member, or name an empty directory to restore without certificates",
+        "{} belongs to a cluster with certificates; nothing was restored. Add --authority FILE \
+         for every member, or name an empty directory to restore without certificates",
         file.display()
     );
     Err(Failure::new(FailureKind::Conflict, message))

@@ -1,4 +1,4 @@
-//! Whom a command believes and as whom it signs: a roster and a key.
+//! The roster and signing key flags of PBFT commands, and their error messages.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,7 +14,8 @@ use synod_pbft::{EpochChain, PbftRequestError};
 use synod_pbft_client::{OTHER_FOUNDERS, PbftClient, PbftClientOptions, PbftClusterStatus};
 use synod_store::Error as StoreError;
 
-/// A receipt holds an answer of at most 4 MiB, as text. The bound keeps a device from being read for ever.
+/// Bounds reads from an endless file such as a device. A receipt holds a response of at most 4 MiB,
+/// encoded as text.
 const PROOF_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Clone, Debug, Args)]
@@ -30,7 +31,7 @@ pub(crate) struct SigningArgs {
     #[arg(long, global = true, env = "SYNOD_SIGNING_KEY", value_name = "FILE")]
     signing_key: Option<PathBuf>,
 
-    /// How long to wait for the members to agree on a request
+    /// The time to wait for the members to agree on a request
     #[arg(long, global = true, default_value = "30s", value_parser = humantime::parse_duration, value_name = "TIME")]
     pub(crate) wait: Duration,
 }
@@ -66,7 +67,7 @@ impl SigningArgs {
     }
 }
 
-/// The text of a receipt or of evidence; `-` is stdin.
+/// Reads a receipt or evidence file. `-` is stdin.
 pub(crate) fn read_proof(path: &Path) -> Result<String, Failure> {
     let read = |source: &mut dyn Read| io::read_to_string(source.take(PROOF_BYTES_MAX));
     let text = match path.as_os_str() == "-" {
@@ -78,7 +79,7 @@ pub(crate) fn read_proof(path: &Path) -> Result<String, Failure> {
     })
 }
 
-/// Refuses a survey in which every answer may be a liar's.
+/// Fails unless f + 1 members responded, so that at least one response is honest.
 pub(crate) fn require_witnesses(survey: PbftClusterStatus) -> Result<PbftClusterStatus, Failure> {
     let (responses, needed) =
         (survey.response_count(), survey.epochs.current().roster.weak_quorum());
@@ -90,7 +91,7 @@ pub(crate) fn require_witnesses(survey: PbftClusterStatus) -> Result<PbftCluster
         Some(format!("{}: {}", member.name, response.as_ref().err()?))
     });
     let message = format!(
-        "{responses} of {} members answer, and it takes {needed} to be believed ({}); nothing was \
+        "{responses} of {} members responded, but {needed} are required ({}); nothing was \
          changed. Check that the members run, and that the roster has their addresses",
         survey.members.len(),
         errors.collect::<Vec<_>>().join("; ")
@@ -134,17 +135,18 @@ pub(crate) fn store_failure(error: &StoreError) -> Failure {
         | StoreError::TooStale { .. }
         | StoreError::Unreachable { .. } => (
             FailureKind::Unreachable,
-            "nothing was changed. `synod doctor --roster FILE` looks for the reason",
+            "nothing was changed. `synod doctor --roster FILE` diagnoses the cause",
         ),
         StoreError::Unknown { .. } => (
             FailureKind::Unreachable,
-            "a write may still take effect. `synod doctor --roster FILE` looks for the reason",
+            "a write may still take effect. `synod doctor --roster FILE` diagnoses the cause",
         ),
     };
     Failure::new(kind, format!("{}; {advice}", describe_error(error)))
 }
 
-/// The store's own words fit a client that needs only one member, and has no roster.
+/// Rewords a store error for PBFT. The default text assumes a client that needs one member and no
+/// roster.
 pub(crate) fn describe_error(error: &StoreError) -> String {
     match error {
         StoreError::Denied { reason } if reason == OTHER_FOUNDERS => reason.clone(),
@@ -154,7 +156,7 @@ pub(crate) fn describe_error(error: &StoreError) -> String {
             reason.clone()
         }
         StoreError::Unreachable { reason } => {
-            format!("the store gave no verified answer: {reason}")
+            format!("the store gave no verified response: {reason}")
         }
         _ => error.to_string(),
     }

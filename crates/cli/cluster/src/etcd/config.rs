@@ -1,4 +1,4 @@
-//! The program called `etcd`: its flags become a member's configuration.
+//! Translates etcd's flags into a member's configuration.
 
 use std::time::Duration;
 
@@ -13,15 +13,14 @@ use synod_server::config::{
 
 use super::flags::EtcdFlags;
 
-/// The version that clients and tools are told.
+/// The etcd version that is reported to clients and tools.
 const VERSION: &str = "3.6.14";
 
-/// What `etcd --version` prints; tools read the first line.
+/// Returns the output of `etcd --version`. Tools parse the first line.
 pub(crate) fn version() -> String {
     format!("etcd Version: {VERSION}\nServed by: synod {}", env!("CARGO_PKG_VERSION"))
 }
 
-/// The configuration that the flags ask for.
 pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
     let name = flags.get("name").unwrap_or("default").to_owned();
     let data_dir = match flags.get("data-dir") {
@@ -99,13 +98,13 @@ fn start_mode(
             let peers = others.flat_map(|(_, urls)| urls).collect();
             Ok(BootstrapMode::Join(JoinConfig { peers, token: None, may_add: false }))
         }
-        Some(other) => {
-            Err(usage_error(format!("--initial-cluster-state is new or existing, not {other:?}")))
-        }
+        Some(other) => Err(usage_error(format!(
+            "--initial-cluster-state must be new or existing, not {other:?}"
+        ))),
     }
 }
 
-/// What members show each other. It is the CA that tells them from strangers.
+/// Returns the TLS files for peer connections. The CA is required, because it identifies members.
 fn peer_tls(
     flags: &EtcdFlags,
     start: &BootstrapMode,
@@ -118,15 +117,13 @@ fn peer_tls(
             Ok(Some(PeerTlsFiles { certificate, key, ca }))
         }
         Some(_) if is_single_member => {
-            // It has nobody to talk to, and must not be open to anybody else.
+            // A single member has no peers, and without a CA its peer port would be open to anyone.
             listen.clear();
             Ok(None)
         }
         None if listen.iter().all(|listen| !listen.is_tls) => Ok(None),
         _ => Err(usage_error(
-            "members that talk by TLS need --peer-cert-file, --peer-key-file and \
-             --peer-trusted-ca-file"
-                .into(),
+            "peer TLS requires --peer-cert-file, --peer-key-file and --peer-trusted-ca-file".into(),
         )),
     }
 }
@@ -144,14 +141,14 @@ fn tls(
         )));
     }
     match (file("cert-file"), file("key-file")) {
-        // A CA alone says that clients need a certificate, even if the switch is off, as with etcd.
+        // As in etcd, a CA requires client certificates even without `--client-cert-auth`.
         (Some(certificate), Some(key)) => {
             Ok(Some(ClientTlsFiles { certificate: certificate.into(), key: key.into(), client_ca }))
         }
         (None, None) => Ok(None),
-        _ => {
-            Err(usage_error(format!("--{prefix}cert-file and --{prefix}key-file belong together")))
-        }
+        _ => Err(usage_error(format!(
+            "--{prefix}cert-file and --{prefix}key-file must be given together"
+        ))),
     }
 }
 
@@ -159,7 +156,7 @@ fn limits(flags: &EtcdFlags) -> Result<EtcdLimits, Failure> {
     let quota = flags.number::<i64>("quota-backend-bytes")?;
     let time = |flag: &str| flags.get(flag).map(|text| parse_duration(flag, text)).transpose();
     Ok(EtcdLimits {
-        // Zero stands for the default, and less for no limit.
+        // Zero selects the default, and a negative value disables the quota.
         quota_bytes: quota.map(|quota| match quota {
             0 => synod_etcd::EtcdFrontOptions::default().quota_bytes,
             quota => quota.max(0).unsigned_abs(),
@@ -177,23 +174,23 @@ fn limits(flags: &EtcdFlags) -> Result<EtcdLimits, Failure> {
 }
 
 fn txn_ops_max(flags: &EtcdFlags) -> Result<Option<usize>, Failure> {
-    // The front adds a few of its own.
+    // Reserve a few operations, which the front adds to transactions.
     let max = synod_keyspace::OPS_MAX - 16;
     let flag = "max-txn-ops";
     match flags.number(flag)? {
         Some(requested) if requested > max => {
-            Err(usage_error(format!("--{flag} is at most {max}")))
+            Err(usage_error(format!("--{flag} must be at most {max}")))
         }
         requested => Ok(requested),
     }
 }
 
-/// What automatic compaction is to leave.
+/// Returns the history that automatic compaction keeps.
 fn history(flags: &EtcdFlags) -> Result<Option<HistoryBudget>, Failure> {
     let flag = "auto-compaction-retention";
     let retention = match flags.get(flag) {
         None => return Ok(None),
-        // What was asked for before is not any more.
+        // Zero resets a previously configured retention.
         Some("0" | "0s" | "0m" | "0h") => return Ok(Some(HistoryBudget::default())),
         Some(retention) => retention,
     };
@@ -204,15 +201,18 @@ fn history(flags: &EtcdFlags) -> Result<Option<HistoryBudget>, Failure> {
         },
         "revision" => Ok(flags.number(flag)?.map(by_revisions)),
         other => Err(usage_error(format!(
-            "--auto-compaction-mode is periodic or revision, not {other:?}"
+            "--auto-compaction-mode must be periodic or revision, not {other:?}"
         ))),
     }
 }
 
-/// A duration as Go writes it: `5s`, `1h30m`, `300ms`.
+/// Parses a Go-style duration, such as `5s`, `1h30m` or `300ms`.
 fn parse_duration(flag: &str, text: &str) -> Result<Duration, Failure> {
-    humantime::parse_duration(text)
-        .map_err(|_| usage_error(format!("--{flag}: {text:?} is no duration; write 5s or 1h30m")))
+    humantime::parse_duration(text).map_err(|_| {
+        usage_error(format!(
+            "--{flag}: invalid duration {text:?}; expected a value such as 5s or 1h30m"
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(config.limits.history.map(|history| history.revisions_min), Some(1000));
         let periodic = |text: &str| {
             let config = parse(&format!("--auto-compaction-retention={text}"))?;
-            Ok::<_, Failure>(config.limits.history.expect("it is bounded").age)
+            Ok::<_, Failure>(config.limits.history.expect("retention is set").age)
         };
         assert_eq!(periodic("5m").unwrap(), Duration::from_secs(300));
         assert_eq!(periodic("2").unwrap(), Duration::from_secs(7200));
@@ -286,7 +286,7 @@ mod tests {
         let files = "--listen-client-urls=https://127.0.0.1:1 --cert-file=/c --key-file=/k";
         let client_ca = |extra: &str| {
             let tls = parse(&format!("{files} {extra}")).unwrap().client_tls;
-            tls.expect("there are certificates").client_ca
+            tls.expect("TLS is configured").client_ca
         };
         for switch in ["", "--client-cert-auth=false", "--client-cert-auth=true"] {
             let ca = client_ca(&format!("--trusted-ca-file=/ca {switch}"));
@@ -301,7 +301,7 @@ mod tests {
             ("--name=n3 --initial-cluster=n1=http://127.0.0.1:1", "n3"),
             ("--heartbeat-interval=500 --election-timeout=600", "5 times"),
             ("--listen-client-urls=https://127.0.0.1:1", "certificate"),
-            ("--cert-file=/c", "belong together"),
+            ("--cert-file=/c", "must be given together"),
             ("--client-cert-auth", "trusted-ca-file"),
             ("--listen-client-urls=http://0.0.0.0:1", "advertise"),
             ("--listen-peer-urls=http://name.example:1", "IP address"),

@@ -1,46 +1,46 @@
-//! The command line of the program called `etcd`, for those who put this binary in its place.
+//! Parses etcd's flags, so that this binary can replace `etcd`.
 //!
-//! Each flag is honoured where it has a meaning here, noted where it has none, and refused where
-//! leaving it out would do harm: admit who was to be kept out, or start another cluster than meant.
-//! Every flag may also come from the environment, as `ETCD_` and its name in capitals.
+//! A flag is supported if Synod has an equivalent, and ignored otherwise. It is rejected if
+//! ignoring it would be unsafe, for example by admitting excluded clients or starting the wrong
+//! cluster. Each flag can also be set as an `ETCD_*` environment variable.
 
 use std::collections::BTreeMap;
 
 use FlagSupport::{Ignored, Rejected, Supported};
 use synod_operation::{Failure, FailureKind};
 
-/// What becomes of a flag.
+/// The handling of an etcd flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FlagSupport {
-    /// It does what it says.
+    /// Works as in etcd.
     Supported,
-    /// It has no meaning here, which does no harm. The text says why.
+    /// Safe to ignore. Holds the reason.
     Ignored(&'static str),
-    /// Leaving it out would do harm, unless it has this harmless value. The text says what to do.
+    /// Unsafe to ignore. Holds the only accepted value, and the remedy.
     Rejected(&'static str, &'static str),
 }
 
-const DISK: &str = "the store has its own way with the disk";
-const LOGS: &str = "logs go to stderr; SYNOD_LOG says how much";
-const CONNECTIONS: &str = "connections are looked after as is usual here";
-const ALWAYS_ON: &str = "it is always so here";
+const DISK: &str = "Synod has its own storage engine";
+const LOGS: &str = "logs go to stderr; SYNOD_LOG sets the level";
+const CONNECTIONS: &str = "Synod uses its own connection settings";
+const ALWAYS_ON: &str = "always enabled";
 const NO_V2: &str = "there is no v2 API";
-const DISCOVERY: &str = "members are named with --initial-cluster";
-const CRL: &str = "revoked certificates can't be told here; issue a new CA instead";
-const CA_ONLY: &str = "who may connect is decided by the CA alone";
+const DISCOVERY: &str = "list the members with --initial-cluster";
+const CRL: &str = "revoked certificates are not detected; issue a new CA instead";
+const CA_ONLY: &str = "access is controlled only by the CA";
 
-/// Flags, whether they are switches, and what becomes of them.
+/// Each flag's name, whether it is boolean, and its handling. Sorted by name.
 const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("advertise-client-urls", false, Supported),
-    ("auth-token", false, Ignored("tokens are made as is usual here")),
+    ("auth-token", false, Ignored("Synod uses its own token format")),
     ("auth-token-ttl", false, Supported),
     ("auto-compaction-mode", false, Supported),
     ("auto-compaction-retention", false, Supported),
-    ("auto-tls", true, Rejected("false", "make certificates and name them with --cert-file")),
+    ("auto-tls", true, Rejected("false", "create certificates and pass them with --cert-file")),
     ("backend-batch-interval", false, Ignored(DISK)),
     ("backend-batch-limit", false, Ignored(DISK)),
     ("backend-bbolt-freelist-type", false, Ignored(DISK)),
-    ("bcrypt-cost", false, Ignored("passwords are kept as is usual here")),
+    ("bcrypt-cost", false, Ignored("Synod uses its own password hashing settings")),
     ("cert-file", false, Supported),
     ("cipher-suites", false, Ignored("only suites without known weakness are offered")),
     ("client-cert-allowed-cn", false, Rejected("", CA_ONLY)),
@@ -50,7 +50,7 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("client-crl-file", false, Rejected("", CRL)),
     ("client-key-file", false, Ignored("the member does not call itself")),
     ("config-file", false, Rejected("", "give its settings as flags")),
-    ("cors", false, Ignored("pages of other origins are kept out")),
+    ("cors", false, Ignored("cross-origin requests are rejected")),
     ("data-dir", false, Supported),
     ("debug", true, Ignored(LOGS)),
     ("discovery", false, Rejected("", DISCOVERY)),
@@ -61,9 +61,9 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("discovery-srv-name", false, Rejected("", DISCOVERY)),
     ("discovery-token", false, Rejected("", DISCOVERY)),
     ("election-timeout", false, Supported),
-    ("enable-grpc-gateway", true, Ignored("the JSON API is there if the etcd front has it")),
+    ("enable-grpc-gateway", true, Ignored("the JSON API is not configurable")),
     ("enable-log-rotation", true, Ignored(LOGS)),
-    ("enable-pprof", true, Ignored("profiles are taken from outside")),
+    ("enable-pprof", true, Ignored("use an external profiler")),
     ("enable-v2", true, Rejected("false", NO_V2)),
     ("feature-gates", false, Ignored("states are compared and watches report progress anyway")),
     ("force-new-cluster", true, Supported),
@@ -76,7 +76,7 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("initial-cluster", false, Supported),
     ("initial-cluster-state", false, Supported),
     ("initial-cluster-token", false, Supported),
-    ("initial-election-tick-advance", true, Ignored("the first election comes soon anyway")),
+    ("initial-election-tick-advance", true, Ignored("the first election always starts early")),
     ("key-file", false, Supported),
     ("listen-client-http-urls", false, Rejected("", "--listen-client-urls serves both")),
     ("listen-client-urls", false, Supported),
@@ -94,7 +94,7 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("max-snapshots", false, Ignored("two snapshots are kept")),
     ("max-txn-ops", false, Supported),
     ("max-wals", false, Ignored("the log is kept back to the older snapshot")),
-    ("memory-mlock", true, Ignored("memory is left to the system")),
+    ("memory-mlock", true, Ignored("memory is not locked")),
     ("metrics", false, Ignored("there is one set of metrics")),
     ("moved", true, Supported),
     ("name", false, Supported),
@@ -103,36 +103,36 @@ const FLAGS: &[(&str, bool, FlagSupport)] = &[
     ("peer-cert-allowed-hostname", false, Rejected("", CA_ONLY)),
     ("peer-cert-file", false, Supported),
     ("peer-client-cert-auth", true, Supported),
-    ("peer-client-cert-file", false, Ignored("one certificate serves both ways")),
-    ("peer-client-key-file", false, Ignored("one certificate serves both ways")),
+    ("peer-client-cert-file", false, Ignored("one certificate serves both directions")),
+    ("peer-client-key-file", false, Ignored("one certificate serves both directions")),
     ("peer-crl-file", false, Rejected("", CRL)),
     ("peer-key-file", false, Supported),
-    ("peer-skip-client-san-verification", true, Ignored("the CA alone decides")),
+    ("peer-skip-client-san-verification", true, Ignored("access is controlled only by the CA")),
     ("peer-trusted-ca-file", false, Supported),
     ("pre-vote", true, Ignored(ALWAYS_ON)),
-    ("proxy", false, Rejected("off", "this is a member; proxies are other programs")),
+    ("proxy", false, Rejected("off", "proxy mode is not supported")),
     ("quota-backend-bytes", false, Supported),
-    ("self-signed-cert-validity", false, Ignored("no certificate is signed here")),
+    ("self-signed-cert-validity", false, Ignored("no self-signed certificates are generated")),
     ("snapshot-catchup-entries", false, Ignored(DISK)),
-    ("snapshot-count", false, Ignored("a snapshot is cut when the log has grown by 64 MiB")),
+    ("snapshot-count", false, Ignored("a snapshot is taken when the log has grown by 64 MiB")),
     ("socket-reuse-address", true, Ignored(ALWAYS_ON)),
     ("socket-reuse-port", true, Rejected("false", "a port belongs to one member")),
     ("strict-reconfig-check", true, Rejected("true", "the check can't be turned off")),
-    ("tls-max-version", false, Ignored("the newest version that both sides know is spoken")),
+    ("tls-max-version", false, Ignored("the newest version that both sides support is used")),
     ("tls-min-version", false, Rejected("TLS1.2", "TLS 1.2 and 1.3 are both offered")),
     ("trusted-ca-file", false, Supported),
     ("unsafe-no-fsync", true, Ignored("every write is synced")),
     ("v2-deprecation", false, Ignored(NO_V2)),
-    ("wal-dir", false, Ignored("the log lies in the data directory")),
+    ("wal-dir", false, Ignored("the log is stored in the data directory")),
     ("warning-apply-duration", false, Ignored(LOGS)),
     ("warning-unary-request-duration", false, Ignored(LOGS)),
     ("watch-progress-notify-interval", false, Supported),
 ];
 
-/// Flags that were experiments once, under their present names.
+/// Flags are also accepted with this prefix, which older etcd versions used.
 const EXPERIMENTAL_PREFIX: &str = "experimental-";
 
-/// What `--help` prints: every flag and what becomes of it.
+/// Returns the `--help` text, which lists each flag with its handling.
 pub(crate) fn help() -> String {
     let (mut supported, mut ignored, mut rejected) = (String::new(), String::new(), String::new());
     for (name, _, support) in FLAGS {
@@ -146,27 +146,31 @@ pub(crate) fn help() -> String {
         }
     }
     format!(
-        "Synod in the place of etcd\n\n\
+        "Synod as a replacement for etcd\n\n\
          Usage: etcd [--FLAG=VALUE]...\n\n\
-         Each flag may also come from the environment, as ETCD_ and its name in capitals, and be called\n\
-         --experimental-, as it once was. `synod server --help` shows Synod's own flags.\n\n\
-         These do what they do in etcd:\n{supported}\n\
-         These have no effect here:\n{ignored}\n\
-         These are refused, but for the value that is named, since passing them over would do harm:\n{rejected}\n\
-         --version prints the version, and --help this.\n"
+         Each flag may also come from the environment, as ETCD_ and its name in capitals, and may \
+         have\n\
+         its former --experimental- prefix. `synod server --help` shows Synod's own flags.\n\n\
+         Supported, as in etcd:\n\
+         {supported}\n\
+         Ignored:\n\
+         {ignored}\n\
+         Rejected, except for the value shown, because ignoring them would be unsafe:\n\
+         {rejected}\n\
+         --version prints the version, and --help prints this text.\n"
     )
 }
 
-/// What was given, checked flag by flag.
+/// The parsed flags and environment variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EtcdFlags {
     values: BTreeMap<&'static str, String>,
-    /// What was given and has no meaning here.
+    /// The ignored flags and variables, each with the reason.
     pub(crate) ignored: Vec<String>,
 }
 
 impl EtcdFlags {
-    /// Reads the arguments after the program's name, and the environment.
+    /// Parses the environment, then `args`, which excludes the program's name.
     pub(crate) fn parse(
         args: impl IntoIterator<Item = String>,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -178,8 +182,8 @@ impl EtcdFlags {
             let name = name.to_ascii_lowercase().replace('_', "-");
             match find_flag(&name) {
                 Some(flag) => flags.insert(&variable, flag, value, &mut ignored)?,
-                // Others set variables for their own ends, such as ETCD_VERSION in images.
-                None => drop(ignored.insert(variable, "it is not known here".to_owned())),
+                // Not an error: container images set unrelated variables such as ETCD_VERSION.
+                None => drop(ignored.insert(variable, "unknown variable".to_owned())),
             }
         }
         let mut args = args.into_iter();
@@ -191,8 +195,7 @@ impl EtcdFlags {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (flag_text, None),
             };
-            let flag =
-                find_flag(name).ok_or_else(|| usage(format!("there is no flag --{name}")))?;
+            let flag = find_flag(name).ok_or_else(|| usage(format!("unknown flag --{name}")))?;
             let value = match (value, flag.1) {
                 (Some(value), _) => value,
                 (None, true) => "true".to_owned(),
@@ -207,24 +210,24 @@ impl EtcdFlags {
         Ok(flags)
     }
 
-    /// The value of a flag that is honoured; an empty one counts as none.
+    /// Returns the value of a supported flag, unless it is unset or empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         debug_assert!(
             find_flag(name).is_some_and(|flag| flag.2 == Supported),
-            "{name} is honoured"
+            "{name} must be a supported flag"
         );
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// A number, such as of bytes or milliseconds.
+    /// Parses a numeric flag.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
         let parse = |value: &str| {
-            value.parse().map_err(|_| usage(format!("--{name}: {value:?} is not such a number")))
+            value.parse().map_err(|_| usage(format!("--{name}: {value:?} is not a valid number")))
         };
         self.get(name).map(parse).transpose()
     }
 
-    /// A switch.
+    /// Parses a boolean flag.
     pub(crate) fn is_set(&self, name: &str) -> Result<bool, Failure> {
         match self.get(name) {
             None | Some("false" | "0" | "f" | "F" | "FALSE" | "False") => Ok(false),
@@ -245,7 +248,7 @@ impl EtcdFlags {
             Ignored(reason) => drop(ignored.insert(origin.to_owned(), (*reason).to_owned())),
             Rejected(allowed, _) if value == *allowed || value.is_empty() => {}
             Rejected(_, remedy) => {
-                return Err(usage(format!("{origin}={value} can't be honoured: {remedy}")));
+                return Err(usage(format!("{origin}={value} is not supported: {remedy}")));
             }
         }
         Ok(())
@@ -257,9 +260,9 @@ fn find_flag(name: &str) -> Option<&'static (&'static str, bool, FlagSupport)> {
         FLAGS.binary_search_by(|(known, _, _)| (*known).cmp(name)).ok().map(|index| &FLAGS[index])
     };
     static EXPERIMENTAL_FLAG: (&str, bool, FlagSupport) =
-        ("experimental", false, Ignored("an experiment of etcd"));
+        ("experimental", false, Ignored("an experimental etcd feature"));
     static EXPERIMENTAL_SWITCH: (&str, bool, FlagSupport) =
-        ("experimental", true, Ignored("an experiment of etcd"));
+        ("experimental", true, Ignored("an experimental etcd feature"));
     known(name).or_else(|| {
         let rest = name.strip_prefix(EXPERIMENTAL_PREFIX)?;
         let is_switch = ["enable", "initial-corrupt", "compact-hash-check-enabled", "memory"];
@@ -302,7 +305,7 @@ mod tests {
         assert_eq!((flags.get("name"), flags.get("data-dir")), (Some("n1"), Some("/d")));
     }
 
-    /// What kubeadm writes into its manifest, with the names of 3.5 and of 3.6.
+    /// The flags in kubeadm's manifest, in their etcd 3.5 and 3.6 spellings.
     #[test]
     fn accepts_kubeadm_flags() {
         let args = [
@@ -339,17 +342,16 @@ mod tests {
         let environment = [("ETCD_NAME", "env"), ("ETCD_DATA_DIR", "/e"), ("ETCD_VERSION", "3")];
         let flags = parse(&["--name=flag"], &environment).unwrap();
         assert_eq!((flags.get("name"), flags.get("data-dir")), (Some("flag"), Some("/e")));
-        assert_eq!(flags.ignored, ["ETCD_VERSION: it is not known here"]);
+        assert_eq!(flags.ignored, ["ETCD_VERSION: unknown variable"]);
     }
 
-    /// E16, etcd GHSA-3wh4-j44w-pg92: lists of revoked certificates were passed over where HTTP had a
-    /// port of its own.
+    /// E16, etcd GHSA-3wh4-j44w-pg92: revocation lists were ignored if HTTP had its own port.
     #[test]
     fn rejects_unsafe_and_malformed_flags() {
         for (arg, part) in [
             ("--client-crl-file=/x", "revoked"),
             ("--enable-v2=true", "v2"),
-            ("--no-such-flag=1", "no flag --no-such-flag"),
+            ("--no-such-flag=1", "unknown flag --no-such-flag"),
             ("word", "not a flag"),
             ("--name", "needs a value"),
         ] {

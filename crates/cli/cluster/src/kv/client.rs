@@ -1,4 +1,4 @@
-//! The calls behind `synod kv`, each with the members that have signed its answer.
+//! The store calls of `synod kv`. Each also returns the members that signed the response.
 
 use std::time::Duration;
 
@@ -14,19 +14,21 @@ use synod_store::{
 use crate::signers::ResponseSigners;
 use crate::trust::store_failure;
 
-/// How long the other members get to answer too. A liar is named only if its answer is heard.
+/// The extra time to wait for the remaining members. A liar is detected only if its response
+/// arrives.
 const LINGER: Duration = Duration::from_millis(100);
 
-/// Keys in one answer, unless they are too long for one.
+/// The initial page size, which is reduced if a response would be too large.
 const PAGE_KEYS: usize = 4096;
 
-/// The keyspace that the etcd API serves.
+/// A verifying client of the keyspace that the etcd API serves.
 pub(crate) struct VerifiedKvClient {
     pub(crate) quorum: PbftClient,
     pub(crate) keyspace: KeyspaceId,
 }
 
-/// Everything up to and including `revision`. `is_all` says that no more follow yet.
+/// A page of events that is complete through `revision`. `is_caught_up` means that no more are
+/// available yet.
 pub(super) struct ChangePage {
     pub(super) events: Vec<Event>,
     pub(super) revision: Revision,
@@ -34,7 +36,8 @@ pub(super) struct ChangePage {
 }
 
 impl VerifiedKvClient {
-    /// The keyspace exists from the start, so a key that only reads can look it up too.
+    /// Looks up the keyspace. It always exists, so `create_keyspace` also works with a read-only
+    /// signing key.
     pub(crate) async fn open(quorum: PbftClient) -> Result<Self> {
         let synod_etcd::EtcdFrontOptions { keyspace, quota_bytes, .. } =
             synod_etcd::EtcdFrontOptions::default();
@@ -46,7 +49,7 @@ impl VerifiedKvClient {
         Ok(Self { keyspace: found.map_err(|error| store_failure(&error))?, quorum })
     }
 
-    /// All keys of the range, at one revision.
+    /// Reads all keys of the range at one revision.
     pub(super) async fn read(&self, range: KeyRange) -> Result<(RangeResponse, ResponseSigners)> {
         let mut request =
             RangeRequest { limit: Some(PAGE_KEYS), ..RangeRequest::new(self.keyspace, range) };
@@ -67,7 +70,7 @@ impl VerifiedKvClient {
         Ok((response, signers))
     }
 
-    /// Answers the revision of the write. A time to live gives the key a lease of its own.
+    /// Writes a key and returns the revision. With `ttl`, the key gets its own lease.
     pub(super) async fn put(
         &self,
         key: Bytes,
@@ -84,7 +87,7 @@ impl VerifiedKvClient {
         Ok((response.changed.first().ok_or_else(unexpected_response)?.1, signers))
     }
 
-    /// Answers how many keys there were.
+    /// Deletes a range and returns the number of deleted keys.
     pub(super) async fn delete(&self, range: KeyRange) -> Result<(usize, ResponseSigners)> {
         let (response, signers) =
             self.write(Op::Delete(DeleteRange::new(self.keyspace, range))).await?;
@@ -112,7 +115,7 @@ impl VerifiedKvClient {
         }
     }
 
-    /// Lowers the request's limit until the answer fits.
+    /// Reads one page, lowering the request's limit until the response fits.
     async fn read_page(
         &self,
         request: &mut RangeRequest,
@@ -161,5 +164,5 @@ fn response_error(response: CallResult) -> anyhow::Error {
 }
 
 fn unexpected_response() -> anyhow::Error {
-    anyhow!("the members have signed an answer of another kind than was asked for")
+    anyhow!("the members signed an unexpected type of response")
 }

@@ -1,4 +1,4 @@
-//! `synod kv watch`. Only an ordered request has a signed answer, so each change is asked for.
+//! `synod kv watch`. Polls for changes, because only ordered requests get signed responses.
 
 use std::time::Duration;
 
@@ -14,12 +14,13 @@ use crate::bytes;
 use crate::signers::ResponseSigners;
 use crate::trust::{describe_error, store_failure};
 
-/// Other keys may change all the time, and each question costs the cluster a batch.
+/// The delay after an empty poll. Unrelated keys may change constantly, and each poll costs the
+/// cluster a batch.
 const IDLE_DELAY: Duration = Duration::from_millis(100);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Prints changes until nobody reads them.
+/// Prints changes until stdout is closed.
 pub(super) async fn run(
     printer: KvPrinter,
     range: KeyRange,
@@ -40,7 +41,7 @@ async fn follow(
     keys: &VerifiedKvClient,
 ) -> Result<()> {
     let mut is_announced = false;
-    // Events of the revision `from` that earlier pages have held.
+    // The number of events at revision `from` that earlier pages contained.
     let mut printed = 0;
     loop {
         let (ChangePage { events, revision, is_caught_up }, signers) = match keys
@@ -50,7 +51,7 @@ async fn follow(
             Ok(response) => response,
             Err(error) if from.is_some() && is_transient(&error) => {
                 let error = describe_error(&error);
-                printer.terminal.info(&format!("{error}; the watch goes on and misses nothing"));
+                printer.terminal.info(&format!("{error}; retrying, and no change will be missed"));
                 is_announced = false;
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;

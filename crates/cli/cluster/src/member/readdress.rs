@@ -1,4 +1,4 @@
-//! `synod member readdress`: new addresses for the members, written into a stopped member's directory.
+//! `synod member readdress`: writes new peer addresses into a stopped member's directory.
 
 use anyhow::Result;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! How the two clusters are reached, besides where they are.
+//! The TLS and authentication flags of the source and target clusters.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! The changes of a roster. Every operator computes the next roster alone, and all must get the same.
+//! Roster changes. Each operator computes the next roster independently, so the result must be
+//! deterministic.
 
 use clap::{Args, Subcommand, ValueEnum};
 use synod_crypto::ed25519::is_weak;
@@ -34,10 +35,10 @@ pub(super) enum RosterChangeCommand {
     SetAddress {
         /// The member's name
         name: String,
-        /// Where other members reach it
+        /// The address at which other members reach the member
         #[arg(long, value_parser = parse_address, value_name = "HOST:PORT", required_unless_present = "client")]
         peer: Option<String>,
-        /// Where clients reach its native port
+        /// The address at which clients reach the member's native port
         #[arg(long, value_parser = parse_address, value_name = "HOST:PORT")]
         client: Option<String>,
     },
@@ -49,7 +50,7 @@ pub(super) enum RosterChangeCommand {
         /// Its public key, from `synod keygen`
         #[arg(long, value_parser = parse_key, value_name = "PUBLIC_KEY")]
         key: PublicKey,
-        /// What it may do
+        /// The client's access level
         #[arg(long, value_enum)]
         access: AccessArg,
     },
@@ -70,15 +71,15 @@ pub(super) struct NewMemberArgs {
     #[arg(long, value_parser = parse_key, value_name = "PUBLIC_KEY")]
     key: PublicKey,
 
-    /// Where other members reach it
+    /// The address at which other members reach the member
     #[arg(long, value_parser = parse_address, value_name = "HOST:PORT")]
     peer: String,
 
-    /// Where clients reach its native port
+    /// The address at which clients reach the member's native port
     #[arg(long, value_parser = parse_address, value_name = "HOST:PORT")]
     client: String,
 
-    /// Who administers it
+    /// The member's operator
     #[arg(long, value_parser = parse_line, value_name = "NAME")]
     operator: Option<String>,
 }
@@ -91,7 +92,7 @@ pub(super) enum AccessArg {
     Write,
 }
 
-/// The lists of the next roster, while they are changed.
+/// The next roster while it is being edited.
 struct RosterDraft<'a> {
     epochs: &'a EpochChain,
     members: Vec<RosterMember>,
@@ -99,7 +100,8 @@ struct RosterDraft<'a> {
 }
 
 impl RosterChangeCommand {
-    /// The current roster with this change. It is the current one if the change is in force.
+    /// Returns the current roster with this change. The roster is unchanged if the change is
+    /// already in force.
     pub(super) fn next_roster(&self, epochs: &EpochChain) -> Result<Roster, Failure> {
         let current = &epochs.current().roster;
         let (members, clients) = (current.members().to_vec(), current.clients().to_vec());
@@ -132,7 +134,7 @@ impl RosterChangeCommand {
         }
     }
 
-    /// What is left to do once the change is in force.
+    /// Returns the operator's next step once the change is in force.
     pub(super) fn next_step(&self) -> Option<String> {
         let start = |name: &str| {
             format!(
@@ -176,7 +178,7 @@ impl RosterDraft<'_> {
         Ok(())
     }
 
-    /// A member's key loses the rights that it has as a client's, too.
+    /// Removes a member, and any client entry with its key.
     fn remove_member(&mut self, name: &str) -> Result<(), Failure> {
         if !self.any_roster(|roster| roster.members().iter().any(|member| member.name == name)) {
             return Err(not_found("member", name));
@@ -196,12 +198,12 @@ impl RosterDraft<'_> {
         self.add_member(new)
     }
 
-    /// The rights that the old key has as a client's pass to the new one.
+    /// Replaces a member's key, and transfers the old key's client rights to the new one.
     fn set_key(&mut self, name: &str, key: PublicKey) -> Result<(), Failure> {
         let is_member = self.members.iter().any(|member| member.name == name);
         if !is_member && self.clients.iter().any(|client| client.name == name) {
             let reason = format!(
-                "{name} is a client, and no member; to change its key, run `synod roster \
+                "{name} is a client, not a member; to change its key, run `synod roster \
                  remove-client {name}`, and then `add-client` with the new key"
             );
             return Err(not_endorsed(FailureKind::NotFound, &reason));
@@ -219,8 +221,8 @@ impl RosterDraft<'_> {
             Some(client) if *client == new => {}
             Some(RosterClient { name, .. }) => {
                 let reason = format!(
-                    "{name} is a client already, with another key or access; `synod roster \
-                     remove-client` makes room"
+                    "{name} is a client already, with another key or access; remove it first \
+                     with `synod roster remove-client`"
                 );
                 return Err(not_endorsed(FailureKind::Conflict, &reason));
             }
@@ -237,13 +239,13 @@ impl RosterDraft<'_> {
         Ok(())
     }
 
-    /// Somebody else may hold a client's key, or one that was retired.
+    /// Rejects a new member key that is a client's or was retired, since another party may hold it.
     fn check_new_keys(&self) -> Result<(), Failure> {
         let current = &self.epochs.current().roster;
         let keys = self.members.iter().map(|member| member.key);
         for key in keys.filter(|key| current.member_by_key(*key).is_none()) {
             let problem = match current.clients().iter().find(|client| client.key == key) {
-                Some(client) => format!("is that of the client {}", client.name),
+                Some(client) => format!("belongs to the client {}", client.name),
                 None if self.any_roster(|roster| roster.access(key).is_some()) => {
                     "was retired by an earlier change".to_owned()
                 }
@@ -261,7 +263,8 @@ impl RosterDraft<'_> {
         found.ok_or_else(|| not_found("member", name))
     }
 
-    /// Whether any roster so far is like that. It tells a removal in force from a mistyped name.
+    /// Returns whether any past or current roster satisfies `predicate`. Distinguishes a completed
+    /// removal from a mistyped name.
     fn any_roster(&self, predicate: impl Fn(&Roster) -> bool) -> bool {
         let mut committees = (0..).map_while(|epoch| self.epochs.get(Epoch::new(epoch)));
         committees.any(|committee| predicate(&committee.roster))
@@ -304,7 +307,8 @@ fn not_endorsed(kind: FailureKind, reason: &str) -> Failure {
 fn parse_key(text: &str) -> Result<PublicKey, &'static str> {
     match PublicKey::from_hex(text) {
         Some(key) if is_weak(&key.0) => {
-            Err("this is no key that `synod keygen` makes, and anyone or no one can sign for it")
+            Err("weak public key, for which anyone or no one can sign; create a key with `synod \
+                 keygen`")
         }
         Some(key) => Ok(key),
         None => Err("a public key has 64 hexadecimal digits; `synod keygen --show FILE` prints it"),
@@ -313,12 +317,12 @@ fn parse_key(text: &str) -> Result<PublicKey, &'static str> {
 
 fn parse_line(text: &str) -> Result<String, &'static str> {
     let is_valid = !text.is_empty() && !text.contains(char::is_control);
-    is_valid.then(|| text.to_owned()).ok_or("write one line of printable text")
+    is_valid.then(|| text.to_owned()).ok_or("expected one line of printable text")
 }
 
 fn parse_address(text: &str) -> Result<String, &'static str> {
     let is_valid = is_address(text) && text.chars().all(|ch| ch.is_ascii_graphic());
-    is_valid.then(|| text.to_owned()).ok_or("write HOST:PORT, without a scheme")
+    is_valid.then(|| text.to_owned()).ok_or("expected HOST:PORT, without a scheme")
 }
 
 #[cfg(test)]
@@ -331,7 +335,7 @@ mod tests {
         NewMemberArgs { name, key: PublicKey([number; 32]), peer, client, operator: None }
     }
 
-    /// So many members, of which n1 may write.
+    /// Returns a first epoch with `count` members, of which n1 may write.
     fn initial_epochs(count: u8) -> EpochChain {
         let members = (1..=count).map(|number| member_args(number).to_member()).collect();
         let front = RosterClient {

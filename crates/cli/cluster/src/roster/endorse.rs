@@ -1,4 +1,4 @@
-//! One operator's consent to a change of the roster.
+//! Submits one operator's endorsement of a roster change.
 
 use anyhow::Result;
 use serde_json::json;
@@ -14,7 +14,6 @@ use super::change::RosterChangeCommand;
 use crate::signers::ResponseSigners;
 use crate::trust::{require_witnesses, store_failure};
 
-/// How a change stands after this command.
 enum EndorseOutcome {
     /// This endorsement was counted, and may have been the last one needed.
     Endorsed(EndorsementCount, ResponseSigners),
@@ -28,7 +27,7 @@ pub(super) async fn run(
 ) -> Result<Exit> {
     let before = require_witnesses(args.roster.query_members().await?)?;
     let next = change.next_roster(&before.epochs)?;
-    // The key is looked at later: the change may have retired it.
+    // Check this before the signing key, which the change may have retired.
     let (outcome, notes) = match next == before.epochs.current().roster {
         true => (EndorseOutcome::AlreadyInForce, Vec::new()),
         false => {
@@ -53,27 +52,28 @@ pub(super) async fn run(
     Ok(Exit::Success)
 }
 
-/// The name of the member whose key signs.
+/// Returns the name of the member that owns the signing key.
 fn signer_name<'a>(args: &RosterArgs, epochs: &'a EpochChain) -> Result<&'a str, Failure> {
     let key = PublicKey(args.signing.key()?.public_key());
     let Some(member) = epochs.current().roster.member_by_key(key) else {
         let message = format!(
-            "nothing was endorsed: the key {key} is no member's. Each operator runs this command with \
-             the --signing-key of its own member"
+            "nothing was endorsed: the key {key} belongs to no member. Each operator runs this \
+             command with the --signing-key of its own member"
         );
         return Err(Failure::new(FailureKind::Denied, message));
     };
     Ok(&member.name)
 }
 
-/// A store without a quorum cannot take a change back. Only members that run as `next` lists them count.
+/// Fails if `next` would lack a quorum, since the change could then never be reverted. Counts only
+/// members that already run as `next` lists them.
 fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure> {
     let current = &survey.epochs.current().roster;
     let unavailable_reason = |member: &RosterMember| {
         let reason = match (current.member(member.id), survey.condition(member)) {
             (None, _) => "is new",
             (Some(existing), _) if existing != member => "must be restarted after the change",
-            (_, MemberCondition::Silent) => "does not answer",
+            (_, MemberCondition::Silent) => "does not respond",
             (_, MemberCondition::NonVoter) => "runs with an old key",
             _ => return None,
         };
@@ -86,9 +86,9 @@ fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure
         return Ok(());
     }
     let message = format!(
-        "nothing was endorsed: after this change {voting} of {total} members would vote, and the store \
-         stops with fewer than {needed} ({}). First bring back the members that are away, or replace \
-         one that is lost with `synod roster replace-member`; --force endorses all the same",
+        "nothing was endorsed: after this change {voting} of {total} members would vote, and the \
+         store stops with fewer than {needed} ({}). First bring back the members that are down, \
+         or replace one that is lost with `synod roster replace-member`; --force endorses anyway",
         missing.join("; ")
     );
     let kind = if survey.response_count() < current.quorum() {
@@ -99,7 +99,7 @@ fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure
     Err(Failure::new(kind, message))
 }
 
-/// What an endorsement of `next` by the member `own` means for the other changes under way.
+/// Describes how the endorsement of `next` by `signer` affects other pending changes.
 fn competing_change_notes(pending: &[Endorsement], signer: &str, next: Hash) -> Vec<String> {
     let mut notes = Vec::new();
     for Endorsement { roster, members } in pending.iter().filter(|entry| entry.roster != next) {
@@ -126,7 +126,7 @@ async fn endorse(
     next: &Roster,
 ) -> Result<EndorseOutcome> {
     let quorum = args.signing.connect(epochs.clone()).await?;
-    // The next roster was computed from this one. On top of a later one it would undo a change.
+    // `next` is based on `epochs`. Endorsing it in a later epoch would revert another change.
     let response = match quorum.epochs() == epochs {
         true => quorum.endorse(next.clone()).await.map_err(|error| store_failure(&error)),
         false => Err(Failure::new(

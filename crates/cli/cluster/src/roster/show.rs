@@ -9,7 +9,7 @@ use synod_term::{Exit, OutputFormat, Table, TableCell, Terminal, Tone};
 
 use crate::evidence;
 
-/// Ends as the doctor would when too few members answer.
+/// Prints the roster. Exits with 1 if no quorum responds, like `synod doctor`.
 pub(super) fn run(
     session: &CliSession,
     survey: &PbftClusterStatus,
@@ -23,7 +23,7 @@ pub(super) fn run(
     let (responses, needed) = (survey.response_count(), survey.epochs.current().roster.quorum());
     if responses < needed {
         terminal.error(&format!(
-            "no quorum answers: {responses} of the {needed} members that are needed"
+            "no quorum: only {responses} of the required {needed} members responded"
         ));
         return Ok(Exit::Failed);
     }
@@ -101,8 +101,7 @@ fn member_note(
 ) -> String {
     let lied = survey.has_equivocated(member).then(|| "has lied".to_owned());
     let silence = survey.silent_for(member).filter(|time| time.as_secs() > 0);
-    let silence =
-        silence.map(|time| format!("its peers have not heard it for {} s", time.as_secs()));
+    let silence = silence.map(|time| format!("not seen by its peers for {} s", time.as_secs()));
     [lied, silence, response.as_ref().err().cloned()]
         .into_iter()
         .flatten()

@@ -1,4 +1,4 @@
-//! `synod snapshot save`: from a member to a file, or to standard output.
+//! `synod snapshot save`: downloads a backup to a file or to stdout.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -18,22 +18,23 @@ use synod_term::Exit;
 #[derive(Debug)]
 struct SavedBackup {
     bytes: u64,
-    /// Where the member's log ends, if no quorum has answered the member.
+    /// The end of the member's log, if the backup was taken without a quorum.
     log_end: Option<String>,
 }
 
 pub(super) async fn run(session: &CliSession, client: &AdminClient, path: &Path) -> Result<Exit> {
     let (SavedBackup { bytes, log_end }, destination) = if path == Path::new("-") {
-        (to_stdout(session, client).await?, "on standard output".to_owned())
+        (to_stdout(session, client).await?, "to standard output".to_owned())
     } else {
-        (to_file(client, path).await?, format!("in {}", path.display()))
+        (to_file(client, path).await?, format!("to {}", path.display()))
     };
-    session.terminal.info(&format!("{bytes} bytes are {destination}"));
+    session.terminal.info(&format!("saved {bytes} bytes {destination}"));
     if let Some(log_end) = log_end {
         session.terminal.error(&format!(
-            "WARNING: no quorum answered, so this backup is what one member holds: its whole log, up \
-             to ({log_end}).\nWrites that the cluster acknowledged without this member are missing, \
-             and the last entries may never have been acknowledged."
+            "WARNING: no quorum responded, so this backup holds only one member's state: its \
+             whole log, up to ({log_end}).\n\
+             Writes that the cluster acknowledged without this member are missing, and the last \
+             entries may never have been acknowledged."
         ));
     }
     Ok(Exit::Success)
@@ -41,14 +42,15 @@ pub(super) async fn run(session: &CliSession, client: &AdminClient, path: &Path)
 
 async fn to_stdout(session: &CliSession, client: &AdminClient) -> Result<SavedBackup> {
     if session.terminal.stdout_is_terminal() {
-        let message = "a backup is not for a terminal; redirect standard output, or name a file";
+        let message =
+            "cannot write a backup to a terminal; redirect standard output, or name a file";
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
     let response = request_snapshot(client).await?;
     let mut out = BufWriter::new(std::io::stdout());
-    // Other commands end in peace when their reader has gone. Here that leaves a part of a backup.
+    // Other commands treat a closed pipe as success. Here it would hide a truncated backup.
     let write_error = |error| {
-        let message = format!("the backup is not whole: cannot write to standard output: {error}");
+        let message = format!("the backup is incomplete: cannot write to standard output: {error}");
         anyhow::Error::from(Failure::new(FailureKind::Failed, message))
     };
     let saved = copy_body(response, |bytes| out.write_all(bytes).map_err(write_error)).await?;
@@ -62,7 +64,7 @@ async fn to_file(client: &AdminClient, path: &Path) -> Result<SavedBackup> {
         _ => Path::new("."),
     };
     if !directory.is_dir() {
-        let message = format!("there is no directory {}; make it first", directory.display());
+        let message = format!("directory {} not found; create it first", directory.display());
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     if std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
@@ -70,12 +72,12 @@ async fn to_file(client: &AdminClient, path: &Path) -> Result<SavedBackup> {
             format!("{} is not a regular file; name one, or - for standard output", path.display());
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
-    let name = path.file_name().with_context(|| format!("{} names no file", path.display()))?;
+    let name = path.file_name().with_context(|| format!("{} has no file name", path.display()))?;
     let response = request_snapshot(client).await?;
-    // Beside it may lie other backups, whatever they are called.
+    // Use a hidden name with the pid, so that no other backup in the directory is overwritten.
     let temp_file = format!(".{}.{}", name.to_string_lossy(), std::process::id());
     let temp_file = path.with_file_name(temp_file);
-    // In a container every command has the same number, also one that was killed here.
+    // In a container, an earlier command that was killed may have had the same pid.
     let _ = std::fs::remove_file(&temp_file);
     let renamed = write_file(response, &temp_file).await.and_then(|saved| {
         std::fs::rename(&temp_file, path)
@@ -83,14 +85,15 @@ async fn to_file(client: &AdminClient, path: &Path) -> Result<SavedBackup> {
         Ok(saved)
     });
     let saved = renamed.inspect_err(|_| {
-        // It is of no use, and may not even be there.
+        // Best effort: the partial file may not exist.
         let _ = std::fs::remove_file(&temp_file);
     })?;
-    synod_sys::file::sync_directory(directory).context("the file's name may not be durable")?;
+    synod_sys::file::sync_directory(directory).context("failed to sync the backup's directory")?;
     Ok(saved)
 }
 
-/// A member that has had no quorum since its start does not know its users, and answers only its owner.
+/// Requests the snapshot. A member that has had no quorum since it started cannot authenticate
+/// users and serves only its owner, so that error gets a hint.
 async fn request_snapshot(client: &AdminClient) -> Result<Response<Incoming>> {
     let error = match client.download_snapshot().await {
         Err(error) if kind_of(&error) == FailureKind::Unreachable => error,
@@ -100,13 +103,14 @@ async fn request_snapshot(client: &AdminClient) -> Result<Response<Incoming>> {
         return Err(error);
     }
     let message = format!(
-        "the member has no quorum, and gave no backup here ({error}); on its machine, \
-         `synod --data-dir DIR snapshot save FILE` without --endpoint saves all that it holds"
+        "the member has no quorum, and refused the backup at this endpoint ({error}); on its \
+         machine, `synod --data-dir DIR snapshot save FILE` without --endpoint saves its local \
+         state"
     );
     Err(Failure::new(FailureKind::Unreachable, message).into())
 }
 
-/// What is in the store may be secret, so the file is for its owner alone.
+/// Writes the response to a file that only its owner can read, since the store may hold secrets.
 async fn write_file(response: Response<Incoming>, path: &Path) -> Result<SavedBackup> {
     let write_error = || format!("cannot write {}", path.display());
     let mut options = File::options();
@@ -118,7 +122,7 @@ async fn write_file(response: Response<Incoming>, path: &Path) -> Result<SavedBa
     Ok(saved)
 }
 
-/// HTTP reports an answer that ends before its length, or without its last chunk.
+/// Streams the body to `write`. HTTP framing detects a truncated response.
 async fn copy_body(
     response: Response<Incoming>,
     mut write: impl FnMut(&[u8]) -> Result<()>,
@@ -129,8 +133,8 @@ async fn copy_body(
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             let message = format!(
-                "the member stopped after {bytes} bytes ({error}), so there is no new backup; its \
-                 log says why"
+                "the member stopped after {bytes} bytes ({error}), so there is no new backup; \
+                 see its log"
             );
             Failure::new(FailureKind::Unreachable, message)
         })?;
@@ -171,7 +175,7 @@ mod tests {
         assert_eq!(std::fs::read(file).unwrap(), b"data");
         member.await.unwrap();
         let error = to_file(&client, &directory.path().join("missing/backup")).await.unwrap_err();
-        assert!(error.to_string().contains("missing; make it first"), "{error}");
+        assert!(error.to_string().contains("missing not found; create it first"), "{error}");
     }
 
     #[tokio::test]
