@@ -1,4 +1,4 @@
-//! `synod event …`: what happened in an app, and what is to happen again.
+//! `synod event`: publishes, lists and replays events.
 
 mod display;
 mod filter;
@@ -69,7 +69,7 @@ enum EventCommand {
     },
     /// Permanently delete all events and keys of an app; the app must be down
     Clear {
-        /// Do not ask for confirmation
+        /// Skip the confirmation prompt
         #[arg(long, short)]
         yes: bool,
     },
@@ -94,7 +94,7 @@ async fn execute(session: &CliSession, args: &EventArgs) -> Result<Exit> {
         EventCommand::Replay { .. } => TargetApp::find(session, app).await?,
         _ => TargetApp::find_including_stopped(session, app).await?,
     };
-    // Following alone has no end; that of the command is one.
+    // `follow` never finishes by itself. Catch Ctrl-C, so that the cleanup below runs.
     let mut interrupts = Interrupts::new()?;
     let result = tokio::select! {
         biased;
@@ -117,7 +117,7 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
         }
         EventCommand::Cancel { id, source } => {
             cancel(target, id, source.as_deref()).await?;
-            terminal.info(&format!("event {id} does not come"));
+            terminal.info(&format!("cancelled event {id}"));
         }
         EventCommand::Clear { yes } => {
             let app = &target.app;
@@ -131,17 +131,20 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
             {
                 terminal.error(&warning);
             }
-            if !yes && !confirm(&format!("Remove all events and keys of {app} for good?")).await? {
+            if !yes
+                && !confirm(&format!("Permanently remove all events and keys of {app}?")).await?
+            {
                 return Err(Failure::new(FailureKind::Failed, "nothing was removed").into());
             }
             target.api().clear_events().await?;
             terminal.info(&format!(
-                "{app} begins anew, at position 1: empty the databases of services that remember positions, too"
+                "{app} starts again at position 1: also clear the databases of services that \
+                 store positions"
             ));
         }
         EventCommand::Ls { filter, after, later, limit } => {
             if !target.is_running {
-                terminal.info(&format!("{} does not run; this is what it left", target.app));
+                terminal.info(&format!("{} is not running; showing its stored events", target.app));
             }
             let events = match after {
                 _ if *later => filter.list_scheduled(target, *limit).await?,
@@ -151,9 +154,9 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
             match args.output {
                 OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&events)?)?,
                 OutputFormat::Table if events.is_empty() && *later => {
-                    terminal.info("none is to come")
+                    terminal.info("no events are scheduled")
                 }
-                OutputFormat::Table if events.is_empty() => terminal.info("there is no such event"),
+                OutputFormat::Table if events.is_empty() => terminal.info("no events found"),
                 OutputFormat::Table if *later => {
                     terminal.print(&display::scheduled_table(&events, terminal))?;
                 }
@@ -185,7 +188,7 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
     Ok(Exit::Success)
 }
 
-/// Cancels the event of that id which is to come.
+/// Cancels a scheduled event. `source` may be omitted if the id is unique.
 async fn cancel(target: &TargetApp, id: &str, source: Option<&str>) -> Result<()> {
     let source = match source {
         Some(source) => source.to_owned(),
@@ -198,7 +201,8 @@ async fn cancel(target: &TargetApp, id: &str, source: Option<&str>) -> Result<()
             match &mut sources[..] {
                 [] => {
                     let message = format!(
-                        "no event {id} is to come; `synod event ls --later` shows those that are"
+                        "event {id} is not scheduled; `synod event ls --later` lists scheduled \
+                         events"
                     );
                     return Err(Failure::new(FailureKind::NotFound, message).into());
                 }
@@ -213,7 +217,7 @@ async fn cancel(target: &TargetApp, id: &str, source: Option<&str>) -> Result<()
     target.api().cancel_timer(&CancelTimerParams { source, id: id.to_owned() }).await
 }
 
-/// Where a subscription is to go on, as the API takes it.
+/// Parses `--from`. The API takes the position before the first event to deliver.
 fn parse_replay_start(text: &str) -> Result<SubscriptionMove, Failure> {
     let after = |position| SubscriptionMove { position: Some(position), time: None };
     match text {
@@ -227,7 +231,7 @@ fn parse_replay_start(text: &str) -> Result<SubscriptionMove, Failure> {
     if text.parse::<jiff::Timestamp>().is_ok() {
         return Ok(SubscriptionMove { position: None, time: Some(text.to_owned()) });
     }
-    let message = "write start, now, a position or a time such as 2026-12-24T18:00:00Z";
+    let message = "expected start, now, a position or a time such as 2026-12-24T18:00:00Z";
     Err(Failure::new(FailureKind::Usage, message))
 }
 

@@ -21,9 +21,9 @@ use crate::trace::line_filter::TraceLineFilter;
 use crate::trace::records::{self, LogRecordPoller};
 use tail::LogTail;
 
-const READ_ERROR: &str = "the logs cannot be read";
+const READ_ERROR: &str = "failed to read the logs";
 
-/// After so long without a line, the reader has reached the present.
+/// The reader counts as caught up after this long without a line.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Show the logs of services.
@@ -74,10 +74,10 @@ pub struct LogsArgs {
     output: OutputFormat,
 }
 
-/// An app and those of its services that are meant; without any, all.
+/// An app and its selected services. An empty list selects all.
 type LogSelection = (String, Vec<String>);
 
-/// The apps that have printed something, and which of their services have.
+/// The services that have stored logs, by app.
 type LoggedServices = BTreeMap<String, BTreeSet<String>>;
 
 pub fn run(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
@@ -97,13 +97,13 @@ async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
         Err(error) => Err(error),
     };
     let (app, services) = match found {
-        // What was printed is there also without the app, and without a daemon.
+        // Logs are on disk, so they are readable without a running app or daemon.
         Err(error)
             if matches!(kind_of(&error), FailureKind::NotFound | FailureKind::Unreachable) =>
         {
             let Some((app, services)) = select_stored(&stored, args)? else { return Err(error) };
             if !offline::is_running(dir, &app)? {
-                let message = format!("{app} does not run; this is what it printed when it did");
+                let message = format!("{app} is not running; showing its stored logs");
                 session.terminal.info(&message);
             }
             (app, services)
@@ -119,7 +119,7 @@ async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
     tokio::select! {
         biased;
         () = interrupts.next() => Ok(Exit::Interrupted),
-        // Else `synod logs -f | grep -m1 ready` would end with the line after that only.
+        // Otherwise `synod logs -f | grep -m1 ready` would hang until the next line.
         () = terminal.stdout_closed() => Ok(Exit::Success),
         result = print_logs(reader, is_running.then_some(client), query, args.output, terminal) => {
             result.map(|()| Exit::Success)
@@ -127,7 +127,7 @@ async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
     }
 }
 
-/// Shows the printed lines, and between them what a daemon has of SDKs.
+/// Prints the services' output lines, merged with the daemon's OpenTelemetry log records.
 async fn print_logs(
     reader: LogReader,
     client: Option<AdminClient>,
@@ -154,14 +154,15 @@ async fn print_logs(
         pending = records.backlog().await?.into();
         if records.is_truncated && query.tail.is_none() {
             terminal.info(
-                "of what SDKs logged only the newest is shown; conditions find older records",
+                "showing only the newest OpenTelemetry log records; add filters to find \
+                     older ones",
             );
         }
     }
     let tail = tail.filter(|_| trace_filter.is_some() || !pending.is_empty());
     let mut start = tail.map(|tail| tail.trim(&mut pending)).unwrap_or_default();
     if trace_filter.is_some() {
-        // The reader would leave out what goes on below a line.
+        // Filter here, because the reader would drop continuation lines such as stack traces.
         (query.filter.text, query.filter.trace, query.tail) = (None, None, None);
         query.since_ms = query.since_ms.max(Some(start.at_us / 1000));
     }
@@ -169,7 +170,7 @@ async fn print_logs(
     let follow = query.follow;
     let mut lines = reader.query(query).context(READ_ERROR)?;
     loop {
-        // While following, nothing tells where the lines end that were there before.
+        // When following, only a timeout marks the end of the backlog.
         let line = match tokio::time::timeout(CATCH_UP_TIMEOUT, lines.next()).await {
             Ok(line) => line.context(READ_ERROR)?,
             Err(_) if follow => None,
@@ -189,8 +190,10 @@ async fn print_logs(
     }
     if !follow {
         if let Some(trace) = trace.filter(|_| !has_output) {
-            terminal
-                .info(&format!("no such line names it; `synod trace show {trace}` has its spans"));
+            terminal.info(&format!(
+                "no matching line mentions this trace; `synod trace show {trace}` shows its \
+                     spans"
+            ));
         }
         return Ok(());
     }
@@ -220,7 +223,7 @@ async fn follow_records(
     }
 }
 
-/// What is meant among the apps that run.
+/// Resolves the arguments against the running apps.
 async fn select_running(client: &AdminClient, args: &LogsArgs) -> Result<LogSelection> {
     let mut app = match &args.app {
         Some(app) => Some(resolve::app(client, Some(app)).await?),
@@ -236,9 +239,11 @@ async fn select_running(client: &AdminClient, args: &LogsArgs) -> Result<LogSele
         };
         resolve::ensure_service_exists(client, &found).await?;
         if app.as_ref().is_some_and(|app| *app != found.app) {
-            return Err(
-                Failure::new(FailureKind::Usage, "logs are shown of one app at a time").into()
-            );
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "cannot show the logs of more than one app at a time",
+            )
+            .into());
         }
         app = Some(found.app);
         services.push(found.service);
@@ -249,7 +254,7 @@ async fn select_running(client: &AdminClient, args: &LogsArgs) -> Result<LogSele
     }
 }
 
-/// What is meant among the apps that have printed something, if any is.
+/// Resolves the arguments against the apps that have stored logs.
 fn select_stored(stored: &LoggedServices, args: &LogsArgs) -> Result<Option<LogSelection>> {
     let requested = args.app.as_ref();
     let requested =
@@ -279,7 +284,10 @@ fn select_stored(stored: &LoggedServices, args: &LogsArgs) -> Result<Option<LogS
         [only] => (*only).clone(),
         several => {
             let names: Vec<&str> = several.iter().map(|name| name.as_str()).collect();
-            let message = format!("none of them runs; name one with --app: {}", names.join(", "));
+            let message = format!(
+                "several stopped apps have logs; name one with --app: {}",
+                names.join(", ")
+            );
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
     };
@@ -287,17 +295,17 @@ fn select_stored(stored: &LoggedServices, args: &LogsArgs) -> Result<Option<LogS
 }
 
 fn parse_level(arg: &str) -> Result<LogLevel, &'static str> {
-    LogLevel::parse(arg).ok_or("write trace, debug, info, warn or error")
+    LogLevel::parse(arg).ok_or("expected trace, debug, info, warn or error")
 }
 
 fn parse_trace_id(arg: &str) -> Result<String, &'static str> {
-    trace_id(arg).ok_or("write the id of a trace, 32 hexadecimal digits")
+    trace_id(arg).ok_or("expected a trace id of 32 hexadecimal digits")
 }
 
 fn unix_ms_ago(ago: Duration) -> Result<u64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     let then = now.saturating_sub(ago);
-    u64::try_from(then.as_millis()).context("the clock is far ahead")
+    u64::try_from(then.as_millis()).context("the system time is out of range")
 }
 
 fn print_line(line: &LogLine, output: OutputFormat, terminal: &Terminal) -> Result<()> {

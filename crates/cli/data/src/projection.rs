@@ -1,4 +1,4 @@
-//! `synod projection …`: read models, and how they are rebuilt.
+//! `synod projection`: lists and rebuilds read models.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -49,7 +49,7 @@ enum ProjectionCommand {
         /// Show the progress and wait until the rebuild is done
         #[arg(long)]
         wait: bool,
-        /// Do not ask for confirmation when retention has removed events
+        /// Skip the confirmation prompt when retention has removed events
         #[arg(long)]
         yes: bool,
     },
@@ -65,9 +65,7 @@ enum ProjectionCommand {
     },
 }
 
-/// From one look at a rebuild to the next.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// From one line about its progress to the next.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub fn run(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
@@ -84,10 +82,10 @@ async fn execute(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
             (service, AppClient::rebuild_projection, "is being rebuilt")
         }
         ProjectionCommand::Abort { service } => {
-            (service, AppClient::abort_rebuild, "goes on as it is")
+            (service, AppClient::abort_rebuild, "keeps serving from its current directory")
         }
         ProjectionCommand::Prune { service } => {
-            (service, AppClient::prune_projection, "keeps only what it works on")
+            (service, AppClient::prune_projection, "now keeps only its current directory")
         }
     };
     let target = resolve::service(&client, service).await?;
@@ -109,7 +107,7 @@ async fn execute(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
     }
 }
 
-/// Warns if a rebuild would lack events, and asks for confirmation on a terminal.
+/// Warns if a rebuild would lack events, and prompts for confirmation on a terminal.
 async fn confirm_missing_events(
     session: &CliSession,
     client: &AdminClient,
@@ -148,11 +146,11 @@ async fn list(
     }
     if projections.is_empty() {
         let text =
-            "has no read model: that is a service with `data` to which a subscription delivers";
+            "has no read model (a service that has `data` and receives a subscription's events)";
         session.terminal.info(&format!("{app} {text}"));
         return Ok(Exit::Success);
     }
-    let mut table = Table::new(["SERVICE", "POSITION", "DIRECTORY", "BEFORE", "REBUILD"]);
+    let mut table = Table::new(["SERVICE", "POSITION", "DIRECTORY", "PREVIOUS", "REBUILD"]);
     for model in &projections {
         let previous = model.previous.as_ref().map(|path| path.display().to_string());
         table.add_row([
@@ -182,7 +180,7 @@ fn format_progress(rebuild: &RebuildStatus) -> String {
     format!("{position} of {end}{reason}")
 }
 
-/// Waits until no rebuild is under way, and says how far it is and how fast.
+/// Waits for the rebuild to finish, printing its progress and rate.
 async fn wait_for_rebuild(
     session: &CliSession,
     client: &AdminClient,
@@ -194,16 +192,16 @@ async fn wait_for_rebuild(
     loop {
         let projections = client.app(app).list_projections().await?;
         let Some(model) = projections.into_iter().find(|model| model.service == *service) else {
-            let message = format!("{app}/{service} is no read model any more");
+            let message = format!("{app}/{service} is no longer a read model");
             return Err(Failure::new(FailureKind::Conflict, message).into());
         };
         let Some(rebuild) = &model.rebuild else {
             if let Some(reason) = model.given_up {
-                let message = format!("{app}/{service} goes on as it was: {reason}");
+                let message = format!("{app}/{service} was not rebuilt: {reason}");
                 return Err(Failure::new(FailureKind::Failed, message).into());
             }
             let directory = model.directory.display();
-            session.terminal.info(&format!("{app}/{service} works on {directory} now"));
+            session.terminal.info(&format!("{app}/{service} now serves from {directory}"));
             return Ok(Exit::Success);
         };
         let (since, previous) = last_report;
@@ -219,7 +217,7 @@ async fn wait_for_rebuild(
         tokio::select! {
             biased;
             () = interrupts.next() => {
-                session.terminal.info("it goes on; `synod projection ls` shows how far it is");
+                session.terminal.info("the rebuild continues; `synod projection ls` shows its progress");
                 return Ok(Exit::Interrupted);
             }
             () = sleep(POLL_INTERVAL) => {}

@@ -1,4 +1,4 @@
-//! `synod saga …`: what several services do together, how it stands, and what people decide about it.
+//! `synod saga`: starts, inspects and resolves sagas.
 
 mod display;
 mod json;
@@ -20,9 +20,8 @@ use tokio::time::sleep;
 use crate::target_app::TargetApp;
 use json::pretty;
 
-/// From one look at a saga that is waited for to the next.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a daemon is left alone that does not answer.
+/// The delay between attempts while the daemon is unreachable.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Start and inspect sagas, and resolve stuck ones.
@@ -81,7 +80,7 @@ enum SagaCommand {
         /// An idempotency key; repeating the command with the same key starts no second saga
         #[arg(long, value_name = "KEY")]
         key: Option<String>,
-        /// How long to wait for the saga to finish
+        /// The time to wait for the saga to finish
         #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
         wait: Duration,
     },
@@ -89,7 +88,7 @@ enum SagaCommand {
     Approve {
         #[command(flatten)]
         which: SagaStepArgs,
-        /// The answer that later steps receive, as JSON
+        /// The step's response, which later steps receive, as JSON
         #[arg(long, value_name = "JSON", value_parser = parse_json)]
         answer: Option<Box<RawValue>>,
     },
@@ -97,7 +96,7 @@ enum SagaCommand {
     Refuse {
         #[command(flatten)]
         which: SagaStepArgs,
-        /// The reason for the refusal
+        /// The reason for refusing the step
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
@@ -161,7 +160,7 @@ impl SagaStepArgs {
 
 fn parse_json(text: &str) -> Result<Box<RawValue>, Failure> {
     serde_json::from_str(text).map_err(|error| {
-        let message = format!("that is no JSON, where a text is in quotes: {error}");
+        let message = format!("invalid JSON (a string needs quotes): {error}");
         Failure::new(FailureKind::Usage, message)
     })
 }
@@ -199,7 +198,8 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
         SagaCommand::Start { saga, input, key, wait } => {
             let saga = start(target_app, saga, key.as_deref(), input, *wait).await?;
             if let SagaView { id, ended_ms: None, .. } = decode_saga(&saga)? {
-                let message = format!("it goes on; `synod saga show {id}` shows how it stands");
+                let message =
+                    format!("the saga has not finished; `synod saga show {id}` shows its status");
                 session.terminal.info(&message);
             }
             return print_saga(session, target_app, &saga, args.output).await;
@@ -237,15 +237,16 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
     };
     let saga = target_app.api().decide_saga(id, decision, &details).await?;
     if !target_app.is_running {
-        let message = format!("{} does not run; its sagas go on when it does", target_app.app);
+        let message =
+            format!("{} is not running; its sagas continue after `synod up`", target_app.app);
         session.terminal.info(&message);
     }
     let effect = if matches!(args.verb, SagaCommand::GiveUp { .. }) {
-        "ends as it is"
+        "is given up"
     } else if decode_saga(&saga)?.restored {
         "was restored from a backup, and still waits for `retry`, `undo` or `give-up`"
     } else {
-        "goes on by that"
+        "continues"
     };
     match args.output {
         OutputFormat::Json => session.terminal.print(&pretty(&saga))?,
@@ -262,7 +263,7 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
     Ok(Exit::Success)
 }
 
-/// Begins a saga, and waits for its end. A daemon that is replaced meanwhile is waited for.
+/// Starts a saga and waits up to `wait` for it to finish, across daemon restarts.
 async fn start(
     target_app: &TargetApp,
     saga: &str,
@@ -271,7 +272,7 @@ async fn start(
     wait: Duration,
 ) -> Result<Box<RawValue>> {
     let deadline = Instant::now() + wait;
-    // With a key the request can be sent again when nobody knows what became of it.
+    // An idempotency key makes it safe to retry a request whose outcome is unknown.
     let key = key.map_or_else(new_key, |key| Ok(key.to_owned()))?;
     let keyed = target_app.with_idempotency_key(&key);
     let mut status: Box<RawValue> = loop {
@@ -282,8 +283,10 @@ async fn start(
                 sleep(RETRY_DELAY).await;
             }
             Err(error) if kind_of(&error) == FailureKind::Unreachable => {
-                let hint =
-                    format!("whether it began is not known; with --key {key} it does only once");
+                let hint = format!(
+                    "the saga may have started; retry with --key {key} to start it at most \
+                         once"
+                );
                 return Err(error.context(hint));
             }
             status => break status?,
@@ -303,9 +306,9 @@ async fn start(
     Ok(status)
 }
 
-/// A key that no other command has. Later ones come later.
+/// Returns a unique idempotency key that sorts by time.
 fn new_key() -> Result<String> {
-    let random = synod_sys::random::hex(5).context("no randomness for a key")?;
+    let random = synod_sys::random::hex(5).context("failed to generate an idempotency key")?;
     Ok(format!("{:011x}{random}", jiff::Timestamp::now().as_millisecond()))
 }
 
@@ -323,13 +326,13 @@ async fn list(
     }
     let sagas = sagas.iter().map(|saga| decode_saga(saga)).collect::<Result<Vec<_>>>()?;
     match sagas.is_empty() {
-        true => terminal.info(&format!("{} has no such sagas", target_app.app)),
+        true => terminal.info(&format!("{} has no matching sagas", target_app.app)),
         false => terminal.print(&display::table(sagas, terminal))?,
     }
     Ok(Exit::Success)
 }
 
-/// Prints a saga. Who waits for the end of one learns from the exit code whether it was done.
+/// Prints a saga, and returns the exit code for its state.
 async fn print_saga(
     session: &CliSession,
     target_app: &TargetApp,
@@ -352,7 +355,9 @@ async fn print_saga(
     if saga.state == "stuck" && output == OutputFormat::Table {
         let id = &saga.id;
         let skip = if saga.restored { "" } else { "`skip`, " };
-        terminal.info(&format!("decide by `synod saga retry {id}`, or {skip}`undo` or `give-up`"));
+        terminal.info(&format!(
+            "resolve it with `synod saga retry {id}`, or {skip}`undo` or `give-up`"
+        ));
     }
     Ok(exit)
 }

@@ -1,4 +1,4 @@
-//! `synod subscription …`: who is told of events, how far each is, and what was not taken.
+//! `synod subscription`: shows subscriptions and manages dead letters.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -62,7 +62,7 @@ enum SubscriptionCommand {
     },
 }
 
-/// Dead letters that are decided about.
+/// The value of `--retry` or `--skip`.
 #[derive(Clone, Copy, Debug)]
 enum DeadLetterSelector {
     All,
@@ -72,10 +72,10 @@ enum DeadLetterSelector {
 fn parse_selector(text: &str) -> Result<DeadLetterSelector, Failure> {
     let position = || text.parse().map(DeadLetterSelector::Position);
     if text == "all" { Ok(DeadLetterSelector::All) } else { position() }
-        .map_err(|_| Failure::new(FailureKind::Usage, "write the position of an event, or all"))
+        .map_err(|_| Failure::new(FailureKind::Usage, "expected the position of an event, or all"))
 }
 
-/// What a table shows of an event.
+/// The event attributes in the dead letter table.
 #[derive(Debug, Deserialize)]
 struct DeadEventSummary {
     r#type: String,
@@ -123,12 +123,12 @@ async fn list(session: &CliSession, target: &TargetApp, output: OutputFormat) ->
     }
     let all = target.api().list_subscriptions().await?.subscriptions;
     if all.is_empty() {
-        let message = format!("{} has no subscriptions; its manifest can name some", target.app);
+        let message = format!("{} has no subscriptions; define them in its manifest", target.app);
         terminal.info(&message);
         return Ok(());
     }
-    let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "WHY"]);
-    // Below the table, because the last column is cut to the width of the terminal.
+    let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "REASON"]);
+    // Notes go below the table, because its last column is truncated to the terminal's width.
     let notes: Vec<String> = all.iter().flat_map(notes).collect();
     for status in all {
         let reason = status_reason(&status);
@@ -164,7 +164,7 @@ async fn show(
     let mut row = |name: &str, value: String| table.add_row([name.into(), value.into()]);
     row("name", status.name.clone());
     row("on", status.on.join(" "));
-    row("to", status.to.clone().unwrap_or_else(|| "whoever pulls".into()));
+    row("to", status.to.clone().unwrap_or_else(|| "pull consumers".into()));
     row("position", format!("{}, {} behind the newest", status.position, status.lag));
     row("dead letters", status.dead.to_string());
     if !status.held.is_empty() {
@@ -180,7 +180,7 @@ async fn show(
         row("last failure", format!("{time}, event {position}, attempt {attempt}: {reason}"));
     }
     for delivery in &status.in_flight {
-        row("in work", describe_in_flight(delivery));
+        row("in flight", describe_in_flight(delivery));
     }
     if let Some(removed) = &status.removed {
         row("removed", describe_removed(removed));
@@ -224,7 +224,8 @@ fn remedy(status: &SubscriptionStatus) -> Option<String> {
     status.blocked.as_ref()?.remedy(&status.name)
 }
 
-/// How to unblock the subscription, and a loss of events that [`status_reason`] does not show.
+/// Returns notes on how to unblock the subscription, and on lost events that [`status_reason`]
+/// omits.
 fn notes(status: &SubscriptionStatus) -> Vec<String> {
     let name = &status.name;
     let remedy = remedy(status).map(|remedy| format!("{name} is blocked: {remedy}"));
@@ -233,7 +234,7 @@ fn notes(status: &SubscriptionStatus) -> Vec<String> {
     remedy.into_iter().chain(lost.map(|lost| format!("{name} missed events: {lost}"))).collect()
 }
 
-/// What a person should know of it, if anything.
+/// Returns the subscription's most important condition, or an empty string.
 fn status_reason(status: &SubscriptionStatus) -> String {
     if let Some(blocked) = &status.blocked {
         return blocked.to_string();
@@ -243,7 +244,7 @@ fn status_reason(status: &SubscriptionStatus) -> String {
         return waits.clone();
     }
     if let [first, ..] = status.held.as_slice() {
-        return format!("event {first} holds its key until somebody decides");
+        return format!("event {first} holds its key until it is retried or skipped");
     }
     match &status.failure {
         Some(failure) if status.position < failure.position => {
@@ -253,7 +254,7 @@ fn status_reason(status: &SubscriptionStatus) -> String {
             [] => status.removed.as_ref().map(describe_removed).unwrap_or_default(),
             [only] => describe_in_flight(only),
             [first, others @ ..] => {
-                format!("{}; {} more are, too", describe_in_flight(first), others.len())
+                format!("{}; {} more in flight", describe_in_flight(first), others.len())
             }
         },
     }
@@ -266,8 +267,8 @@ fn describe_in_flight(
     let location =
         if let [instances] = &instances[..] { format!(" at {instances}") } else { String::new() };
     format!(
-        "event {position} is in work since {since}{location}, and is tried again at {until} \
-         unless it is answered"
+        "event {position} has been in flight since {since}{location}, and is retried at {until} \
+         unless a response arrives"
     )
 }
 
@@ -282,29 +283,29 @@ fn describe_removed(RemovedEvents { first, last, at_ms }: &RemovedEvents) -> Str
     }
 }
 
-/// Where a subscription goes on, and what becomes of events that it had not delivered.
+/// Describes a subscription's new position, and the effect on undelivered events.
 pub(crate) fn describe_move(
     name: &str,
     SeekResult { position, open: retrying, dead, skipped }: SeekResult,
 ) -> String {
     let events = |count| match count {
         1 => "1 event".to_owned(),
-        // Not all of very many are counted.
+        // The daemon stops counting at 1000.
         1000.. => "1000 events or more".to_owned(),
         _ => format!("{count} events"),
     };
-    let mut message = format!("{name} goes on after position {position}");
+    let mut message = format!("{name} resumes after position {position}");
     if retrying > 0 {
-        message += &format!(", and goes on trying {} before that", events(retrying));
+        message += &format!(", and keeps retrying {} before that", events(retrying));
     }
     if dead > 0 {
         message += &format!(
-            "; {} before that had not been taken: `synod subscription dead {name}`",
+            "; {} before that moved to the dead letters: `synod subscription dead {name}`",
             events(dead)
         );
     }
     if skipped > 0 {
-        message += &format!("; it passes over {} that nobody has taken", events(skipped));
+        message += &format!("; it skips {} not yet delivered", events(skipped));
     }
     message
 }
@@ -387,7 +388,7 @@ async fn resolve_dead_letters(
     for position in positions {
         match target.api().decide_dead_letter(name, position, action).await {
             Ok(()) => count += 1,
-            // One that can't be decided about keeps none of the others.
+            // One failure must not block the remaining dead letters.
             Err(error) => last_error = Some(error),
         }
     }
@@ -397,7 +398,7 @@ async fn resolve_dead_letters(
         let noun = if count == 1 { "event is" } else { "events are" };
         session.terminal.info(&format!("{count} {noun} {effect}"));
     }
-    // Somebody else may have decided about some of many.
+    // Another command may have resolved some of the dead letters meanwhile.
     last_error
         .filter(|error| count == 0 || kind_of(error) != FailureKind::NotFound)
         .map_or(Ok(()), Err)

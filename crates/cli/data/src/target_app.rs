@@ -1,4 +1,4 @@
-//! The app whose events are meant.
+//! Resolves the app of an event or saga command.
 
 use anyhow::Result;
 use synod_api::EventParams;
@@ -9,25 +9,25 @@ use synod_daemon::launch;
 use synod_datadir::StoreChoice;
 use synod_operation::{Failure, FailureKind, kind_of};
 
-/// An app, and the daemon that has its events.
+/// An app, and a client of the daemon that stores its events.
 pub(crate) struct TargetApp {
     pub(crate) app: String,
-    /// Whether it is there, or only what it has published.
+    /// False if the app is down and only its events remain.
     pub(crate) is_running: bool,
     client: AdminClient,
-    /// Whether the daemon was started for this alone.
+    /// Whether the daemon was started only for this command.
     started_daemon: bool,
 }
 
 impl TargetApp {
-    /// The app that `word` means, or without one that of the manifest here.
+    /// Resolves a running app. Defaults to the app of the nearest manifest.
     pub(crate) async fn find(session: &CliSession, arg: Option<&str>) -> Result<Self> {
         let client = launch::find(&session.data_dir, &session.terminal).await?;
         let app = resolve::app(&client, arg).await?;
         Ok(Self { app, is_running: true, client, started_daemon: false })
     }
 
-    /// The same, also an app that was taken down: what it has published is still there.
+    /// Like [`Self::find`], but also accepts a stopped app whose events are still stored.
     pub(crate) async fn find_including_stopped(
         session: &CliSession,
         arg: Option<&str>,
@@ -49,7 +49,7 @@ impl TargetApp {
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let target = Self { app, is_running: false, client, started_daemon };
         let running = target.client.list_apps().await?;
-        // One that runs from elsewhere is not meant by the manifest here.
+        // An app with the same name that runs from another manifest does not match.
         let is_other = running.iter().any(|running| running.app == target.app);
         let first = EventParams { limit: Some(1), ..Default::default() };
         if !is_other && target.api().list_events(&first).await.is_ok() {
@@ -59,11 +59,11 @@ impl TargetApp {
         if arg.is_none() || !running.is_empty() {
             return Err(not_found);
         }
-        let message = format!("there is no app {}, nor events of one", target.app);
+        let message = format!("app {} not found, and it has no stored events", target.app);
         Err(Failure::new(FailureKind::NotFound, message).into())
     }
 
-    /// Ends the daemon if nobody else wants it.
+    /// Stops the daemon if this command started it and it is idle.
     pub(crate) async fn close(&self, session: &CliSession) -> Result<()> {
         match self.started_daemon {
             true => launch::shutdown_if_idle(&self.client, &session.data_dir).await,
@@ -71,7 +71,7 @@ impl TargetApp {
         }
     }
 
-    /// The same for requests that are done once, however often they are sent.
+    /// Returns a copy whose requests carry the idempotency key `key`.
     pub(crate) fn with_idempotency_key(&self, key: &str) -> Self {
         Self { app: self.app.clone(), client: self.client.with_idempotency_key(key), ..*self }
     }

@@ -1,4 +1,4 @@
-//! `synod top`: what services do, as it happens.
+//! `synod top`: live traffic and resource usage of services.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Canvas, Exit, OutputFormat, Table, TableCell, Terminal, Tone};
 use tokio::time::sleep;
 
-/// From one look to the next. Requests are told once a second, so there are some of those between.
+/// Request counts are reported once a second, so each interval includes a report.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a request that was answered may be missing in the counts.
+/// The maximum delay before a finished request appears in the counts.
 const REPORT_LAG_MS: u64 = 1000;
 
 /// Show live request rates, errors, latency, CPU and memory of services.
@@ -36,7 +36,7 @@ pub struct TopArgs {
     output: OutputFormat,
 }
 
-/// What a service did between two looks. The names of the fields are an interface.
+/// A service's activity between two samples. The field names are the JSON interface.
 #[derive(Debug, PartialEq, Serialize)]
 struct TopRow {
     app: String,
@@ -45,10 +45,10 @@ struct TopRow {
     ready: usize,
     requests_per_s: f64,
     errors_per_s: f64,
-    /// None without requests.
+    /// `None` if there were no requests.
     p50_ms: Option<f64>,
     p99_ms: Option<f64>,
-    /// Of one processor.
+    /// 100 means one full core.
     cpu_percent: f64,
     memory_bytes: u64,
     open_files: u64,
@@ -63,7 +63,7 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let CliSession { data_dir, terminal } = session;
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
-        let message = "no daemon runs, and without it nothing is counted; `synod up` starts one";
+        let message = "no daemon is running to collect metrics; `synod up` starts one";
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     let params = match &args.app {
@@ -93,7 +93,7 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
             return Ok(Exit::Success);
         }
         let mut lines = table(&rows, terminal, terminal.width());
-        // The cursor has a row of its own.
+        // The cursor needs one more row.
         lines.truncate(terminal.height().saturating_sub(1));
         canvas.draw(terminal, &lines);
         before = now;
@@ -146,18 +146,19 @@ fn rows(before: &UsageSnapshot, now: &UsageSnapshot) -> Vec<TopRow> {
     now.services.iter().map(row).collect()
 }
 
-/// How long it was between two looks, in seconds.
+/// The time between two samples, in seconds.
 struct SampleInterval {
-    /// For what is counted of requests.
+    /// The period that the request counters cover.
     requests: f64,
-    /// For what is read of instances.
+    /// The period that the instances' CPU times cover.
     instances: f64,
 }
 
 impl SampleInterval {
     fn between(before: &UsageSnapshot, now: &UsageSnapshot) -> Self {
         let seconds = |from: u64, to: u64| to.saturating_sub(from).max(1) as f64 / 1e3;
-        // What had come long before the first look was in its counts.
+        // After an idle period `counted_ms` is stale, but the first sample misses at most the
+        // reporting lag.
         let counted = before.counted_ms.max(before.at_ms.saturating_sub(REPORT_LAG_MS));
         Self {
             requests: seconds(counted, now.counted_ms),
@@ -173,7 +174,7 @@ impl TopRow {
         interval: &SampleInterval,
         bounds_us: &[u64],
     ) -> Self {
-        // Counts that fell are those of another daemon, which began with none.
+        // A counter that decreased was reset by a daemon restart.
         let before = before.filter(|before| before.requests <= now.requests);
         let latencies: Vec<u64> = match before {
             Some(before) => {
@@ -188,7 +189,7 @@ impl TopRow {
             let instances = before.map_or(&[][..], |before| &before.instances[..]);
             instances.iter().find(|before| before.instance == usage.instance)?.cpu_us
         };
-        // One that was not there before has no share yet.
+        // A new instance has no CPU baseline yet.
         let cpu_us = now
             .instances
             .iter()
@@ -210,12 +211,11 @@ impl TopRow {
     }
 }
 
-/// More digits would tell nothing.
 fn round_to_hundredths(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }
 
-/// The latency that this share of the answers kept, in milliseconds.
+/// Returns a quantile of the latency histogram, in milliseconds.
 fn quantile(fraction: f64, latencies: &[u64], bounds_us: &[u64]) -> Option<f64> {
     let buckets: Vec<_> = latencies.iter().map(|count| *count as f64).collect();
     let bounds_ms: Vec<_> = bounds_us.iter().map(|bound| *bound as f64 / 1e3).collect();
@@ -265,7 +265,7 @@ mod tests {
         let before = usage(100_000, 5_000, vec![web_usage(0, [0; 3], 0)]);
         let now = usage(102_000, 101_000, vec![web_usage(200, [200, 0, 0], 0)]);
         assert_eq!(rows(&before, &now)[0].requests_per_s, 100.0);
-        // Another daemon has counted anew.
+        // A daemon restart resets the counters.
         let next = usage(104_000, 103_000, vec![web_usage(20, [20, 0, 0], 0)]);
         assert_eq!(rows(&now, &next)[0].requests_per_s, 10.0);
         assert_eq!(rows(&next, &next)[0].p50_ms, None);

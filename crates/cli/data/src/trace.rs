@@ -1,4 +1,4 @@
-//! `synod trace …`: requests on their way through the services.
+//! `synod trace`: lists and shows traces.
 
 pub(crate) mod line_filter;
 pub(crate) mod records;
@@ -22,16 +22,14 @@ use synod_term::{Exit, OutputFormat, Table, TableCell, Terminal, Tone, format_ti
 
 use scope::TraceScope;
 
-/// From one look for new traces to the next.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A trace is shown when its root is there, which its service may send late, or so long after its end.
+/// A trace is printed when its root span arrives, which may be late, or this long after it ends.
 const ROOT_SPAN_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// New traces are looked for among those that began so recently.
+/// Each poll searches the traces that started within this window.
 const FOLLOW_WINDOW: Duration = Duration::from_secs(120);
 
-/// So many are found at each look, and so many that were shown are remembered.
 const TRACES_PER_POLL: usize = 500;
 const SEEN_TRACES_MAX: usize = 20_000;
 
@@ -119,7 +117,7 @@ async fn execute(session: &CliSession, args: &TraceArgs) -> Result<Exit> {
                 OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&trace)?)?,
                 OutputFormat::Table => {
                     terminal.print(&waterfall::render_json(trace, terminal)?)?;
-                    terminal.info("`--output json` has all attributes, and stacks in full");
+                    terminal.info("`--output json` shows all attributes and full stack traces");
                 }
             }
             Ok(Exit::Success)
@@ -149,11 +147,11 @@ async fn list(
         let message = match retention.oldest_us {
             Some(oldest_us) => {
                 format!(
-                    "no trace is like that; the oldest is kept since {}",
+                    "no matching traces; the oldest stored trace is from {}",
                     format_time_us(oldest_us)
                 )
             }
-            None => "no trace is like that".to_owned(),
+            None => "no matching traces".to_owned(),
         };
         terminal.info(&message);
     } else {
@@ -163,20 +161,20 @@ async fn list(
     }
     if let Some(since_us) = page.searched_since_us {
         terminal.info(&format!(
-            "time was up: nothing before {} was looked at",
+            "the search timed out: traces before {} were not searched",
             format_time_us(since_us)
         ));
     }
     if retention.dropped > 0 {
         terminal.info(&format!(
-            "{} spans, logs or metrics were dropped for want of room",
+            "{} spans, logs or metrics were dropped for lack of space",
             retention.dropped
         ));
     }
     Ok(Exit::Success)
 }
 
-/// Shows new traces until nobody wants them any more.
+/// Prints new traces until Ctrl-C, or until stdout is closed.
 async fn follow(
     client: &AdminClient,
     terminal: &Terminal,
@@ -188,7 +186,7 @@ async fn follow(
     tokio::pin!(stdout_closed);
     let started_us = unix_us_ago(Duration::ZERO);
     let scope = ls_args.scope()?;
-    // It may be started later.
+    // Only warn, since the app or service may start later.
     if let Err(error) = scope.ensure_known(client).await {
         terminal.info(&error.to_string());
     }
@@ -220,7 +218,7 @@ async fn follow(
     }
 }
 
-/// The traces that were shown last.
+/// A bounded set of the most recently printed traces.
 #[derive(Default)]
 struct SeenTraces {
     order: VecDeque<TraceId>,
@@ -228,6 +226,7 @@ struct SeenTraces {
 }
 
 impl SeenTraces {
+    /// Records `trace`, and returns whether it is new.
     fn insert(&mut self, trace: TraceId) -> bool {
         if !self.ids.insert(trace) {
             return false;
@@ -268,7 +267,7 @@ impl TraceListArgs {
 
 fn table(traces: &[TraceSummary]) -> Table<7> {
     let mut table =
-        Table::new(["TRACE", "BEGAN", "TOOK", "SPANS", "ERRORS", "SERVICE", "OPERATION"]);
+        Table::new(["TRACE", "STARTED", "TOOK", "SPANS", "ERRORS", "SERVICE", "OPERATION"]);
     for trace in traces {
         let errors = match trace.errors {
             0 => "".into(),
@@ -287,7 +286,7 @@ fn table(traces: &[TraceSummary]) -> Table<7> {
     table
 }
 
-/// The same in one line, for those that come one by one.
+/// Formats a trace as one line, for `--follow`.
 fn format_line(trace: &TraceSummary, terminal: &Terminal) -> String {
     use synod_term::printable;
     let failed = match trace.errors {
@@ -301,7 +300,7 @@ fn format_line(trace: &TraceSummary, terminal: &Terminal) -> String {
     format!("{time} {trace_id} {:>7} {label}{failed}", format_duration_us(trace.duration_us))
 }
 
-/// A duration with three digits or so.
+/// Formats a duration with about three digits.
 fn format_duration_us(us: u64) -> String {
     match us {
         0..1_000 => format!("{us}µs"),

@@ -1,4 +1,4 @@
-//! Events as people read them.
+//! Formats events for the terminal.
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -7,11 +7,11 @@ use synod_api::RawEvent;
 use synod_correlate::printable;
 use synod_term::{Table, Terminal, Tone, format_time};
 
-/// Characters of an event's data that a table shows.
+/// The maximum number of payload characters in a table.
 const DATA_MAX: usize = 500;
 
-/// An event in the structured form of CloudEvents. What it holds stays as it was written, but for line ends and
-/// blanks between values: its numbers may have more digits than ours.
+/// A structured CloudEvent. Values are minified but not parsed, so that large numbers keep their
+/// precision.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct EventView(RawEvent);
 
@@ -23,7 +23,7 @@ impl From<RawEvent> for EventView {
 }
 
 impl EventView {
-    /// An attribute as text; empty when it is not there.
+    /// Returns a string attribute, or an empty string if it is missing.
     fn attribute(&self, name: &str) -> String {
         let value = self.0.get(name).map(|value| serde_json::from_str(value.get()));
         value.and_then(Result::ok).unwrap_or_default()
@@ -60,12 +60,12 @@ impl EventView {
         self.attribute(name).parse::<Timestamp>().map(format_time).unwrap_or_default()
     }
 
-    /// What it is, in one column: position, time, type, stream.
+    /// Returns the position, time, type and stream.
     pub(crate) fn columns(&self) -> [String; 4] {
         [self.attribute("position"), self.time_attribute("time"), self.kind(), self.stream()]
     }
 
-    /// A line of `follow`. Whatever the event holds, it steers no terminal.
+    /// Formats a line of `synod event follow`, with control characters escaped.
     pub(super) fn format_line(&self, terminal: &Terminal) -> String {
         let [position, time, kind, stream] = self.columns().map(|text| printable(&text, false));
         let data = printable(&self.data(), false);
@@ -74,7 +74,7 @@ impl EventView {
     }
 }
 
-/// A table of events, cut where the screen ends.
+/// Renders events as a table, truncated to the terminal's width.
 pub(super) fn table(events: &[EventView], terminal: &Terminal) -> String {
     let mut table = Table::new(["POSITION", "TIME", "TYPE", "STREAM", "DATA"]);
     for event in events {
@@ -86,9 +86,9 @@ pub(super) fn table(events: &[EventView], terminal: &Terminal) -> String {
     table.render(&stdout, stdout.stdout_width()).join("\n")
 }
 
-/// A table of events that are to come, with what tells them from others.
+/// Renders scheduled events, with the source and id that identify each.
 pub(super) fn scheduled_table(events: &[EventView], terminal: &Terminal) -> String {
-    let mut table = Table::new(["COMES", "SOURCE", "ID", "TYPE", "STREAM", "DATA"]);
+    let mut table = Table::new(["DUE", "SOURCE", "ID", "TYPE", "STREAM", "DATA"]);
     for event in events {
         let data = truncate_data(event.data());
         table.add_row([
@@ -104,7 +104,7 @@ pub(super) fn scheduled_table(events: &[EventView], terminal: &Terminal) -> Stri
     table.render(&stdout, stdout.stdout_width()).join("\n")
 }
 
-/// The same value on one line.
+/// Removes whitespace outside strings.
 fn minify(value: &RawValue) -> Box<RawValue> {
     let mut in_string = false;
     let mut is_escaped = false;
@@ -117,10 +117,10 @@ fn minify(value: &RawValue) -> Box<RawValue> {
             in_string || !character.is_ascii_whitespace()
         })
         .collect();
-    RawValue::from_string(text).expect("blanks between values mean nothing")
+    RawValue::from_string(text).expect("minified JSON is valid")
 }
 
-/// Events may carry megabytes; who wants them all prints JSON.
+/// Truncates a payload, which can be megabytes long. `--output json` prints it in full.
 fn truncate_data(mut data: String) -> String {
     if let Some((end, _)) = data.char_indices().nth(DATA_MAX) {
         data.truncate(end);

@@ -1,4 +1,4 @@
-//! Reading events page by page.
+//! Reads and filters events, page by page.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,12 @@ use synod_operation::{FailureKind, kind_of};
 use super::EventView;
 use crate::target_app::TargetApp;
 
-/// How long the daemon waits for an event before it says that there is none. Then it is asked again.
 const LONG_POLL_TIMEOUT: &str = "20s";
-/// How long a daemon that restarts is waited for, and how often to look.
+/// The time to wait for a restarting daemon.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Which events to show.
+/// The flags that select events.
 #[derive(Debug, Default, Args)]
 pub(super) struct EventFilterArgs {
     /// Show only events of this type, such as order.paid or order.*
@@ -29,7 +28,7 @@ pub(super) struct EventFilterArgs {
 }
 
 impl EventFilterArgs {
-    /// The first `limit` events after a position.
+    /// Returns the first `limit` events after a position.
     pub(super) async fn list_after(
         &self,
         target: &TargetApp,
@@ -40,14 +39,14 @@ impl EventFilterArgs {
         self.list_between(target, after, end, limit).await
     }
 
-    /// The last `limit` events.
+    /// Returns the last `limit` events.
     pub(super) async fn list_newest(
         &self,
         target: &TargetApp,
         limit: usize,
     ) -> Result<Vec<EventView>> {
         let end = self.last_position(target).await?;
-        // Those before the first one may be kept no longer.
+        // Find the oldest retained event, since earlier ones may have been deleted.
         let params =
             EventParams { after: Some("start".into()), limit: Some(1), ..Default::default() };
         let start = target.api().list_events(&params).await?;
@@ -57,7 +56,7 @@ impl EventFilterArgs {
         let start = first.columns()[0].parse::<u64>().map_or(0, |first| first.saturating_sub(1));
         let mut window = limit as u64;
         loop {
-            // Few may fit, so more and more are looked at.
+            // Widen the window until enough events match.
             let after = end.saturating_sub(window).max(start);
             let mut events = self.list_between(target, after, end, usize::MAX).await?;
             if events.len() >= limit || after == start {
@@ -67,7 +66,7 @@ impl EventFilterArgs {
         }
     }
 
-    /// The first `limit` events that are to come.
+    /// Returns the first `limit` scheduled events.
     pub(super) async fn list_scheduled(
         &self,
         target: &TargetApp,
@@ -89,7 +88,7 @@ impl EventFilterArgs {
         Ok(events)
     }
 
-    /// Gives each event after a position, or from now on, to `see`. Ends with an error only.
+    /// Calls `on_event` for each event after a position, or from now on. Returns only on error.
     pub(super) async fn follow(
         &self,
         target: &TargetApp,
@@ -104,7 +103,7 @@ impl EventFilterArgs {
         loop {
             let page =
                 match self.fetch_page(target, &after.to_string(), Some(LONG_POLL_TIMEOUT)).await {
-                    // The next daemon goes on where this one was.
+                    // Resume at the same position after a daemon restart.
                     Err(error)
                         if kind_of(&error) == FailureKind::Unreachable
                             && unreachable_since.get_or_insert_with(Instant::now).elapsed()
@@ -124,7 +123,6 @@ impl EventFilterArgs {
         }
     }
 
-    /// The position of the newest event.
     async fn last_position(&self, target: &TargetApp) -> Result<u64> {
         Ok(self.fetch_page(target, "end", None).await?.position)
     }
@@ -166,7 +164,7 @@ impl EventFilterArgs {
         target.api().list_events(&params).await
     }
 
-    /// Whether an event is meant that the daemon was not asked for by its type.
+    /// Checks both stream and type, for results that the daemon has not filtered by type.
     fn matches(&self, event: &EventView) -> bool {
         let matches_type = |kind: &String| match kind.strip_suffix('*') {
             Some(prefix) => event.kind().starts_with(prefix),

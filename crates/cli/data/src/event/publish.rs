@@ -21,7 +21,7 @@ pub(super) struct PublishArgs {
     #[arg(value_name = "TYPE")]
     kind: String,
 
-    /// What the event is about, such as order-7; the event is appended to the stream of this name
+    /// The event's subject, such as order-7; the event is appended to the stream of this name
     #[arg(long, value_name = "SUBJECT")]
     subject: Option<String>,
 
@@ -50,7 +50,7 @@ pub(super) struct PublishArgs {
     in_: Option<Duration>,
 }
 
-/// The event as it is sent.
+/// The request body, a structured CloudEvent.
 #[derive(Serialize)]
 struct OutgoingEvent<'a> {
     specversion: &'static str,
@@ -66,23 +66,24 @@ struct OutgoingEvent<'a> {
     correlation: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     datacontenttype: Option<&'static str>,
-    /// As it was written: its numbers may have more digits than ours.
+    /// Raw JSON, so that large numbers keep their precision.
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<Box<RawValue>>,
 }
 
 pub(super) struct PublishOutcome {
     pub(super) response: Value,
-    /// For people.
+    /// A human-readable summary.
     pub(super) message: String,
 }
 
 impl PublishArgs {
-    /// Publishes it, or has the daemon do so later.
+    /// Publishes or schedules the event.
     pub(super) async fn publish(&self, target: &TargetApp) -> Result<PublishOutcome> {
         let id = self.id.clone().map_or_else(new_id, Ok)?;
-        let after =
-            |after: Duration| Timestamp::now().checked_add(after).context("that is too far ahead");
+        let after = |after: Duration| {
+            Timestamp::now().checked_add(after).context("the delay of --in is too large")
+        };
         let due = self.in_.map(after).transpose()?.or(self.at);
         let data = self.data.as_deref().map(read_payload).transpose()?;
         let event = OutgoingEvent {
@@ -104,18 +105,18 @@ impl PublishArgs {
                 let due = format_time(due);
                 let when =
                     if target.is_running { due } else { format!("{due}, or when {app} runs") };
-                format!("it comes at {when}; `synod event cancel {id}` prevents it")
+                format!("scheduled for {when}; `synod event cancel {id}` cancels it")
             }
             _ if published.duplicate => {
-                format!("it was there already: event {position} of {app}")
+                format!("already published as event {position} of {app}")
             }
-            _ => format!("it is event {position} of {app}"),
+            _ => format!("published event {position} of {app}"),
         };
         Ok(PublishOutcome { response, message })
     }
 }
 
-/// No two commands of one machine have both in common.
+/// Returns an id from the time and the pid, which is unique on this machine.
 fn new_id() -> Result<String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     Ok(format!("{:x}-{:x}", now.as_nanos(), std::process::id()))
@@ -125,20 +126,20 @@ fn read_payload(data: &str) -> Result<Box<RawValue>> {
     let (origin, text) = match data.strip_prefix('@') {
         Some(file) => {
             let text = std::fs::read_to_string(file).map_err(|error| {
-                Failure::new(FailureKind::NotFound, format!("{file} can't be read: {error}"))
+                Failure::new(FailureKind::NotFound, format!("failed to read {file}: {error}"))
             })?;
             (file, text)
         }
         None if data == "-" => {
             let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text).context("standard input can't be read")?;
+            std::io::stdin().read_to_string(&mut text).context("failed to read standard input")?;
             ("standard input", text)
         }
         None => ("--data", data.to_owned()),
     };
     serde_json::from_str(&text).map_err(|error| {
         let message =
-            format!("{origin} is no JSON: {error}; text has quotes of its own: '\"text\"'");
+            format!("{origin} is not valid JSON: {error}; a string needs JSON quotes: '\"text\"'");
         Failure::new(FailureKind::Usage, message).into()
     })
 }
@@ -156,9 +157,9 @@ mod tests {
         let long = "[123456789012345678901234, 31.245270191439438, 1e400]";
         assert_eq!(read_payload(long).unwrap().get(), long, "every digit is kept");
         let error = read_payload("hello").unwrap_err().to_string();
-        assert!(error.starts_with("--data is no JSON"), "{error}");
+        assert!(error.starts_with("--data is not valid JSON"), "{error}");
         assert!(
-            read_payload("@missing").unwrap_err().to_string().starts_with("missing can't be read")
+            read_payload("@missing").unwrap_err().to_string().starts_with("failed to read missing")
         );
     }
 }

@@ -1,4 +1,5 @@
-//! The last so many of printed lines and records together. They are counted, since many may share a time.
+//! Finds the last N entries across output lines and OpenTelemetry records. A start time alone is
+//! not enough, since entries may share a timestamp.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,28 +11,29 @@ use synod_telemetry::Log;
 use super::unix_ms_ago;
 use crate::trace::line_filter::TraceLineFilter;
 
-/// The printed lines that may be in a tail.
+/// The output lines that may belong to the tail.
 pub(super) struct LogTail {
     len: usize,
-    /// When they were printed, in order.
+    /// The lines' timestamps, sorted.
     times_us: Vec<u64>,
-    /// When reading them began.
+    /// The time at which reading started.
     now_us: u64,
 }
 
-/// Where the printed lines of a tail begin.
+/// The position of the tail's first output line.
 #[derive(Default)]
 pub(super) struct TailStart {
     pub(super) at_us: u64,
-    /// So many lines of that very time come before it.
+    /// The number of lines at exactly `at_us` to skip.
     skip: usize,
 }
 
 impl LogTail {
-    /// Reads the lines that the reader will find again when they are shown.
+    /// Collects the timestamps of the lines, which are read again for printing.
     pub(super) async fn read(reader: &LogReader, query: &LogQuery, len: usize) -> Result<Self> {
         let now_us = unix_ms_ago(Duration::ZERO)? * 1000;
-        // Those of a trace are picked from all lines then, for the sake of their stacks.
+        // With a trace filter, the second pass reads all lines to find stack traces, so count all
+        // matches here.
         let tail = query.filter.trace.is_none().then_some(len);
         let mut lines = reader.query(LogQuery { tail, follow: false, ..query.clone() })?;
         let mut times_us = Vec::new();
@@ -42,7 +44,7 @@ impl LogTail {
         Ok(Self { len, times_us, now_us })
     }
 
-    /// No record before this time is in the tail.
+    /// Returns the earliest time that a record in the tail can have.
     pub(super) fn since_us(&self) -> u64 {
         self.times_us.len().checked_sub(self.len).map_or(0, |first| self.time_us(first))
     }
@@ -63,14 +65,14 @@ impl LogTail {
         TailStart { at_us, skip }
     }
 
-    /// When a line was printed; behind the last one, the present.
+    /// Returns a line's timestamp, or `now_us` if `index` is past the end.
     fn time_us(&self, index: usize) -> u64 {
         self.times_us.get(index).copied().unwrap_or(self.now_us)
     }
 }
 
 impl TailStart {
-    /// Whether a line is shown. It is asked of each, in their order.
+    /// Returns whether to print `line`. Must be called for every line, in order.
     pub(super) fn accept(&mut self, line: &LogLine, filter: Option<&mut TraceLineFilter>) -> bool {
         if line.at_us == self.at_us && self.skip > 0 {
             self.skip -= usize::from(filter.is_none_or(|filter| filter.matches(line)));

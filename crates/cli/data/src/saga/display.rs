@@ -1,4 +1,4 @@
-//! Sagas as people see them.
+//! Formats sagas for the terminal.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use synod_term::{Table, TableCell, Terminal, Tone, format_time_ms};
 
 use super::json::compact;
 
-/// So much is shown of what services printed.
+/// The maximum number of log lines shown for a saga.
 const LOG_LINES_MAX: usize = 30;
-/// What is printed so soon after the end still belongs to it.
+/// Log lines are included for this long after a saga finishes.
 const LOG_GRACE_MS: u64 = 1000;
 
 fn state_cell(state: &str) -> TableCell {
@@ -26,15 +26,14 @@ fn state_cell(state: &str) -> TableCell {
     }
 }
 
-/// How long something took.
 fn format_elapsed(from_ms: u64, to_ms: u64) -> String {
     humantime::format_duration(Duration::from_millis(to_ms.saturating_sub(from_ms))).to_string()
 }
 
 pub(super) fn table(sagas: Vec<SagaView>, terminal: &Terminal) -> String {
-    let mut table = Table::new(["SAGA", "STATE", "SINCE", "TOOK", "STEP", "WHY"]);
+    let mut table = Table::new(["SAGA", "STATE", "SINCE", "TOOK", "STEP", "REASON"]);
     for saga in sagas {
-        // Of one that has ended, the step that kept it from being done.
+        // For a finished saga, show the step that made it fail.
         let is_current = |step: &&StepView| match saga.ended_ms {
             Some(_) => matches!(&*step.state, "refused" | "unknown"),
             None => !is_finished(&step.state),
@@ -64,7 +63,7 @@ pub(super) fn last_skipped(saga: &SagaView) -> Option<&str> {
     skipped.max_by_key(|step| step.since_ms).map(|step| &*step.name)
 }
 
-/// All of it, with what services printed that names it.
+/// Formats a saga's summary, its steps, and the log lines that mention it.
 pub(super) async fn details(saga: &SagaView, session: &CliSession, app: &str) -> Result<String> {
     let terminal = &session.terminal;
     let stdout = terminal.for_stdout();
@@ -76,7 +75,7 @@ pub(super) async fn details(saga: &SagaView, session: &CliSession, app: &str) ->
     let duration = saga
         .ended_ms
         .map(|ended_ms| format!(", took {}", format_elapsed(saga.started_ms, ended_ms)));
-    row("began", (format_time_ms(saga.started_ms) + &duration.unwrap_or_default()).into());
+    row("started", (format_time_ms(saga.started_ms) + &duration.unwrap_or_default()).into());
     if let Some(deadline_ms) = saga.deadline_ms {
         let after = format_elapsed(saga.started_ms, deadline_ms);
         row("deadline", format!("{}, after {after}", format_time_ms(deadline_ms)).into());
@@ -95,11 +94,11 @@ pub(super) async fn details(saga: &SagaView, session: &CliSession, app: &str) ->
 }
 
 fn step_table(saga: &SagaView, terminal: &Terminal) -> Table<6> {
-    let mut table = Table::new(["STEP", "STATE", "SINCE", "ASKED", "WHAT", "ANSWER"]);
+    let mut table = Table::new(["STEP", "STATE", "SINCE", "ATTEMPTS", "ACTION", "RESPONSE"]);
     for step in &saga.steps {
         let mut detail = step.reason.clone().unwrap_or_default();
         if let Some(next_ms) = step.next_ms {
-            detail += &format!("; again at {}", format_time_ms(next_ms));
+            detail += &format!("; next attempt at {}", format_time_ms(next_ms));
         }
         if detail.is_empty() {
             detail = step.response.as_deref().map_or_else(String::new, compact);
@@ -116,14 +115,14 @@ fn step_table(saga: &SagaView, terminal: &Terminal) -> Table<6> {
     table
 }
 
-/// Lines of services that name the saga.
+/// Returns the log lines that mention the saga.
 async fn related_logs(saga: &SagaView, session: &CliSession, app: &str) -> Result<Vec<String>> {
     let reader = LogReader::new(session.data_dir.path());
     let query = LogQuery { since_ms: Some(saga.started_ms), ..LogQuery::new(app) };
-    let mut lines = reader.query(query).context("the logs cannot be read")?;
+    let mut lines = reader.query(query).context("failed to read the logs")?;
     let end_ms = saga.ended_ms.map_or(u64::MAX, |ended_ms| ended_ms + LOG_GRACE_MS);
     let mut found = Vec::new();
-    while let Some(line) = lines.next().await.context("the logs cannot be read")? {
+    while let Some(line) = lines.next().await.context("failed to read the logs")? {
         if line.at_us / 1000 > end_ms || found.len() >= LOG_LINES_MAX {
             break;
         }
@@ -134,7 +133,6 @@ async fn related_logs(saga: &SagaView, session: &CliSession, app: &str) -> Resul
     Ok(found)
 }
 
-/// Whether a line is about a saga.
 fn mentions_saga(line: &LogLine, id: &str) -> bool {
     line.text.contains(id)
         || line.fields.values().any(|value| value.as_str().is_some_and(|text| text.contains(id)))

@@ -1,8 +1,8 @@
-//! JSON laid out anew without reading its values, so that numbers keep all their digits.
+//! Reformats JSON without parsing its values, so that numbers keep their precision.
 
 use serde_json::value::RawValue;
 
-/// The characters that mean something, and whether each is outside of a text.
+/// Yields each character except insignificant whitespace, and whether it is outside a string.
 fn significant_chars(json: &RawValue) -> impl Iterator<Item = (char, bool)> {
     let (mut in_string, mut is_escaped) = (false, false);
     json.get().chars().filter_map(move |ch| {
@@ -13,18 +13,18 @@ fn significant_chars(json: &RawValue) -> impl Iterator<Item = (char, bool)> {
     })
 }
 
-/// In one line.
+/// Formats `json` on one line.
 pub(super) fn compact(json: &RawValue) -> String {
     significant_chars(json).map(|(ch, _)| ch).collect()
 }
 
-/// With a line for each value.
+/// Formats `json` with one value per line.
 pub(super) fn pretty(json: &RawValue) -> String {
     let (mut text, mut depth, mut has_opened) = (String::new(), 0_usize, false);
     for (ch, outside_string) in significant_chars(json) {
         let closes = outside_string && matches!(ch, ']' | '}');
         depth -= usize::from(closes);
-        // What is empty stays in its line.
+        // Empty arrays and objects stay on one line.
         if has_opened != closes {
             text += &format!("\n{}", "  ".repeat(depth));
         }

@@ -1,13 +1,14 @@
-//! The printed lines that name a trace, each with what goes on below it: a stack does not repeat the id.
+//! Selects the log lines that mention a trace, and the stack traces below them, which do not repeat
+//! the id.
 
 use std::collections::HashMap;
 
 use synod_logs::{LogLine, LogStream};
 
-/// A stack is printed at once with its line. What comes so much later is about something else.
+/// A stack trace follows its log line immediately. Lines after a longer gap are unrelated.
 const GAP_MAX_US: u64 = 1_000_000;
 
-/// How the lines begin that stand between the stacks of exceptions.
+/// Prefixes of the lines that separate chained exceptions.
 const CHAIN_PREFIXES: [&str; 4] = [
     "Caused by",
     "During handling of the above exception",
@@ -16,18 +17,19 @@ const CHAIN_PREFIXES: [&str; 4] = [
 ];
 const TRACEBACK: &str = "Traceback (most recent call last)";
 
-/// Picks them from all lines, which it is shown in their order.
+/// A stateful filter that must see every line, in order.
 pub(crate) struct TraceLineFilter {
-    /// What a line has to have in it, in lower case.
+    /// Lowercase strings that a line must all contain.
     needles: Vec<String>,
-    /// By instance, and whether it is its standard error: the last line, if it was picked.
+    /// The previous line of each `(instance, is_stderr)`, if it was accepted.
     last: HashMap<(String, bool), AcceptedLine>,
 }
 
 #[derive(Clone, Copy)]
 struct AcceptedLine {
     at_us: u64,
-    /// Whether Python has yet to say what was raised, which is not indented and may have any name.
+    /// Whether a Python traceback still lacks its final line, which is unindented and may name any
+    /// exception type.
     is_in_traceback: bool,
 }
 
@@ -37,7 +39,7 @@ impl TraceLineFilter {
         Self { needles: needles.collect(), last: HashMap::new() }
     }
 
-    /// Whether a line names the trace itself.
+    /// Returns whether `line` matches by itself, rather than as a continuation.
     pub(crate) fn matches(&self, line: &LogLine) -> bool {
         let raw = line.raw.as_ref().unwrap_or(&line.text).to_ascii_lowercase();
         self.needles.iter().all(|needle| raw.contains(needle))
@@ -82,7 +84,8 @@ mod tests {
 
     use super::*;
 
-    /// Lines that are to be picked begin with `+`, others with `-`. The next letter names the instance.
+    /// In `script`, `+` marks lines to accept and `-` lines to reject. The next letter is the
+    /// instance.
     fn check(script: &str) {
         let mut filter = TraceLineFilter::new("4bf9", None);
         for (at_us, row) in script.lines().enumerate() {

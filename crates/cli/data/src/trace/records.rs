@@ -1,5 +1,5 @@
-//! What SDKs logged and nobody printed, for `synod logs`: an SDK's handler often takes the place of the
-//! one that prints.
+//! Fetches OpenTelemetry log records that were not also printed, for `synod logs`. An SDK's log
+//! handler often replaces the console handler.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use synod_telemetry::Log;
 
 use super::{POLL_INTERVAL, unix_us_ago};
 
-/// So many are asked for at once, of the app or of each service that is named.
+/// The number of records per request. Each selected service gets its own request.
 const PAGE_SIZE: usize = 5000;
 
-/// What was printed is shown without them when the daemon takes longer.
+/// If the daemon takes longer, only the output lines are shown.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// New records are looked for among those that were logged so recently. SDKs send them within seconds.
+/// Each poll searches the records within this window. SDKs export records within seconds.
 const FOLLOW_WINDOW: Duration = Duration::from_secs(30);
 
-/// Finds the records that a query means, each once.
+/// Yields each record that matches a query once.
 pub(crate) struct LogRecordPoller {
     client: AdminClient,
     reader: LogReader,
     query: LogQuery,
-    /// What the last look found, by time, instance and text.
+    /// The time, instance and text of the last poll's records.
     seen: HashSet<(u64, String, String)>,
-    /// Whether there are older ones than were found.
+    /// Whether older records were omitted.
     pub(crate) is_truncated: bool,
 }
 
@@ -38,23 +38,23 @@ impl LogRecordPoller {
         Self { client, reader, query, seen: HashSet::new(), is_truncated: false }
     }
 
-    /// Those that are there now, the oldest first.
+    /// Returns the existing records, oldest first.
     pub(crate) async fn backlog(&mut self) -> Result<Vec<Log>> {
         self.poll(0).await
     }
 
-    /// Whether there is one at all, printed or not.
+    /// Returns whether any record matches, even one that was also printed.
     pub(crate) async fn has_records(&mut self) -> bool {
         let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(0, 1)).await;
         matches!(result, Ok(Ok(logs)) if !logs.is_empty())
     }
 
-    /// Leaves out those before this millisecond, also when following.
+    /// Excludes records before `since_ms` from all later results.
     pub(crate) fn skip_before(&mut self, since_ms: u64) {
         self.query.since_ms = self.query.since_ms.max(Some(since_ms));
     }
 
-    /// Waits for new ones.
+    /// Waits for new records.
     pub(crate) async fn next(&mut self) -> Result<Vec<Log>> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -66,7 +66,7 @@ impl LogRecordPoller {
     }
 
     async fn poll(&mut self, since_us: u64) -> Result<Vec<Log>> {
-        // What was printed needs no daemon.
+        // Ignore errors, since the output lines can be shown without the daemon.
         let Ok(Ok(mut logs)) =
             tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(since_us, PAGE_SIZE)).await
         else {
@@ -76,7 +76,7 @@ impl LogRecordPoller {
         let seen = std::mem::replace(&mut self.seen, logs.iter().map(key).collect());
         logs.retain(|log| !seen.contains(&key(log)));
         logs.sort_by_key(|log| log.at_us);
-        self.without_printed(logs).await.context("the logs cannot be read")
+        self.without_printed(logs).await.context("failed to read the logs")
     }
 
     async fn fetch(&mut self, since_us: u64, limit: usize) -> Result<Vec<Log>> {
@@ -106,7 +106,7 @@ impl LogRecordPoller {
         Ok(logs)
     }
 
-    /// Leaves out those that the query finds among the printed lines, too.
+    /// Removes the records that duplicate an output line of the query.
     async fn without_printed(&self, mut logs: Vec<Log>) -> std::io::Result<Vec<Log>> {
         let Some(first) = logs.first() else { return Ok(logs) };
         let since_ms = Some(first.at_us.saturating_sub(DUPLICATE_WINDOW_US) / 1000);
@@ -123,7 +123,7 @@ impl LogRecordPoller {
     }
 }
 
-/// A record as a printed line, with all of its attributes.
+/// Formats a record as the JSON of a log line, with all its attributes.
 pub(crate) fn as_json(log: &Log) -> Result<String> {
     let mut line = as_line(log, log.text.clone());
     line.fields.extend(log.attributes.clone());

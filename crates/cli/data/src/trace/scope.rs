@@ -1,4 +1,4 @@
-//! Whose traces are asked for.
+//! Selects the app and service whose traces are listed.
 
 use anyhow::Result;
 use synod_api::TraceParams;
@@ -9,24 +9,24 @@ use synod_jobs::AppOverview;
 use synod_operation::{Failure, FailureKind};
 use synod_text::did_you_mean;
 
-/// Synod's own parts, which belong to no app.
+/// Synod's own components, which belong to no app.
 const SYNOD_COMPONENTS: [&str; 2] = ["gateway", "store"];
 
-/// An app and a service; any, where one is missing.
+/// An app and a service. `None` matches any.
 pub(super) struct TraceScope {
     app: Option<String>,
     service: Option<String>,
-    /// Whether nobody named the app, which is then that of the manifest here.
+    /// Whether the app defaults to that of the nearest manifest.
     is_default_app: bool,
 }
 
 impl TraceScope {
-    /// What `--app` and `--service` say.
+    /// Builds the scope from `--app` and `--service`.
     pub(super) fn new(app: Option<&str>, service: Option<&str>) -> Result<Self> {
         let app = app.map(|arg| manifest_file::app_name(arg).unwrap_or_else(|| arg.to_owned()));
         let (app, service) = match (app, service.and_then(|arg| arg.split_once('/'))) {
             (Some(app), Some((other, service))) if app != other => {
-                let message = format!("{other}/{service} is no service of the app {app}");
+                let message = format!("{other}/{service} is not a service of the app {app}");
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
             (_, Some((app, service))) => (Some(app.to_owned()), Some(service)),
@@ -39,7 +39,7 @@ impl TraceScope {
         })
     }
 
-    /// Returns the parameters that select their traces.
+    /// Returns the query parameters for this scope.
     pub(super) fn params(&self, limit: usize) -> TraceParams {
         TraceParams {
             app: self.app.clone(),
@@ -49,7 +49,7 @@ impl TraceScope {
         }
     }
 
-    /// Refuses a name that nothing runs by and that no trace has: traces outlive their apps.
+    /// Fails if the app or service is neither running nor in any trace. Traces outlive their apps.
     pub(super) async fn ensure_known(&self, client: &AdminClient) -> Result<()> {
         let Err(error) = self.ensure_running(client).await else { return Ok(()) };
         let page = client.list_traces(&self.params(1)).await?;
@@ -70,9 +70,9 @@ impl TraceScope {
                 let app = resolve::app(client, Some(app)).await?;
                 let found = QualifiedService { app, service: service.clone() };
                 match resolve::ensure_service_exists(client, &found).await {
-                    Err(error) if is_component => {
-                        Err(not_found(format!("{error}; for Synod's own write --app ''")))
-                    }
+                    Err(error) if is_component => Err(not_found(format!(
+                        "{error}; for Synod's own components, pass --app ''"
+                    ))),
                     checked => checked,
                 }
             }

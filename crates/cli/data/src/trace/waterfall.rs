@@ -1,5 +1,5 @@
-//! A trace as people read it: a line for each span below the one that it is a part of, with a bar for its time, and
-//! between them what happened and what was logged.
+//! Renders a trace as a waterfall: each span below its parent with a timing bar, followed by its
+//! events and logs.
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
@@ -12,15 +12,14 @@ use synod_term::{Table, TableCell, Terminal, Tone, format_time_us};
 
 use super::format_duration_us;
 
-/// Columns of the widest bar.
 const BAR_WIDTH: u64 = 20;
 
-/// Deeper spans are not moved further to the right.
+/// The maximum indentation level.
 const DEPTH_MAX: usize = 24;
 
-/// A trace for a terminal.
+/// Renders the API's JSON form of a trace for stdout.
 pub fn render_json(details: Value, terminal: &Terminal) -> Result<String> {
-    let details = TraceDetails::deserialize(details).context("the trace is not understood")?;
+    let details = TraceDetails::deserialize(details).context("failed to parse the trace")?;
     let stdout = terminal.for_stdout();
     Ok(render(details, &stdout, stdout.stdout_width()).join("\n"))
 }
@@ -33,7 +32,7 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
     let errors = spans.iter().filter(|span| span.is_error).count();
     let noun = if spans.len() == 1 { "span" } else { "spans" };
     let mut header = format!(
-        "trace {trace_id}: began {}, took {}, {} {noun}, {errors} with errors",
+        "trace {trace_id}: started {}, took {}, {} {noun}, {errors} with errors",
         format_time_us(start_us),
         format_duration_us(length_us),
         spans.len()
@@ -58,7 +57,7 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
         let detail_row = |text: String| {
             ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
         };
-        // Behind the reason of a failure there is seldom room.
+        // The subject rarely fits after an error message, so it gets its own row.
         if let Some(subject) = details::subject(span).filter(|_| span.is_error) {
             table.add_row(detail_row(subject));
         }
@@ -88,7 +87,7 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
     lines
 }
 
-/// When a span was, in the whole trace.
+/// Draws the span's position and duration relative to the whole trace.
 fn bar(offset_us: u64, duration_us: u64, length_us: u64) -> String {
     let column = |us: u64| {
         (u128::from(us) * u128::from(BAR_WIDTH) / u128::from(length_us.max(1)))
@@ -167,7 +166,7 @@ mod tests {
         );
     }
 
-    /// The last column, where spans are of the service `web`.
+    /// Returns the last column of each row.
     fn span_column(spans: &[Value], logs: &Value, printed: &Value) -> Vec<String> {
         let last = |line: &String| line.rsplit("  ").next().unwrap_or_default().to_owned();
         lines(spans, logs, printed).iter().map(last).collect()
