@@ -1,4 +1,4 @@
-//! From a violation to what a person reads: smaller, drawn, and saved.
+//! Shrinks, draws and saves a failing run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,13 +24,11 @@ impl ScriptRunner for SimRunner {
     }
 }
 
-/// Makes a failing script small.
 pub(crate) fn shrink_script(script: &Script, violation: &Violation) -> (Script, Violation) {
     let shrunk = shrink(script, violation, REPLAYS_MAX, &mut SimRunner);
     (shrunk.script, shrunk.violation)
 }
 
-/// What stands above and below a failure's diagram.
 pub(crate) fn caption(failure: &FailureReport) -> Caption {
     Caption {
         title: failure.violation.to_string(),
@@ -39,14 +37,14 @@ pub(crate) fn caption(failure: &FailureReport) -> Caption {
     }
 }
 
-/// How diagrams are printed: as wide as the screen, within reason.
+/// Returns options that fit a text diagram to the terminal's width.
 pub(crate) fn text_options(terminal: &Terminal, is_ascii: bool) -> TextOptions {
     let width = if terminal.stdout_is_terminal() { terminal.width().clamp(80, 120) } else { 100 };
     let charset = if is_ascii { Charset::Ascii } else { Charset::Unicode };
     TextOptions { width, charset }
 }
 
-/// Writes a failure's script, picture and page into a directory, and returns their paths.
+/// Writes a failure's script, SVG and HTML page into `dir`, and returns their paths.
 pub(crate) fn save(
     dir: &Path,
     name: &str,
@@ -54,7 +52,7 @@ pub(crate) fn save(
     trace: &Trace,
 ) -> Result<[PathBuf; 3]> {
     fs::create_dir_all(dir)
-        .with_context(|| format!("cannot make the directory {}", dir.display()))?;
+        .with_context(|| format!("failed to create directory {}", dir.display()))?;
     let [script, svg, html] =
         ["json", "svg", "html"].map(|kind| dir.join(format!("{name}.{kind}")));
     write_script(&script, &failure.script)?;
@@ -67,5 +65,5 @@ pub(crate) fn save(
 }
 
 pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
-    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+    fs::write(path, text).with_context(|| format!("failed to write {}", path.display()))
 }

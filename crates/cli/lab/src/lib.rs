@@ -1,8 +1,8 @@
-//! `synod lab`: the simulator at the command line.
+//! `synod lab`: the simulator's command line.
 //!
-//! The lab runs the very code that members run, in a world whose time, network, disks and faults
-//! follow from a seed. `run` looks for seeds that break a promise, `replay` shows one as a diagram,
-//! `scenario` measures what a described failure costs its users.
+//! The lab runs the members' production code with simulated time, network, disks and faults, all
+//! determined by a seed. `run` searches for seeds that violate a guarantee, `replay` draws one as a
+//! diagram, and `scenario` measures a described failure's impact on clients.
 
 mod failure;
 mod progress;

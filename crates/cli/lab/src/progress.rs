@@ -1,4 +1,5 @@
-//! A bar on stderr while seeds run: after a second, and only where it can be redrawn.
+//! A progress bar on stderr. It appears after one second, and only on a terminal that can redraw
+//! it.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,6 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 const BAR_WIDTH: usize = 24;
 const CLEAR_LINE: &str = "\r\x1b[K";
 
-/// A bar on stderr.
 pub(crate) struct SeedProgress {
     terminal: Terminal,
     is_on: bool,
@@ -35,12 +35,12 @@ impl SeedProgress {
         let line = format_line(done, self.total, elapsed);
         let failed = match failed {
             0 => String::new(),
-            count => self.terminal.paint(Tone::Error, &format!("  {count} broken")),
+            count => self.terminal.paint(Tone::Error, &format!("  {count} failed")),
         };
         self.terminal.write_raw(&format!("{CLEAR_LINE}{line}{failed}"));
     }
 
-    /// Makes room for a line of text.
+    /// Erases the bar, so that a line of text can be printed.
     pub(crate) fn clear(&mut self) {
         if self.last_drawn.take().is_some() {
             self.terminal.write_raw(CLEAR_LINE);
@@ -71,7 +71,7 @@ fn format_line(done: u64, total: u64, elapsed: Duration) -> String {
     format!("{bar} {percent:>3} %  {done} of {total} seeds, {rate}/s{eta}")
 }
 
-/// How many per second, rounded down.
+/// Returns the rate per second, rounded down.
 pub(crate) fn per_second(count: u64, elapsed: Duration) -> u64 {
     let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
     count.saturating_mul(1_000) / millis
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(line, "██████░░░░░░░░░░░░░░░░░░  25 %  500 of 2000 seeds, 125/s, 0:12 left");
         assert!(
             super::format_line(0, 10, Duration::from_secs(4)).ends_with("0/s"),
-            "nothing is known yet"
+            "no ETA without a rate"
         );
     }
 }

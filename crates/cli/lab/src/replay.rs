@@ -65,7 +65,6 @@ pub(crate) struct ReplayArgs {
     output: OutputFormat,
 }
 
-/// How a diagram is written into a file.
 #[derive(Clone, Copy, Debug)]
 enum DiagramFormat {
     Html,
@@ -83,11 +82,11 @@ impl DiagramFormat {
     }
 }
 
-/// The verdict, for programs.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct ReplayView {
-    /// Folded over everything that happened, in hexadecimal.
+    /// The hash of all events, in hexadecimal.
     hash: String,
     figures: RunCounters,
     violation: Option<ViolationView>,
@@ -102,7 +101,7 @@ struct ViolationView {
 pub(crate) fn run(session: &CliSession, args: &ReplayArgs) -> Result<Exit> {
     let terminal = session.terminal;
     if matches!(args.source, ReplaySource::File(_)) && args.swarm.is_given() {
-        let message = "a script says all that happens; --profile and the like are for seeds";
+        let message = "--profile and related options apply only to seeds, not to files";
         return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());
     }
     let swarm = args.swarm.swarm()?;
@@ -114,7 +113,7 @@ pub(crate) fn run(session: &CliSession, args: &ReplayArgs) -> Result<Exit> {
     };
     let (mut result, mut run) = run_script(&script, RecordingMode::Trace);
     if let (Some(violation), true) = (&result.violation, args.shrink) {
-        terminal.info("making the script small");
+        terminal.info("shrinking the script");
         (script, _) = failure::shrink_script(&script, violation);
         (result, run) = run_script(&script, RecordingMode::Trace);
     }
@@ -188,14 +187,13 @@ fn write_files(
     Ok(())
 }
 
-/// Replays what a real member was told.
 fn replay_flight_recording(
     session: &CliSession,
     args: &ReplayArgs,
     recording: &synod_replica::FlightRecording,
 ) -> Result<Exit> {
     if args.shrink || args.save.is_some() {
-        let message = "a flight recording is no script: it cannot be made small nor saved as one";
+        let message = "--shrink and --save do not apply to a flight recording";
         return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());
     }
     let terminal = session.terminal;
@@ -217,7 +215,7 @@ fn replay_flight_recording(
     Ok(if replay.is_good { Exit::Success } else { Exit::Failed })
 }
 
-/// Where the script that was run lies, if it does.
+/// Returns the file that contains the replayed script, if any.
 fn script_path(args: &ReplayArgs) -> Option<PathBuf> {
     match (&args.save, &args.source) {
         (Some(saved), _) => Some(saved.clone()),
@@ -237,7 +235,7 @@ fn replay_command(args: &ReplayArgs, swarm: &Swarm) -> String {
     }
 }
 
-/// What is said of a run in which nothing was broken.
+/// Returns the caption for a run without a violation.
 fn passing_caption(
     args: &ReplayArgs,
     swarm: &Swarm,
@@ -245,10 +243,8 @@ fn passing_caption(
     stats: &RunCounters,
 ) -> Caption {
     let title = match &args.source {
-        ReplaySource::Seed(seed) => {
-            format!("seed {seed}, profile {}: nothing is broken", swarm.profile)
-        }
-        ReplaySource::File(path) => format!("{}: nothing is broken", path.display()),
+        ReplaySource::Seed(seed) => format!("seed {seed}, profile {}: no violation", swarm.profile),
+        ReplaySource::File(path) => format!("{}: no violation", path.display()),
     };
     let size = format!(
         "{} members, {} clients, {} calls, {} faults; {} messages, {} steps in {} ms",

@@ -62,13 +62,13 @@ pub(crate) struct RunArgs {
     output: OutputFormat,
 }
 
-/// What came of it, for programs.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct RunView {
     #[serde(flatten)]
     summary: SweepSummary,
-    /// Faults of the scripts by class, and in how many seeds each class occurred.
+    /// Per fault class, the number of faults and of seeds that used it.
     faults: BTreeMap<&'static str, FaultCount>,
     elapsed_ms: u64,
     seeds_per_second: u64,
@@ -152,7 +152,7 @@ fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, FaultCount>
     for fault in &script.faults {
         *per_class.entry(FaultClass::from_fault(&fault.item).name()).or_default() += 1;
     }
-    // Classes that are rates, not events: they occur, uncounted.
+    // Rate-based classes have no fault events, but still count as used by the seed.
     let used = synod_lab::FaultClasses::from_script(script);
     for class in FaultClass::ALL.into_iter().filter(|class| used.contains(*class)) {
         let count = faults.entry(class.name()).or_default();
@@ -169,7 +169,7 @@ fn print_summary(session: &CliSession, view: &RunView) -> Result<()> {
     let mut table = Table::new([
         "PROFILE",
         "SEEDS",
-        "BROKEN",
+        "FAILED",
         "CALLS",
         "MESSAGES",
         "STEPS",
@@ -207,7 +207,7 @@ fn print_summary(session: &CliSession, view: &RunView) -> Result<()> {
     Ok(())
 }
 
-/// Makes the first failure small, draws it and saves it.
+/// Shrinks, draws and saves the first failure.
 fn report_failure(
     session: &CliSession,
     args: &RunArgs,
@@ -219,7 +219,7 @@ fn report_failure(
     let mut script = swarm.script(seed);
     let mut violation = violation.clone();
     if !args.no_shrink {
-        terminal.info(&format!("making seed {seed} small"));
+        terminal.info(&format!("shrinking seed {seed}"));
         (script, violation) = failure::shrink_script(&script, &violation);
     }
     let (_, run) = run_script(&script, RecordingMode::Trace);

@@ -51,7 +51,7 @@ pub(crate) fn run(session: &CliSession, args: &ScenarioArgs) -> Result<Exit> {
     if report.waited * 2 > report.calls.iter().map(|row| row.calls).sum() {
         terminal.info(
             "most calls had to wait for an earlier one of their client, so latencies are mostly \
-             queues; give zones more clients, or lower the rate",
+             queueing time; give zones more clients, or lower the rate",
         );
     }
     match args.output {
@@ -61,7 +61,7 @@ pub(crate) fn run(session: &CliSession, args: &ScenarioArgs) -> Result<Exit> {
     Ok(if report.violation.is_none() { Exit::Success } else { Exit::Failed })
 }
 
-/// Who leads at a time of the scenario in a run of the script.
+/// Runs `script` and returns the leader at scenario time `at_us`.
 fn leader_at(scenario: &Scenario, script: &Script, at_us: u64) -> Option<u32> {
     let mut meter = ScenarioMeter::new(script, scenario.warm_up_us());
     synod_world::run(script, &mut meter, RecordingMode::Off);
@@ -77,7 +77,7 @@ fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
             std::io::ErrorKind::InvalidData => FailureKind::Usage,
             _ => FailureKind::Failed,
         };
-        Failure::new(kind, format!("cannot read the scenario {display_path}: {error}"))
+        Failure::new(kind, format!("failed to read scenario {display_path}: {error}"))
     })?;
     Scenario::parse(&display_path, &text).map_err(|problems| {
         for problem in &problems {
@@ -156,7 +156,7 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
     push_section(&mut lines, table.render(&data, width));
     lines.push(String::new());
     lines.push(match &report.violation {
-        None => data.paint(Tone::Success, "no promise was broken"),
+        None => data.paint(Tone::Success, "no guarantee was violated"),
         Some(violation) => data.paint(Tone::Error, violation),
     });
     terminal.print(&lines.join("\n"))?;
@@ -184,7 +184,6 @@ fn format_outages(unavailability: &Unavailability) -> String {
     unavailability.outages.iter().map(outage).collect::<Vec<_>>().join(", ")
 }
 
-/// Microseconds for people.
 fn format_micros(us: u64) -> String {
     match us {
         0 => "0".to_owned(),

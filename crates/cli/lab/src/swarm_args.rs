@@ -1,4 +1,4 @@
-//! What scripts are drawn from.
+//! Command-line options for script generation.
 
 use std::ops::RangeInclusive;
 
@@ -7,20 +7,20 @@ use clap::{Args, ValueEnum};
 use synod_lab::{FaultClasses, Profile, Swarm};
 use synod_operation::{Failure, FailureKind};
 
-/// More members than this are no cluster that anybody runs, and a mistake.
+/// A larger cluster is unrealistic and probably a typo.
 const MEMBERS_MAX: i64 = 15;
 const CLIENTS_MAX: i64 = 200;
 const OPERATIONS_MAX: i64 = 1_000_000;
 
-/// What a script is generated from, besides the seed.
+/// Options for generating a script from a seed.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SwarmArgs {
     /// The protocol to simulate [default: the profile's protocol]
     #[arg(long, value_enum, value_name = "NAME")]
     protocol: Option<ProtocolArg>,
 
-    /// What to test: byzantine, copies, disk, keyspace, liveness, membership, paxos, safety, snapshots,
-    /// storage, strangers or streams [default: safety]
+    /// The focus of the test: byzantine, copies, disk, keyspace, liveness, membership, paxos,
+    /// safety, snapshots, storage, strangers or streams [default: safety]
     #[arg(long, value_name = "NAME")]
     profile: Option<Profile>,
 
@@ -69,10 +69,7 @@ impl SwarmArgs {
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
             (Some(ProtocolArg::Paxos), Some(profile)) if profile != Profile::Paxos => {
-                let message = format!(
-                    "profile {profile} is one of Raft's; Paxos has the profile paxos, which is \
-                     taken when --profile is left out"
-                );
+                let message = format!("profile {profile} does not run Paxos; leave --profile out");
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
             (_, Some(profile)) => profile,
@@ -90,7 +87,7 @@ impl SwarmArgs {
         })
     }
 
-    /// Whether any of it was given.
+    /// Returns whether any of these options was given.
     pub(crate) fn is_given(&self) -> bool {
         self.protocol.is_some()
             || self.profile.is_some()
@@ -101,7 +98,7 @@ impl SwarmArgs {
     }
 }
 
-/// The options that draw the same script from a seed again.
+/// Formats the options that generate the same script from a seed.
 pub(crate) fn format_options(swarm: &Swarm) -> String {
     let mut options = format!("--profile {}", swarm.profile);
     let numbers =
@@ -117,10 +114,11 @@ pub(crate) fn format_options(swarm: &Swarm) -> String {
     options
 }
 
-/// Reads `7` or `1..2000`, both ends included.
+/// Parses `7` or the inclusive range `1..2000`.
 pub(crate) fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
     let number = |text: &str| {
-        let invalid = || format!("{text:?} is no seed; write 7 or 1..2000, both ends included");
+        let invalid =
+            || format!("{text:?} is not a valid seed; write 7 or 1..2000, both ends included");
         text.parse::<u64>().map_err(|_| invalid())
     };
     let (first, last) = match text.split_once("..") {
@@ -128,9 +126,9 @@ pub(crate) fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
         None => (number(text)?, number(text)?),
     };
     if first > last {
-        return Err(format!("{text} holds no seed; write {last}..{first}"));
+        return Err(format!("seed range {text} is empty; write {last}..{first}"));
     }
-    // The runner counts one past the last.
+    // The sweep counts one past the last seed, which would overflow.
     if last == u64::MAX {
         return Err(format!("{last} is past the last seed, {}", last - 1));
     }
@@ -147,7 +145,9 @@ mod tests {
         assert_eq!(parse_seeds("1..2000"), Ok(1..=2000));
         assert_eq!(parse_seeds("1..=2000"), Ok(1..=2000));
         assert!(parse_seeds("9..1").is_err_and(|error| error.contains("1..9")));
-        assert!(parse_seeds("1..x").is_err_and(|error| error.contains("\"x\" is no seed")));
+        assert!(
+            parse_seeds("1..x").is_err_and(|error| error.contains("\"x\" is not a valid seed"))
+        );
         assert!(parse_seeds("-3").is_err());
         assert!(
             parse_seeds("18446744073709551615").is_err_and(|error| error.contains("last seed"))
