@@ -1,4 +1,4 @@
-//! The manual against the command line.
+//! Checks the docs against the command-line parser.
 
 use clap::CommandFactory;
 use synod_manual::DocPage;
@@ -8,7 +8,7 @@ use crate::Cli;
 #[test]
 fn parses_documented_commands() {
     let commands = synod_manual::commands_of("synod");
-    // `main` tells the shim apart before it reads the command line.
+    // `main` dispatches `synod shim` before it parses arguments.
     let commands = commands.iter().filter(|command| command.words[1..] != ["shim"]);
     let errors: Vec<String> =
         commands.filter_map(synod_manual::DocCommand::parse_error::<Cli>).collect();

@@ -42,7 +42,7 @@ pub(crate) fn run(session: &CliSession, args: &ExplainArgs) -> Result<Exit> {
             Ok(Exit::Success)
         }
         None => {
-            let message = format!("there is no error code {code}; `synod explain` lists all");
+            let message = format!("unknown error code {code}; `synod explain` lists all");
             Err(Failure::new(FailureKind::NotFound, message).into())
         }
     }

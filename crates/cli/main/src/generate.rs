@@ -1,4 +1,4 @@
-//! `synod completions` and `synod man`: the command line's own description, for shells and for `man`.
+//! `synod completions` and `synod man`.
 
 use std::fs;
 use std::io::Write;
@@ -34,7 +34,7 @@ pub(crate) struct ManArgs {
 }
 
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit> {
-    // The generator panics where it can't write, as into a pipe that was closed.
+    // Buffer the script, because the generator panics on write errors such as a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut public_cli(), "synod", &mut script);
     std::io::stdout().write_all(&script)?;
@@ -50,7 +50,7 @@ pub(crate) fn man(session: &CliSession, args: &ManArgs) -> Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// The command line without the commands that only Synod itself runs, which shells would offer too.
+/// Returns the CLI without its hidden commands, which completion scripts would otherwise offer.
 fn public_cli() -> Command {
     let all = Cli::command();
     Command::new("synod")

@@ -1,12 +1,12 @@
-//! Arguments that are described when their command is the one that was typed.
+//! Defers building a subcommand's arguments until it is invoked.
 //!
-//! To describe those of all commands takes longer than some commands do.
+//! Building the arguments of all subcommands takes longer than running some of them.
 
 use std::ops::Deref;
 
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 
-/// The arguments `T` of a command.
+/// The arguments `T`, registered with clap on demand.
 #[derive(Debug)]
 pub(crate) struct LazyArgs<T>(Box<T>);
 
@@ -31,7 +31,7 @@ impl<T: FromArgMatches> FromArgMatches for LazyArgs<T> {
 impl<T: Args> Args for LazyArgs<T> {
     fn augment_args(command: Command) -> Command {
         command.defer(|command| {
-            // The list of commands has said this of it.
+            // Keep the summary from the command list.
             let about = command.get_about().cloned().unwrap_or_default();
             T::augment_args(command).about(about)
         })

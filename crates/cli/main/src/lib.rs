@@ -105,7 +105,7 @@ enum CliCommand {
     Member(LazyArgs<member::MemberArgs>),
     /// Make a signing key for a member or a client
     Keygen(LazyArgs<keygen::KeygenArgs>),
-    /// Read and write the keys of a PBFT store, and verify every answer
+    /// Read and write the keys of a PBFT store, and verify every response
     Kv(LazyArgs<kv::KvArgs>),
     /// Show and change the members and clients of a PBFT store
     Roster(LazyArgs<roster::RosterArgs>),
@@ -147,7 +147,7 @@ pub fn main() -> ExitCode {
     let terminal = Terminal::new(cli.color, cli.quiet);
     let exit = match run(cli, terminal) {
         Ok(exit) => exit,
-        // Whoever read the data has read enough.
+        // The reader closed the pipe, as `head` does.
         Err(error) if is_broken_pipe(&error) => Exit::Success,
         Err(error) => {
             terminal.fatal(&format!("{error:#}"));
