@@ -4,8 +4,8 @@ use synod_correlate::printable;
 use synod_logs::{LogLevel, LogLine};
 use synod_term::{Terminal, Tone, format_time_us};
 
-/// A line as people read it: when, who, how important, what. `None` for one that only says that the line
-/// before it has ended.
+/// Formats a line as time, instance, level and text. Returns `None` for an empty fragment that only
+/// terminates the previous line.
 pub fn format_line(line: &LogLine, terminal: &Terminal) -> Option<String> {
     if line.continued && !line.continues && line.text.is_empty() {
         return None;
@@ -31,7 +31,8 @@ pub fn format_line(line: &LogLine, terminal: &Terminal) -> Option<String> {
     Some(text)
 }
 
-/// Of a line that rewrites itself by carriage returns, as progress does, what a terminal shows in the end.
+/// Returns the last non-empty segment of a line that overwrites itself with carriage returns, such
+/// as a progress bar.
 fn last_segment(text: &str) -> &str {
     text.rsplit('\r').find(|segment| !segment.is_empty()).unwrap_or_default()
 }

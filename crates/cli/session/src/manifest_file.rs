@@ -1,4 +1,4 @@
-//! Finding and reading a manifest on disk, and showing what is wrong with it.
+//! Finds and reads manifests, and prints their problems.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -15,7 +15,7 @@ use synod_term::Terminal;
 
 use crate::session::CliSession;
 
-/// A manifest and how to read it.
+/// The flags that select a manifest, its profile and its variables.
 #[derive(Clone, Debug, Args)]
 pub struct ManifestArgs {
     /// The manifest or its directory [default: the nearest app.toml, in this directory or above]
@@ -39,7 +39,7 @@ fn parse_var(text: &str) -> Result<(String, String), String> {
 }
 
 impl ManifestArgs {
-    /// The manifest that is meant, as its user would call it.
+    /// Returns the manifest's path, without making it absolute.
     pub fn file(&self) -> Result<PathBuf> {
         let found = match &self.file {
             Some(file) if file.is_dir() => Some(file.join(NAME)),
@@ -48,22 +48,23 @@ impl ManifestArgs {
         };
         found.ok_or_else(|| {
             let message = format!(
-                "there is no {NAME} here, nor in a directory above; name the manifest, as in `synod up \
-                 shop/{NAME}`, or write one with `synod init`"
+                "no {NAME} found in this directory or its parents; pass a manifest, as in `synod \
+                 up shop/{NAME}`, or write one with `synod init`"
             );
             Failure::new(FailureKind::NotFound, message).into()
         })
     }
 }
 
-/// The names of the manifest's profiles. One that can't be read has none; who reads it says why.
+/// Returns the names of the manifest's profiles. An unreadable manifest has none; [`read`] reports
+/// the error.
 pub fn profiles(args: &ManifestArgs) -> Result<Vec<String>> {
     let text =
         fs::read(args.file()?).ok().and_then(|bytes| synod_manifest::decode_text(&bytes).ok());
     Ok(text.map(|text| synod_manifest::profiles(&text)).unwrap_or_default())
 }
 
-/// Reads and checks the manifest. Every problem has been shown when this fails.
+/// Reads and validates the manifest. Prints every problem before it fails.
 pub fn read(args: &ManifestArgs, session: &CliSession) -> Result<App> {
     let CliSession { data_dir, terminal } = session;
     let file = args.file()?;
@@ -91,15 +92,15 @@ pub fn read(args: &ManifestArgs, session: &CliSession) -> Result<App> {
     Ok(app)
 }
 
-/// The manifest's absolute path as its user names it: `current/app.toml` stays the same app when `current`
-/// leads to the next release. `real` is the path without links.
+/// Returns the absolute path of `file` with symlinks preserved, so that `current/app.toml` stays
+/// the same app when `current` points to a new release. Falls back to `canonical`.
 fn logical_path(file: &Path, canonical: PathBuf) -> PathBuf {
     let is_cwd = |dir: &PathBuf| {
         dir.is_absolute()
             && fs::canonicalize(dir)
                 .is_ok_and(|dir| fs::canonicalize(".").is_ok_and(|cwd| dir == cwd))
     };
-    // Only a shell knows by which links its user came here.
+    // Only the shell's `$PWD` preserves symlinks.
     let cwd = std::env::var_os("PWD").map(PathBuf::from).filter(is_cwd);
     let Some(cwd) = cwd.or_else(|| std::env::current_dir().ok()) else { return canonical };
     let mut logical = PathBuf::new();
@@ -109,18 +110,18 @@ fn logical_path(file: &Path, canonical: PathBuf) -> PathBuf {
             other => logical.push(other),
         }
     }
-    // Behind a link, `..` may lead elsewhere.
+    // Resolving `..` lexically may be wrong after a symlink.
     let is_same = logical.to_str().is_some()
         && fs::canonicalize(&logical).is_ok_and(|logical| logical == canonical);
     if is_same { logical } else { canonical }
 }
 
-/// The manifest that a command is about, such as that of the directory where it runs.
+/// The manifest that a command refers to, usually the one nearest to the working directory.
 #[derive(Clone, Debug)]
 pub struct LocalManifest {
-    /// As its user would call it.
+    /// The path as given or found, for messages.
     pub file: PathBuf,
-    /// The app's name, if the manifest is a good one.
+    /// The app's name, if the manifest is valid.
     pub app: Option<String>,
 }
 
@@ -129,39 +130,38 @@ impl LocalManifest {
         Self::from_path(&find_nearest()?)
     }
 
-    /// The manifest that `path` names, or that is in the directory there.
+    /// Returns the manifest at `path`, which may be a file or its directory.
     pub fn from_path(path: &Path) -> Option<Self> {
         let file = if path.is_dir() { path.join(NAME) } else { path.to_owned() };
         file.is_file().then(|| Self { app: app_name(&file), file })
     }
 
-    /// Whether an app that was applied from `path` is of this manifest.
     pub(crate) fn is_same_file(&self, path: &Path) -> bool {
         let (own, other) = (fs::canonicalize(&self.file), fs::canonicalize(path));
         own.is_ok_and(|own| own == path || other.is_ok_and(|other| own == other))
     }
 }
 
-/// The manifest here, or in the nearest directory above, as git and Compose look for theirs.
+/// Searches the working directory and its parents for a manifest.
 fn find_nearest() -> Option<PathBuf> {
     let owner = |path: &Path| fs::metadata(path).map(|metadata| metadata.uid()).ok();
     let cwd_owner = owner(Path::new("."));
     let depth = std::env::current_dir().map_or(0, |dir| dir.components().count());
     let candidate = |levels| std::iter::repeat_n("..", levels).collect::<PathBuf>().join(NAME);
     (0..depth).map(candidate).find(|file| {
-        // Anybody may have put one into a directory that is shared, as /tmp is.
+        // Any user can place a manifest in a shared parent directory such as /tmp.
         let is_trusted = file.as_path() == Path::new(NAME)
             || owner(file).is_some_and(|owner| owner == 0 || Some(owner) == cwd_owner);
         is_trusted && file.is_file()
     })
 }
 
-/// The name of the app in the manifest at `path`, if there is a good one.
+/// Returns the app's name, if `path` is a valid manifest.
 pub fn app_name(path: impl AsRef<Path>) -> Option<String> {
     Some(read_app(path.as_ref())?.name)
 }
 
-/// Refuses services whose directory is not there; every one has been shown then.
+/// Fails if any service's directory is missing, after printing each one.
 fn check_dirs(app: &App, terminal: &Terminal) -> Result<()> {
     let missing: Vec<_> = app.services.values().filter(|service| !service.dir.is_dir()).collect();
     for service in &missing {
@@ -172,7 +172,7 @@ fn check_dirs(app: &App, terminal: &Terminal) -> Result<()> {
         return Ok(());
     }
     let message = format!(
-        "{} names directories that are not there; make them, or mend `dir` [SYN-0001]",
+        "{} refers to missing directories; create them, or fix `dir` [SYN-0001]",
         app.path.display()
     );
     Err(Failure::new(FailureKind::Usage, message).into())
@@ -182,10 +182,10 @@ fn read_error(display_path: &str, error: &std::io::Error) -> Failure {
     let kind = match error.kind() {
         ErrorKind::NotFound => {
             let hint =
-                name_hint(display_path).unwrap_or_else(|| "name the manifest to use".to_owned());
+                name_hint(display_path).unwrap_or_else(|| "pass the path of a manifest".to_owned());
             return Failure::new(
                 FailureKind::NotFound,
-                format!("there is no manifest {display_path}; {hint}"),
+                format!("manifest {display_path} not found; {hint}"),
             );
         }
         ErrorKind::PermissionDenied => FailureKind::Denied,
@@ -194,18 +194,20 @@ fn read_error(display_path: &str, error: &std::io::Error) -> Failure {
     Failure::new(kind, format!("cannot read the manifest {display_path}: {error}"))
 }
 
-/// What to do for who names the app of the manifest here, or one of its services, and not a file.
+/// Returns a hint if `name` is the nearest manifest's app or one of its services, passed in place
+/// of a file.
 fn name_hint(name: &str) -> Option<String> {
     let file = find_nearest()?;
     let app = read_app(&file)?;
     let file = file.display();
     if app.name == name {
-        return Some(format!("{name} is the app of {file}, which is meant without a name"));
+        return Some(format!("{name} is the app of {file}: omit the argument to use it"));
     }
     let is_service = app.services.contains_key(name);
     is_service.then(|| {
         format!(
-            "{name} is a service of {file}: without a name, `synod up` starts what does not run"
+            "{name} is a service of {file}: `synod up` without an argument starts all stopped \
+             services"
         )
     })
 }

@@ -1,4 +1,4 @@
-//! Names the unfinished work of an app that is about to be stopped or cleared.
+//! Warns about the unfinished work of an app that is about to be stopped or cleared.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn warn_before_stop(client: &AdminClient, app: &str, terminal: &Terminal) {
     let request = client.app(app).show_pending_work();
     let response = timeout(TIMEOUT, request).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    // The app or the daemon is gone already, or the daemon is of a release without the route.
+    // The app or the daemon is already gone, or the daemon is too old to have the route.
     if response
         .as_ref()
         .is_err_and(|error| kind_of(error) == FailureKind::NotFound || is_gone(error))
@@ -29,7 +29,7 @@ pub async fn warn_before_stop(client: &AdminClient, app: &str, terminal: &Termin
     }
 }
 
-/// Formats the daemon's response. `effect` says what happens to the work.
+/// Formats the daemon's response. `effect` describes what happens to the work.
 pub fn warning(app: &str, effect: &str, response: Result<PendingWork>) -> Option<String> {
     let notes = match response {
         Ok(PendingWork { notes }) if notes.is_empty() => return None,

@@ -1,7 +1,7 @@
-//! Finding the app or service that a word on the command line means.
+//! Resolves arguments to apps and services.
 //!
-//! Without a name, commands mean the app of the manifest where they run, and no other: who types `synod
-//! down` in one project must not end another one. Only where there is no manifest, the only app is meant.
+//! The default is always the app of the nearest manifest, so that `synod down` in one project never
+//! stops another. Only if there is no manifest is the default the single running app.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub struct QualifiedService {
     pub service: String,
 }
 
-/// The app that `word` means: a name, a manifest's path, or without a word the app of the manifest here.
+/// Resolves an app's name or a manifest's path. Defaults to the app of the nearest manifest.
 pub async fn app(client: &AdminClient, arg: Option<&str>) -> Result<String> {
     let apps = client.list_apps().await?;
     match arg {
@@ -30,22 +30,22 @@ pub async fn app(client: &AdminClient, arg: Option<&str>) -> Result<String> {
     }
 }
 
-/// The service that `word` means: `APP/SERVICE`, or one of the app of the manifest here. Where there is no
-/// manifest, it is one that a single app has.
+/// Resolves `APP/SERVICE`, or a service of the nearest manifest's app. Without a manifest, the name
+/// must be unique among all apps.
 pub async fn service(client: &AdminClient, arg: &str) -> Result<QualifiedService> {
     let apps = client.list_apps().await?;
     resolve_service(&apps, arg, LocalManifest::find().as_ref())
 }
 
-/// The service that the word means, as in [`service`], which its app has.
+/// Like [`service`], but fails if the app has no such service.
 pub fn existing_service(apps: &[AppOverview], arg: &str) -> Result<QualifiedService> {
     let target = resolve_service(apps, arg, LocalManifest::find().as_ref())?;
     check_service(apps, &target)?;
     Ok(target)
 }
 
-/// The services that the words mean, by app: each as in [`service`], or all of an app that are `implied`.
-/// Without a word it is the app of the manifest here.
+/// Resolves `args` to services, grouped by app. Each argument is a service, as in [`service`], or
+/// an app, which selects its services that pass `filter`. Defaults to the app of `manifest`.
 pub fn services(
     apps: &[AppOverview],
     args: &[String],
@@ -60,7 +60,7 @@ pub fn services(
         }
     };
     let app_services = |name: String| {
-        let app = apps.iter().find(|app| app.app == name).expect("it was found among them");
+        let app = apps.iter().find(|app| app.app == name).expect("resolved app is listed");
         let services = app.services.iter().filter(|service| filter(service));
         let services = services.map(|service| service.service.clone());
         services
@@ -83,7 +83,7 @@ pub fn services(
     Ok(by_app)
 }
 
-/// Refuses a service that its app does not have. An app that is not there has none to refuse.
+/// Fails if the app exists but has no such service.
 pub async fn ensure_service_exists(client: &AdminClient, target: &QualifiedService) -> Result<()> {
     check_service(&client.list_apps().await?, target)
 }
@@ -119,11 +119,11 @@ fn resolve_app(apps: &[AppOverview], arg: &str) -> Result<String> {
     }
     let suggestion = did_you_mean(arg, apps.iter().map(|app| app.app.as_str()));
     let hint = match apps {
-        [] => "; no app runs".to_owned(),
-        apps if suggestion.is_empty() => format!("; there are: {}", app_names(apps)),
+        [] => "; no app is running".to_owned(),
+        apps if suggestion.is_empty() => format!("; running apps: {}", app_names(apps)),
         _ => suggestion,
     };
-    Err(Failure::new(FailureKind::NotFound, format!("there is no app {arg}{hint}")).into())
+    Err(Failure::new(FailureKind::NotFound, format!("app {arg} not found{hint}")).into())
 }
 
 fn default_app(apps: &[AppOverview], manifest: Option<&LocalManifest>) -> Result<String> {
@@ -136,16 +136,17 @@ fn default_app(apps: &[AppOverview], manifest: Option<&LocalManifest>) -> Result
         },
         (None, [only]) => Ok(only.app.clone()),
         (None, []) => {
-            Err(Failure::new(FailureKind::NotFound, "no app runs; `synod up` starts one").into())
+            Err(Failure::new(FailureKind::NotFound, "no app is running; `synod up` starts one")
+                .into())
         }
         (None, several) => {
-            let message = format!("several apps run; name one of: {}", app_names(several));
+            let message = format!("several apps are running; name one of: {}", app_names(several));
             Err(Failure::new(FailureKind::Usage, message).into())
         }
     }
 }
 
-/// The app that runs from this manifest, if need be under an earlier name.
+/// Returns the app that runs from `manifest`, even if the manifest has renamed it since.
 fn find_by_manifest<'a>(
     apps: &'a [AppOverview],
     manifest: &LocalManifest,
@@ -159,26 +160,26 @@ fn find_by_manifest<'a>(
 fn not_running_message(apps: &[AppOverview], manifest: &LocalManifest) -> String {
     let file = manifest.file.display();
     let Some(name) = &manifest.app else {
-        return format!("{file} does not tell which app is meant; `synod check {file}` shows why");
+        return format!("cannot read the app's name from {file}; `synod check {file}` shows why");
     };
     let hint = match apps {
         [] => "`synod up` starts it".to_owned(),
         apps => match apps.iter().find(|app| app.app == *name) {
             Some(other) if other.path.exists() => {
                 format!(
-                    "{name} runs from {}, and its name means that one, as in `synod down {name}`",
+                    "{name} runs from {}; select that app by name, as in `synod down {name}`",
                     other.path.display()
                 )
             }
             Some(other) => format!(
-                "{name} runs from {}, which is gone: `synod up` here takes it over, and `synod down \
-                 {name}` ends it",
+                "{name} runs from {}, which no longer exists: `synod up` here takes it over, and \
+                 `synod down {name}` stops it",
                 other.path.display()
             ),
-            None => format!("`synod up` starts it, or name one that runs: {}", app_names(apps)),
+            None => format!("`synod up` starts it, or name a running app: {}", app_names(apps)),
         },
     };
-    format!("{name}, the app of {file}, does not run; {hint}")
+    format!("{name}, the app of {file}, is not running; {hint}")
 }
 
 fn resolve_service(
@@ -197,7 +198,7 @@ fn resolve_service(
     match found.as_slice() {
         [app] => Ok(qualify(&app.app)),
         [] if apps.len() > 1 => {
-            let message = format!("no app has a service {arg}; there are: {}", app_names(apps));
+            let message = format!("no app has a service {arg}; running apps: {}", app_names(apps));
             Err(Failure::new(FailureKind::NotFound, message).into())
         }
         [] => Ok(qualify(&default_app(apps, None)?)),
@@ -228,7 +229,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let file = |name: &str| {
             let file = dir.path().join(name);
-            fs::write(&file, "").expect("it can be written");
+            fs::write(&file, "").expect("write manifest");
             file
         };
         let (ours, theirs, gone) = (file("ours"), file("theirs"), dir.path().join("gone"));
@@ -243,11 +244,11 @@ mod tests {
                     let error = error.to_string();
                     assert!(error.contains(expected), "{error}");
                 }
-                (got, expected) => panic!("{got:?}, and not {expected:?}"),
+                (got, expected) => panic!("got {got:?}, expected {expected:?}"),
             };
         let other = running("other", &theirs);
         check(std::slice::from_ref(&other), Some(&manifest), Err("own, the app of"));
-        check(&[], Some(&manifest), Err("does not run; `synod up` starts it"));
+        check(&[], Some(&manifest), Err("is not running; `synod up` starts it"));
         check(&[other.clone(), running("own", &ours)], Some(&manifest), Ok("own"));
         check(&[other.clone(), running("earlier", &ours)], Some(&manifest), Ok("earlier"));
         check(&[running("earlier", &ours), running("own", &ours)], Some(&manifest), Ok("own"));

@@ -8,7 +8,7 @@ use synod_term::{Exit, Terminal};
 
 use crate::store_outage;
 
-/// What every command works with.
+/// The context that every command receives.
 #[derive(Clone, Debug)]
 pub struct CliSession {
     pub data_dir: DataDir,
@@ -16,13 +16,14 @@ pub struct CliSession {
 }
 
 impl CliSession {
-    /// See [`synod_daemon::launch::retry_across_restarts`].
+    /// Runs `request`, and retries it if the daemon exits or restarts meanwhile. `request` must be
+    /// idempotent.
     pub async fn with_retry<T>(&self, request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         synod_daemon::launch::retry_across_restarts(&self.data_dir, &self.terminal, request).await
     }
 }
 
-/// Runs a command that asks the daemon about apps.
+/// Like [`block_on`], but adds a hint to the error if the daemon's store is unreachable.
 pub fn run_app_command(
     session: &CliSession,
     command: impl Future<Output = Result<Exit>>,
@@ -30,11 +31,11 @@ pub fn run_app_command(
     block_on(store_outage::with_hint(&session.data_dir, Box::pin(command)))
 }
 
-/// Runs a command's future on a runtime of its own.
+/// Runs `future` on a new single-threaded runtime.
 pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("the runtime could not start")?;
+        .context("failed to start the async runtime")?;
     synod_task::block_on(&runtime, future)
 }

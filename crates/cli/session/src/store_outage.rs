@@ -1,4 +1,4 @@
-//! What to say when the daemon answers and the cluster that keeps its apps does not.
+//! Adds a hint to errors when the daemon responds but its store cluster does not.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,8 +9,8 @@ use synod_datadir::{DataDir, StoreChoice};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::Exit;
 
-/// Runs a command that asks the daemon about apps. If that fails for want of the store, the error says
-/// how to end what runs.
+/// Runs `command`. If it fails because the store is unreachable, adds a hint on how to stop the
+/// instances.
 pub(crate) async fn with_hint(
     data_dir: &DataDir,
     command: Pin<Box<dyn Future<Output = Result<Exit>> + '_>>,
@@ -24,7 +24,8 @@ pub(crate) async fn with_hint(
         return Err(error);
     }
     let message = format!(
-        "{error:#}; instances run on, and `synod daemon stop && synod down` ends them without the store"
+        "{error:#}; instances keep running, and `synod daemon stop && synod down` stops them \
+         without the store"
     );
     Err(Failure::new(FailureKind::Unreachable, message).into())
 }
