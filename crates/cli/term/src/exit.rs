@@ -5,24 +5,22 @@ use synod_operation::FailureKind;
 /// The exit code of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// As the command that `synod test` ran.
+    /// The exit code of a child command, as in `synod test`.
     Command(u8),
-    /// Something else holds the name, the port or the directory.
+    /// A name, port or directory is already in use.
     Conflict,
-    /// Not allowed.
+    /// Permission denied.
     Denied,
     Success,
-    /// Tried and failed.
     Failed,
-    /// Ended by Ctrl-C.
+    /// Interrupted by Ctrl-C.
     Interrupted,
-    /// The named thing does not exist.
     NotFound,
-    /// What was waited for did not come in time. What was begun goes on.
+    /// The wait timed out; the operation continues.
     TimedOut,
-    /// The daemon does not answer.
+    /// The daemon does not respond.
     Unreachable,
-    /// The command line or the manifest is wrong.
+    /// The arguments or the manifest are invalid.
     Usage,
 }
 

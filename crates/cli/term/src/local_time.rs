@@ -3,17 +3,17 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// When it was, on the clock of whoever reads it, with the date unless that is today's.
+/// Formats a timestamp in the local time zone. Omits today's date.
 pub fn format_time(time: Timestamp) -> String {
     format_in_zone(time, Timestamp::now(), &TimeZone::system())
 }
 
-/// The same of milliseconds since the Unix epoch.
+/// Like [`format_time`], for milliseconds since the Unix epoch.
 pub fn format_time_ms(unix_ms: u64) -> String {
     format_time_us(unix_ms.saturating_mul(1000))
 }
 
-/// The same of microseconds.
+/// Like [`format_time`], for microseconds since the Unix epoch.
 pub fn format_time_us(unix_us: u64) -> String {
     format_time(timestamp(unix_us))
 }
@@ -42,7 +42,7 @@ mod tests {
         };
         check("2026-07-01T10:00:00.5Z", "2026-07-01T11:00:00Z", "12:00:00.500");
         check("2026-12-01T22:30:00.1239Z", "2026-12-01T22:31:00Z", "23:30:00.123");
-        // The day begins at midnight here, not in Greenwich.
+        // The date changes at local midnight, not at midnight UTC.
         check("2026-12-01T22:30:00Z", "2026-12-01T23:30:00Z", "2026-12-01 23:30:00.000");
     }
 }

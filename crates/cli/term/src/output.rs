@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-/// How data is printed.
+/// The format of a command's data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
     /// JSON, for programs

@@ -14,14 +14,14 @@ impl WindowSize {
         Self { columns: terminal.width(), rows: terminal.height() }
     }
 
-    /// How many rows lines take here: the window breaks those that are too long.
+    /// Returns the number of rows that lines of these widths occupy after wrapping.
     pub fn wrapped_rows(self, widths: impl IntoIterator<Item = usize>) -> usize {
         let rows = |width: usize| width.div_ceil(self.columns.max(1)).max(1);
         widths.into_iter().map(rows).sum()
     }
 
     pub fn fits(self, lines: &[String]) -> bool {
-        // The cursor has a row of its own.
+        // The cursor needs one more row.
         self.wrapped_rows(lines.iter().map(|line| display_width(line))) < self.rows
     }
 }

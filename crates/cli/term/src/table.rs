@@ -1,7 +1,7 @@
-//! Tables for people: aligned columns, no frames, nothing to select around when copying.
+//! Tables with aligned columns and no borders, so that text is easy to copy.
 //!
-//! Our own few lines rather than a table library: cells are painted after they are measured, which
-//! the libraries need a terminal stack of their own for.
+//! Cells are coloured after they are measured. Table libraries need their own terminal stack for
+//! that, so none is used.
 
 use synod_correlate::printable;
 
@@ -9,14 +9,14 @@ use crate::terminal::{Terminal, Tone};
 
 const GAP: usize = 2;
 
-/// Rows of cells under a head. The last column is not padded.
+/// A header and rows of cells. The last column is not padded.
 pub struct Table<const N: usize> {
     header: [&'static str; N],
     rows: Vec<[TableCell; N]>,
     is_hidden: [bool; N],
 }
 
-/// Text that fits a line, and how it is painted.
+/// A single line of text with an optional colour.
 #[derive(Clone, Debug)]
 pub struct TableCell {
     text: String,
@@ -29,7 +29,7 @@ impl TableCell {
         Self { tone: Some(tone), ..Self::from(text) }
     }
 
-    /// Text that is of no use when it is cut. Only for the last column.
+    /// Creates a cell that is never truncated, such as a URL. Only for the last column.
     pub fn untruncated(text: impl Into<String>) -> Self {
         Self { never_truncate: true, ..Self::from(text) }
     }
@@ -50,30 +50,30 @@ impl<const N: usize> Table<N> {
         self.rows.push(cells);
     }
 
-    /// Leaves a column out.
     pub fn hide_column(&mut self, column: &str) {
         let index = self.header.iter().position(|header| *header == column);
-        self.is_hidden[index.expect("only columns that there are get hidden")] = true;
+        self.is_hidden[index.expect("column exists")] = true;
     }
 
-    /// How much of a width the other columns leave to the last one.
+    /// Returns the part of `width` that remains for the last column.
     pub fn last_column_width(&self, width: usize) -> usize {
         width.saturating_sub(self.widths()[..N - 1].iter().sum())
     }
 
-    /// The table as lines, each cut at `width` columns. What must stay whole and does not fit has a line of its own.
+    /// Renders the table, truncating lines to `width`. An untruncated cell that does not fit moves
+    /// to its own line.
     pub fn render(&self, terminal: &Terminal, width: usize) -> Vec<String> {
         let header = self
             .header
             .map(|text| TableCell { never_truncate: true, ..TableCell::styled(text, Tone::Dim) });
         let widths = self.widths();
-        // A head that does not fit is left out.
+        // Drop header cells that do not fit.
         let header = render_row(&header, &widths, terminal, width).into_iter().take(1);
         let rows = self.rows.iter().flat_map(|row| render_row(row, &widths, terminal, width));
         header.chain(rows).collect()
     }
 
-    /// How wide each column is, with the gap behind it; 0 for one that is left out.
+    /// Returns each column's width including the gap, or 0 if the column is hidden.
     fn widths(&self) -> [usize; N] {
         std::array::from_fn(|column| {
             let cells = self.rows.iter().map(|row| display_width(&row[column].text));
@@ -127,7 +127,7 @@ fn truncate(text: &str, width: usize) -> String {
     if width == 0 { prefix } else { prefix + "…" }
 }
 
-/// How many columns of a terminal the text takes, which may be painted.
+/// Returns the width of `text` in terminal columns, ignoring colour codes.
 pub fn display_width(text: &str) -> usize {
     let mut sum = 0;
     let mut rest = text.chars();
@@ -141,7 +141,7 @@ pub fn display_width(text: &str) -> usize {
     sum
 }
 
-/// Two for the scripts of East Asia and for emoji, one for all others.
+/// Returns 2 for East Asian scripts and emoji, and 1 otherwise.
 fn char_width(character: char) -> usize {
     let is_wide = matches!(character,
         '\u{1100}'..='\u{115f}' | '\u{2e80}'..='\u{a4cf}' | '\u{ac00}'..='\u{d7a3}'

@@ -1,7 +1,7 @@
-//! What a person sees: messages on stderr, colour only where it shows, nothing when quiet.
+//! Prints messages to stderr and data to stdout, honouring `--color` and `--quiet`.
 //!
-//! Much of it is text of services: what they print, and how they answer probes. So all that goes to a
-//! screen passes [`printable`] here, whoever has it printed.
+//! Much of the text comes from services, such as logs and probe responses. All output to a terminal
+//! is therefore sanitised here with [`printable`].
 
 use std::borrow::Cow;
 use std::env;
@@ -13,7 +13,7 @@ use synod_sys::poll::{self, PollInterest};
 
 pub use synod_correlate::printable;
 
-/// When to colour.
+/// The value of `--color`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum ColorChoice {
     /// Always.
@@ -25,7 +25,7 @@ pub enum ColorChoice {
     Never,
 }
 
-/// A colour by its meaning.
+/// A semantic text style.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
     Error,
@@ -35,17 +35,16 @@ pub enum Tone {
     Bold,
 }
 
-/// The two streams of a command.
+/// A command's stdout and stderr.
 #[derive(Clone, Copy, Debug)]
 pub struct Terminal {
-    /// Whether talk is coloured.
+    /// Whether messages on stderr are coloured.
     color: bool,
-    /// Whether data is coloured.
+    /// Whether data on stdout is coloured.
     data_color: bool,
     quiet: bool,
-    /// Whether the talk goes to a screen.
     stderr_is_terminal: bool,
-    /// Whether the talk can be redrawn in place.
+    /// Whether messages can be redrawn in place.
     can_redraw: bool,
 }
 
@@ -65,12 +64,12 @@ impl Terminal {
         Self { color, data_color, quiet, stderr_is_terminal: is_terminal, can_redraw }
     }
 
-    /// The same, but it says nothing but errors.
+    /// Returns a copy that prints no messages except errors.
     pub fn into_quiet(self) -> Self {
         Self { quiet: true, can_redraw: false, ..self }
     }
 
-    /// The same for painting what goes to stdout.
+    /// Returns a copy that paints with the colour setting of stdout.
     pub fn for_stdout(self) -> Self {
         Self { color: self.data_color, ..self }
     }
@@ -79,10 +78,10 @@ impl Terminal {
         self.color
     }
 
-    /// Prints data on stdout.
+    /// Prints data to stdout.
     ///
     /// # Errors
-    /// When stdout is closed, which ends the command in peace, or full.
+    /// Fails if stdout is full or closed. `main` treats a closed pipe as success.
     pub fn print(&self, text: &str) -> std::io::Result<()> {
         let text = text.trim_end_matches('\n');
         let text = if self.stdout_is_terminal() { sanitize(text) } else { text.into() };
@@ -97,17 +96,17 @@ impl Terminal {
         self.can_redraw
     }
 
-    /// Says something on stderr, unless quiet.
+    /// Prints a message to stderr, unless quiet.
     pub fn info(&self, line: &str) {
         if !self.quiet {
             self.error(line);
         }
     }
 
-    /// Says something on stderr.
+    /// Prints a message to stderr, even if quiet.
     pub fn error(&self, line: &str) {
         let line = if self.stderr_is_terminal { sanitize(line) } else { line.into() };
-        // A closed stderr is nobody to tell.
+        // A failure to write to stderr cannot be reported.
         let _ = writeln!(std::io::stderr(), "{line}");
     }
 
@@ -116,17 +115,16 @@ impl Terminal {
         self.error(&format!("{} {message}", self.paint(Tone::Error, "error:")));
     }
 
-    /// Whether data is shown on a screen: then it may be as wide as that.
     pub fn stdout_is_terminal(&self) -> bool {
         std::io::stdout().is_terminal()
     }
 
-    /// Steers the terminal; only for one that is live.
+    /// Writes an escape sequence to stderr. Use only if [`Self::can_redraw`].
     pub fn write_raw(&self, sequence: &str) {
         let _ = write!(std::io::stderr(), "{sequence}");
     }
 
-    /// A line that a service printed.
+    /// Prints a line of a service's output, prefixed with the service's name.
     pub(crate) fn service_line(&self, service: &str, line: &str) {
         self.info(&format!("{} {line}", self.paint(Tone::Dim, &format!("{service} |"))));
     }
@@ -145,25 +143,25 @@ impl Terminal {
         format!("\x1b[{code}m{text}\x1b[0m")
     }
 
-    /// Columns of the terminal; 100 when unknown.
+    /// Returns the number of columns, or 100 if unknown.
     pub fn width(&self) -> usize {
         synod_sys::terminal::width().unwrap_or(100).into()
     }
 
-    /// Rows of the terminal; 24 when unknown.
+    /// Returns the number of rows, or 24 if unknown.
     pub fn height(&self) -> usize {
         synod_sys::terminal::height().unwrap_or(24).into()
     }
 
-    /// Columns for data: those of the screen that it is shown on, else as many as it takes.
+    /// Returns the maximum line width for stdout, which is unlimited unless stdout is a terminal.
     pub fn stdout_width(&self) -> usize {
         if self.stdout_is_terminal() { self.width() } else { usize::MAX }
     }
 
-    /// Completes when nobody can read the data any more, also while there is none.
+    /// Completes when the reader of stdout closes it, even if nothing is being written.
     pub async fn stdout_closed(&self) {
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        // It ends with the process at the latest.
+        // The thread is detached and may run until the process exits.
         let watch = move || {
             let stdout = std::io::stdout();
             while let Ok(ready) = poll::wait(&[PollInterest::hangup(stdout.as_fd())], None) {
@@ -180,7 +178,7 @@ impl Terminal {
     }
 }
 
-/// Lines as a screen may have them.
+/// Escapes control sequences other than colours, line by line.
 fn sanitize(text: &str) -> Cow<'_, str> {
     let lines: Vec<String> = text.split('\n').map(|line| printable(line, true)).collect();
     lines.join("\n").into()
