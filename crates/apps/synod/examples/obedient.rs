@@ -1,10 +1,18 @@
-//! A service that does as it is told, for the end-to-end tests: a tiny HTTP server on `PORT`
-//! whose answers show its environment and whose faults can be ordered.
+//! A scriptable HTTP service for the end-to-end tests. It listens on `PORT`.
 //!
-//! Words on the command line: `ready-after=MS` answers `/healthz` with 503 before, `never-ready`
-//! always, `exit=CODE` and `done` end at once, `exit-after=MS` with code 3 then, `say=TEXT` prints a line at the start.
-//! Requests: `/env/NAME` answers the variable, `/pid` the process id, `/slow/MS` waits first,
-//! `/exit/CODE` ends the process, `/fetch/NAME` fetches the URL in variable NAME.
+//! Arguments:
+//!
+//! - `ready-after=MS`, `never-ready`: `/healthz` returns 503 for that long, or always.
+//! - `exit=CODE`, `done`: exits immediately.
+//! - `exit-after=MS`: exits with code 3 after the delay.
+//! - `say=TEXT`: prints a line at startup.
+//!
+//! Routes:
+//!
+//! - `/env/NAME`, `/pid`: returns the variable or the process id.
+//! - `/slow/MS`: responds after the delay.
+//! - `/exit/CODE`: exits.
+//! - `/fetch/NAME`: fetches the URL in the variable `NAME`.
 
 use std::env;
 use std::io::{BufRead, BufReader, Read, Write};

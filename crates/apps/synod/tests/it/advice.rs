@@ -1,4 +1,4 @@
-//! The advice of each error page helps: a test meets the error, and does what the page says.
+//! Checks the advice on each error page: a test triggers the error, then follows the page's remedy.
 
 use std::fs;
 use std::net::TcpListener;
@@ -15,14 +15,14 @@ const UP: [&str; 2] = ["up", "--detach"];
 
 fn explain(args: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_synod")).arg("explain").args(args).output();
-    CliOutput(output.expect("the binary runs")).stdout()
+    CliOutput(output.expect("run synod")).stdout()
 }
 
-/// The caller follows the page of `code`, which must still advise these `steps`.
+/// Asserts that the page of `code` still advises the `steps` that the calling test follows.
 #[track_caller]
 pub(crate) fn assert_advice(code: &str, steps: &[&str]) {
     let page = explain(&[code]).replace('\n', " ");
-    let (_, remedy) = page.split_once("Remedy:").expect("each page has one");
+    let (_, remedy) = page.split_once("Remedy:").expect("page has a remedy");
     for step in steps {
         assert!(remedy.contains(step), "{code} does not advise {step:?}: {remedy}");
     }
@@ -40,7 +40,7 @@ fn home_with(manifest: &str) -> TestHome {
     home
 }
 
-/// Saves the manifest, and brings it up.
+/// Writes the manifest, starts the app, and asserts that it serves requests.
 #[track_caller]
 fn expect_serving(home: &TestHome, manifest: &str) {
     home.up(&home.manifest("app.toml", manifest));
@@ -51,13 +51,13 @@ fn expect_serving(home: &TestHome, manifest: &str) {
 fn every_error_page_has_a_test() {
     let tests = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it"));
     let read = |file: fs::DirEntry| fs::read_to_string(file.path()).ok();
-    let tests: String = tests.expect("the tests").flatten().filter_map(read).collect();
+    let tests: String = tests.expect("list test files").flatten().filter_map(read).collect();
     let tests: String = tests.split_whitespace().collect();
     let titles = explain(&[]);
     let codes: Vec<&str> = titles.lines().filter_map(|title| title.split(':').next()).collect();
     assert!(codes.contains(&"SYN-0001"), "{titles}");
     for code in codes {
-        assert!(tests.contains(&format!("follows(\"{code}\"")), "no test follows {code}");
+        assert!(tests.contains(&format!("assert_advice(\"{code}\"")), "no test follows {code}");
     }
 }
 
@@ -89,13 +89,13 @@ fn fixes_daemon_already_running() {
     expect_error(&home.run(["daemon", "run"]), "SYN-0003");
     assert_advice("SYN-0003", &["synod daemon stop"]);
     home.run(["daemon", "stop"]).expect_code(0);
-    let mut second = home.command(["daemon", "run"]).spawn().expect("the binary starts");
+    let mut second = home.command(["daemon", "run"]).spawn().expect("spawn synod");
     while !home.run(["daemon", "status"]).0.status.success() {
-        assert!(second.try_wait().expect("a child").is_none(), "it has ended");
+        assert!(second.try_wait().expect("a child").is_none(), "the second daemon exited");
     }
     assert_eq!(home.daemon_pid(), second.id());
     kill(second.id(), "TERM");
-    second.wait().expect("it ends");
+    second.wait().expect("wait for exit");
 }
 
 #[test]
@@ -105,14 +105,14 @@ fn fixes_corrupt_store() {
     home.run(["snapshot", "save", "backup"]).expect_code(0);
     home.run(["daemon", "stop"]).expect_code(0);
     let store = home.data_dir().join("store");
-    fs::write(store.join(synod_wal::FileName::Format.to_string()), "rot").expect("it is damaged");
+    fs::write(store.join(synod_wal::FileName::Format.to_string()), "rot").expect("corrupt store");
     expect_error(&home.run(UP), "SYN-0004");
     assert_advice(
         "SYN-0004",
         &["synod snapshot restore FILE", "`synod down`", "`store` directory"],
     );
     home.run(["down"]).expect_code(0);
-    fs::rename(&store, home.path("aside")).expect("it is moved");
+    fs::rename(&store, home.path("aside")).expect("move store");
     expect_serving(&home, APP);
 
     let restored = home_with(APP);
@@ -157,7 +157,7 @@ fn fixes_port_in_use() {
     let before = home.instance("a");
     let restart = || {
         let mut restart = home.command(["daemon", "restart"]);
-        CliOutput(restart.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("it runs"))
+        CliOutput(restart.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("run synod"))
     };
     expect_error(&restart(), "SYN-0007");
     drop(taken);

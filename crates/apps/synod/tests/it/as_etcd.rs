@@ -1,4 +1,4 @@
-//! What etcd's place asks of a member that is started under that name.
+//! Tests a member that is started under the name `etcd`, as a drop-in replacement.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 use crate::home::{CliOutput, WAIT_TIMEOUT, http_request_to};
 use crate::process_cluster::{FailoverClient, ProcessCluster};
 
-/// Kubelet restarts what does not answer, and members that are restarted in turn never find each other.
+/// Kubelet restarts unresponsive members, and members that keep restarting never form a cluster.
 #[test]
 fn serves_probes_while_waiting_for_peers() {
     let mut fleet = ProcessCluster::empty();
@@ -29,7 +29,7 @@ fn serves_probes_while_waiting_for_peers() {
         &["n1", "n2"],
         &["--listen-metrics-urls", &format!("http://{probes}")],
     );
-    let liveness = fleet.eventually("n1", "it answers", || probe("/livez"));
+    let liveness = fleet.eventually("n1", "/livez responds", || probe("/livez"));
     assert_eq!(liveness, (200, "ok\n".to_owned()));
     let liveness = probe("/health?exclude=NOSPACE&serializable=true").unwrap();
     assert_eq!(liveness, (200, r#"{"health":"true","reason":""}"#.to_owned()));
@@ -40,13 +40,15 @@ fn serves_probes_while_waiting_for_peers() {
     assert!(report.contains("[-]linearizable_read failed: etcdserver: no leader"), "{report}");
 
     fleet.start_as_etcd("n2", &["n1", "n2"], &[]);
-    fleet.eventually("n1", "it is ready", || probe("/readyz").filter(|(status, _)| *status == 200));
+    fleet.eventually("n1", "the member is ready", || {
+        probe("/readyz").filter(|(status, _)| *status == 200)
+    });
     assert_eq!(probe("/livez").unwrap().0, 200);
-    // Only the front knows these.
+    // Only the etcd front exports these metrics.
     assert!(probe("/metrics").unwrap().1.contains("etcd_server_has_leader 1"));
 }
 
-/// Whoever removes a member has etcd's flags at hand, and no others.
+/// The operator can only pass etcd's flags.
 #[test]
 fn removed_member_hint_uses_etcd_flags() {
     let mut fleet = ProcessCluster::empty();
@@ -56,9 +58,11 @@ fn removed_member_hint_uses_etcd_flags() {
     let removed = if fleet.leader() == "n3" { "n2" } else { "n3" };
     fleet.synod("n1", &["member", "remove", removed]).expect_code(0);
     let remedy = "`etcdctl member add`, then --initial-cluster-state existing";
-    fleet.eventually(removed, "it says so", || fleet.logs(removed).contains(remedy).then_some(()));
+    fleet.eventually(removed, "the message is logged", || {
+        fleet.logs(removed).contains(remedy).then_some(())
+    });
     fleet.kill(removed);
-    std::fs::remove_dir_all(fleet.data_dir(removed)).expect("it can be emptied");
+    std::fs::remove_dir_all(fleet.data_dir(removed)).expect("remove data dir");
     fleet.synod("n1", &["member", "add", &fleet.peer_url(removed)]).expect_code(0);
     fleet.start_as_etcd(removed, &members, &["--initial-cluster-state", "existing"]);
     fleet.wait_until_ready(removed);
@@ -70,17 +74,19 @@ fn rejects_join_without_peers() {
     let mut fleet = ProcessCluster::empty();
     fleet.start_as_etcd("n1", &["n1"], &["--initial-cluster-state", "existing"]);
     let reason = "--initial-cluster names this member only";
-    fleet.eventually("n1", "it says so", || fleet.logs("n1").contains(reason).then_some(()));
+    fleet.eventually("n1", "the message is logged", || {
+        fleet.logs("n1").contains(reason).then_some(())
+    });
 }
 
-/// What one does in etcd when it has no space left.
+/// This is how etcd operators recover from a full store.
 #[test]
 fn restart_applies_new_quota() {
     let mut fleet = ProcessCluster::empty();
     let address = format!("{}:2379", fleet.address("n1"));
     for quota in ["3000000", "5000000"] {
         fleet.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", quota]);
-        fleet.eventually("n1", "it has the quota", || {
+        fleet.eventually("n1", "the quota is applied", || {
             let (_, metrics) = http_request_to("GET", &address, &address, "/metrics").ok()?;
             let line = format!("etcd_server_quota_backend_bytes {quota}\n");
             metrics.contains(&line).then_some(())
@@ -89,13 +95,14 @@ fn restart_applies_new_quota() {
     }
 }
 
-/// It holds one short key. Nobody but root may compact, and clients of theirs would stand still.
+/// The store holds a single key. Only root may compact, so other users' clients would stall if the
+/// history filled the quota.
 #[tokio::test(flavor = "multi_thread")]
 async fn overwrites_do_not_exhaust_quota() {
     let mut fleet = ProcessCluster::empty();
     fleet.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", "3000000"]);
     fleet.wait_until_ready("n1");
-    fleet.eventually("n1", "it has heard of the quota", || {
+    fleet.eventually("n1", "the quota is applied", || {
         fleet.logs("n1").contains("quota and history are set").then_some(())
     });
     let (mut client, value) = (FailoverClient::new(&[fleet.client_url("n1")]), "v".repeat(100_000));
@@ -104,13 +111,14 @@ async fn overwrites_do_not_exhaust_quota() {
     }
 }
 
-/// Writes a certificate for these hosts, the authority's and a key into one file, which is good wherever
-/// one of them is asked for.
+/// Writes a certificate for `hosts`, its key and the CA certificate to one file, which can serve as
+/// any of the three.
 pub(crate) fn issue_certificate(authority: &ClusterCa, member: u64, hosts: &[String], file: &Path) {
     let key = MemberKey::create().expect("a key");
     let issued = authority.issue(MemberId::new(member), &key.request().expect("a request"), hosts);
-    let credentials = key.with_certificates(issued.expect("it is issued")).expect("they fit");
-    credentials.save(file).expect("it is written");
+    let credentials =
+        key.with_certificates(issued.expect("issue certificate")).expect("key matches certificate");
+    credentials.save(file).expect("save credentials");
 }
 
 /// Certificates are renewed every few weeks, and members should not be restarted for it.
@@ -120,8 +128,8 @@ async fn reloads_renewed_certificate() {
     let (hosts, file) = ([fleet.address("n1")], fleet.path("server.pem"));
     let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
     issue_certificate(&authority, 1, &hosts, &file);
-    let trusted = std::fs::read(&file).expect("it is there");
-    let path = file.to_str().expect("temporary paths are text");
+    let trusted = std::fs::read(&file).expect("read certificate");
+    let path = file.to_str().expect("UTF-8 path");
     let [address] = &hosts;
     let url = format!("https://{address}:2379");
     let tls = ["--cert-file", path, "--key-file", path];
@@ -136,7 +144,7 @@ async fn reloads_renewed_certificate() {
         let certificate = stream.get_ref().1.peer_certificates()?.first()?.clone();
         Some(
             MemberIdentity::from_certificate(&certificate)
-                .expect("it was issued here")
+                .expect("member certificate")
                 .member
                 .get(),
         )
@@ -147,35 +155,38 @@ async fn reloads_renewed_certificate() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(WAIT_TIMEOUT, poll).await.expect("the certificate is shown");
+        tokio::time::timeout(WAIT_TIMEOUT, poll)
+            .await
+            .expect("timed out waiting for the certificate");
     };
     eventually(1).await;
     issue_certificate(&authority, 2, &hosts, &file);
     eventually(2).await;
 }
 
-/// Its watches would be kept for ever.
+/// Without keepalive, the watches of a vanished client would never be released.
 #[test]
 fn enables_tcp_keepalive() {
     let fleet = ProcessCluster::new(1);
-    let client = std::net::TcpStream::connect((fleet.address("n1"), 2379)).expect("it listens");
-    let hex = |address: std::io::Result<SocketAddr>| match address.expect("it is connected") {
+    let client =
+        std::net::TcpStream::connect((fleet.address("n1"), 2379)).expect("connect to member");
+    let hex = |address: std::io::Result<SocketAddr>| match address.expect("socket address") {
         SocketAddr::V4(addr) => {
             format!("{:08X}:{:04X}", u32::from_ne_bytes(addr.ip().octets()), addr.port())
         }
         SocketAddr::V6(addr) => panic!("{addr}"),
     };
     let (member, client) = (hex(client.peer_addr()), hex(client.local_addr()));
-    // The member's end of the connection, and the timer that runs there: 2 is that of the keepalive.
-    fleet.eventually("n1", "the system looks after the connection", || {
-        let connections = std::fs::read_to_string("/proc/net/tcp").expect("the system's list");
+    // Find the member's end of the connection. Timer type 2 is the keepalive timer.
+    fleet.eventually("n1", "the keepalive timer runs", || {
+        let connections = std::fs::read_to_string("/proc/net/tcp").expect("read /proc/net/tcp");
         let fields = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         let end = connections.lines().map(fields).find(|end| end[1] == member && end[2] == client);
         end.filter(|end| end[5].starts_with("02:")).map(drop)
     });
 }
 
-/// Whoever replaces the program alone would find the store empty.
+/// Otherwise a user who only swaps the binary would get an empty store.
 #[test]
 fn rejects_etcd_data_dir() {
     let fleet = ProcessCluster::empty();
@@ -192,7 +203,7 @@ fn help_lists_the_flags_and_starts_nothing() {
     let etcd = fleet.path("etcd");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_synod"), &etcd).expect("a link");
     for args in [&["--help"][..], &["-h"], &["--name", "n1", "--help"]] {
-        let output = CliOutput(Command::new(&etcd).args(args).output().expect("it runs"));
+        let output = CliOutput(Command::new(&etcd).args(args).output().expect("run etcd symlink"));
         output.expect_code(0);
         assert!(output.stdout().contains("\n  --listen-client-urls\n"), "{}", output.stdout());
     }

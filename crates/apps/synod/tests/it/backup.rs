@@ -1,4 +1,4 @@
-//! A cluster that is begun anew from a backup.
+//! Tests restoring a cluster from a backup.
 
 use std::process::Command;
 
@@ -10,27 +10,28 @@ use tonic::transport::Endpoint;
 use crate::home::TestHome;
 use crate::process_cluster::{FailoverClient, ProcessCluster};
 
-/// Makes a cluster with a key, and answers the file with its backup.
+/// Writes a key, saves a backup, and returns its path.
 async fn save_backup(cluster: &ProcessCluster) -> String {
     FailoverClient::new(&[cluster.client_url("n1")]).put("key", &"value".repeat(10_000)).await;
-    let file = cluster.path("backup").to_str().expect("temporary paths are text").to_owned();
+    let file = cluster.path("backup").to_str().expect("UTF-8 path").to_owned();
     let other = cluster.path("backup.part");
     std::fs::write(&other, "another backup").expect("written");
     cluster.synod("n1", &["snapshot", "save", &file]).expect_code(0);
-    assert_eq!(std::fs::read(&other).expect("it is still there"), b"another backup");
+    assert_eq!(std::fs::read(&other).expect("unrelated file is untouched"), b"another backup");
     file
 }
 
-/// The arguments that make n2's directory.
+/// Returns the arguments that restore `file` into n2's data directory.
 fn restore_args(cluster: &ProcessCluster, file: &str) -> Vec<String> {
-    let dir = cluster.data_dir("n2").to_str().expect("temporary paths are text").to_owned();
+    let dir = cluster.data_dir("n2").to_str().expect("UTF-8 path").to_owned();
     let members = format!("n2={}", cluster.peer_url("n2"));
     ["--data-dir", &dir, "snapshot", "restore", file, "--name", "n2", "--initial-cluster", &members]
         .map(str::to_owned)
         .to_vec()
 }
 
-/// Its clients would wait for changes that they think they have seen.
+/// Otherwise clients of the old cluster would skip changes at revisions that they have already
+/// seen.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_compacts_old_revisions() {
     let mut cluster = ProcessCluster::new(1);
@@ -39,16 +40,20 @@ async fn restore_compacts_old_revisions() {
     for _ in 0..10 {
         client.put("key", "later").await;
     }
-    let newest = read(&cluster, "n1", 0).await.expect("it is there");
+    let newest = read(&cluster, "n1", 0).await.expect("read key");
     let args = restore_args(&cluster, &file);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     cluster.synod("n1", &args).expect_code(0);
     cluster.start("n2", &[]);
     cluster.wait_until_ready("n2");
-    assert!(read(&cluster, "n2", 0).await.expect("it is there") > newest + (1 << 39));
-    assert_eq!(read(&cluster, "n2", newest).await, Err(Code::OutOfRange), "it is compacted");
+    assert!(read(&cluster, "n2", 0).await.expect("read key") > newest + (1 << 39));
+    assert_eq!(
+        read(&cluster, "n2", newest).await,
+        Err(Code::OutOfRange),
+        "the old revision is compacted"
+    );
 
-    // Who wants the old revisions says so.
+    // Keeping the old revisions is opt-in.
     std::fs::remove_dir_all(cluster.data_dir("n3")).unwrap_or_default();
     let dir = cluster.data_dir("n3").to_str().expect("text").to_owned();
     let mut same = args.clone();
@@ -59,7 +64,7 @@ async fn restore_compacts_old_revisions() {
     status.expect_code(0);
 }
 
-/// The new cluster has other ids, and its state may be older than what runs.
+/// The restored cluster has new ids, and its state may be older than the running instances.
 #[test]
 fn apps_survive_cluster_restore() {
     let mut cluster = ProcessCluster::new(1);
@@ -75,7 +80,7 @@ fn apps_survive_cluster_restore() {
     let file = cluster.path("backup").to_str().expect("text").to_owned();
     cluster.synod("n1", &["snapshot", "save", &file]).expect_code(0);
     cluster.kill("n1");
-    std::fs::remove_dir_all(cluster.data_dir("n1")).expect("it is lost");
+    std::fs::remove_dir_all(cluster.data_dir("n1")).expect("remove data dir");
     let dir = cluster.data_dir("n1").to_str().expect("text").to_owned();
     let members = format!("n1={}", cluster.peer_url("n1"));
     let restore = ["snapshot", "restore", &file, "--name", "n1", "--initial-cluster", &members];
@@ -86,12 +91,12 @@ fn apps_survive_cluster_restore() {
     refused.expect_code(5);
     refused.expect_stderr("`synod daemon restart`");
     home.run(["daemon", "restart"]).expect_code(0);
-    assert_eq!(home.instance("api"), before, "it runs on");
+    assert_eq!(home.instance("api"), before, "the instance keeps running");
     home.run(["down", "guest"]).expect_code(0);
     home.expect_nothing_running();
 }
 
-/// The revision of the answer to a read at `revision`.
+/// Reads the key at `revision`, and returns the revision in the response header.
 async fn read(cluster: &ProcessCluster, name: &str, revision: i64) -> Result<i64, Code> {
     let channel = Endpoint::from_shared(cluster.client_url(name)).expect("a URL").connect_lazy();
     let request = RangeRequest { key: "key".into(), revision, ..RangeRequest::default() };
@@ -103,10 +108,10 @@ async fn read(cluster: &ProcessCluster, name: &str, revision: i64) -> Result<i64
 async fn rejects_start_after_interrupted_restore() {
     let cluster = ProcessCluster::new(1);
     let file = save_backup(&cluster).await;
-    // The program ends when a file gets longer than a few blocks, as that with the keys does.
+    // The file size limit kills the restore while it writes the keys.
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -f 16; exec \"$@\"", "sh", env!("CARGO_BIN_EXE_synod")]);
-    let interrupted = command.args(restore_args(&cluster, &file)).output().expect("sh is there");
+    let interrupted = command.args(restore_args(&cluster, &file)).output().expect("run sh");
     assert!(!interrupted.status.success());
     let refused = cluster.fail_to_start("n2", &[]);
     assert_ne!(refused.0.status.code(), Some(0));
@@ -117,7 +122,9 @@ async fn rejects_start_after_interrupted_restore() {
 fn save_rejects_non_regular_file() {
     let cluster = ProcessCluster::new(1);
     let pipe = cluster.path("pipe");
-    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
+    assert!(
+        std::process::Command::new("mkfifo").arg(&pipe).status().expect("run command").success()
+    );
     let output = cluster.synod("n1", &["snapshot", "save", pipe.to_str().expect("text")]);
     output.expect_code(2);
     output.expect_stderr("is not a regular file");

@@ -1,4 +1,4 @@
-//! The commands that get a subscription, and a rebuild, past one bad event.
+//! Tests skipping a bad event that blocks a subscription or a rebuild.
 
 use std::fs;
 use std::time::Instant;

@@ -1,11 +1,11 @@
-//! Builds: once, before anything starts, and never left behind.
+//! Tests when builds run, and that they leave no processes behind.
 
 use std::fs;
 use std::time::Instant;
 
 use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
-/// An app whose one service is built by `command` in `src`.
+/// Writes a manifest with one service that `command` builds in `src`.
 fn manifest_with_build(home: &TestHome, command: &str) -> std::path::PathBuf {
     fs::create_dir_all(home.path("src")).expect("a directory");
     home.manifest(
@@ -66,18 +66,19 @@ fn interrupt_kills_build() {
     let mut up = home
         .command(["up", manifest.to_str().expect("text"), "--detach"])
         .spawn()
-        .expect("the binary runs");
+        .expect("run synod");
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !home.path("started").exists() {
         assert!(Instant::now() < deadline, "the build did not start");
         std::thread::yield_now();
     }
     kill(up.id(), "INT");
-    assert_eq!(up.wait().expect("it ends").code(), Some(130));
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
     home.expect_nothing_running();
 }
 
-/// The first three builds play somebody who saves a file meanwhile. Each writes one of its own, too.
+/// The first three builds simulate a user who edits `input` during the build. Each also writes an
+/// output, `made`.
 #[test]
 fn rebuilds_after_edit_during_build() {
     let home = TestHome::new();
@@ -88,10 +89,10 @@ fn rebuilds_after_edit_during_build() {
     );
     fs::write(home.path("src/input"), "1\n").expect("a file");
     fs::write(home.path("src/made"), "").expect("a file");
-    // What builds write is no reason for a fifth.
+    // The builds' own output must not trigger a fifth build.
     for built in ["1\n", "1\n2\n", "1\n2\n3\n", "1\n2\n3\n4\n", "1\n2\n3\n4\n"] {
         home.up(&manifest);
-        assert_eq!(fs::read_to_string(home.path("builds.txt")).expect("it was built"), built);
+        assert_eq!(fs::read_to_string(home.path("builds.txt")).expect("read build log"), built);
     }
 }
 
@@ -108,7 +109,7 @@ fn service_and_daemon_files_are_not_inputs() {
     home.up(&manifest);
     home.run(["restart", "db"]).expect_code(0);
     home.up(&manifest);
-    assert_eq!(fs::read_to_string(home.path("target/builds")).expect("it was built"), "x\n");
+    assert_eq!(fs::read_to_string(home.path("target/builds")).expect("read build log"), "x\n");
 }
 
 #[test]
@@ -119,7 +120,7 @@ fn ignores_background_children_and_retries_failed_build() {
     let manifest = manifest_with_build(&home, command);
     let manifest = manifest.to_str().expect("text");
     let kill_helper = || {
-        let pid = fs::read_to_string(home.path("helper")).expect("it was started");
+        let pid = fs::read_to_string(home.path("helper")).expect("read helper pid");
         kill(pid.trim().parse().expect("a process id"), "KILL");
     };
     home.run(["up", manifest, "--detach"]).expect_code(0);
@@ -129,11 +130,11 @@ fn ignores_background_children_and_retries_failed_build() {
     kill_helper();
     home.run(["up", manifest, "--detach"]).expect_code(1);
     kill_helper();
-    let builds = fs::read_to_string(home.path("builds.txt")).expect("it was built");
+    let builds = fs::read_to_string(home.path("builds.txt")).expect("read build log");
     assert_eq!(builds, "run\nrun\nrun\n");
 }
 
-/// Both programs are in one directory, which is no output by its name.
+/// Both programs are written to `bin`, which is not a well-known output directory.
 #[test]
 fn builds_in_same_directory_do_not_trigger_each_other() {
     let home = TestHome::new();
@@ -148,7 +149,7 @@ fn builds_in_same_directory_do_not_trigger_each_other() {
     };
     fs::write(home.path("run"), "#!/bin/sh\nexec sleep 1000\n").expect("a file");
     let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    fs::set_permissions(home.path("run"), executable).expect("its mode is set");
+    fs::set_permissions(home.path("run"), executable).expect("set permissions");
     let builds =
         || fs::read_to_string(home.path("builds.txt")).unwrap_or_default().replace('\n', " ");
     home.up(&app("1"));
@@ -157,12 +158,12 @@ fn builds_in_same_directory_do_not_trigger_each_other() {
     home.up(&app("2"));
     home.up(&app("1"));
     assert_eq!(builds(), "a1 b1 a2 b2 a1 b1 ");
-    fs::remove_file(home.path("src/bin/b")).expect("it was made");
+    fs::remove_file(home.path("src/bin/b")).expect("remove program");
     home.up(&app("1"));
     assert!(home.path("src/bin/b").exists());
 }
 
-/// Not even root can list a directory whose path is longer than the system takes.
+/// Uses a path longer than `PATH_MAX`, which not even root can list.
 #[test]
 fn skips_unlistable_directory() {
     let home = TestHome::new();
@@ -171,7 +172,7 @@ fn skips_unlistable_directory() {
     home.shell(&format!("cd src; mkdir -p {}", format!("{name}/").repeat(20))).expect_code(0);
     home.up(&manifest);
     home.up(&manifest);
-    assert_eq!(fs::read_to_string(home.path("builds.txt")).expect("it was built"), "built\n");
+    assert_eq!(fs::read_to_string(home.path("builds.txt")).expect("read build log"), "built\n");
 }
 
 #[test]
@@ -186,7 +187,7 @@ fn data_file_change_does_not_restart() {
     let write = |rows: &str, model_size: u64| {
         fs::write(home.path("shop.db"), rows).expect("a file");
         let model = fs::File::create(home.path("model.gguf")).expect("a file");
-        model.set_len(model_size).expect("it has holes");
+        model.set_len(model_size).expect("extend sparse file");
     };
     write("one", 9 << 20);
     home.up(&manifest);
@@ -194,7 +195,8 @@ fn data_file_change_does_not_restart() {
     home.up(&manifest).expect_stderr("nothing to change");
 }
 
-/// Services that share one build, which makes their programs where no input is looked for.
+/// Writes a manifest whose two services share one build. It writes to `target`, which is not
+/// scanned for inputs.
 fn manifest_with_shared_build(home: &TestHome, tag: &str) -> std::path::PathBuf {
     let command = format!(
         "echo {tag} >> ../builds.txt; mkdir -p target; for name in a b; do \
@@ -214,7 +216,7 @@ fn rebuilds_after_reverting_command() {
     for tag in ["one", "two", "one"] {
         home.up(&manifest_with_shared_build(&home, tag));
     }
-    let builds = fs::read_to_string(home.path("builds.txt")).expect("it was built");
+    let builds = fs::read_to_string(home.path("builds.txt")).expect("read build log");
     assert_eq!(builds, "one\ntwo\none\n");
 }
 
@@ -223,12 +225,12 @@ fn shared_build_reruns_if_program_is_missing() {
     let home = TestHome::new();
     let manifest = manifest_with_shared_build(&home, "one");
     home.up(&manifest);
-    fs::remove_file(home.path("src/target/b")).expect("it was made");
+    fs::remove_file(home.path("src/target/b")).expect("remove program");
     home.up(&manifest);
     assert!(home.path("src/target/b").exists());
 }
 
-/// As `make` does, it deletes its half-written output when it is asked to end. A second run ends at once.
+/// A build that cleans up on SIGTERM, as `make` does. A second run exits immediately.
 const BUILD_WITH_CLEANUP: &str = "test -e ../began && exit; trap 'echo tidying; touch ../tidied; exit 1' TERM; touch ../began; \
                     while :; do sleep 0.05; done 2>/dev/null";
 
@@ -236,7 +238,7 @@ fn start_build(home: &TestHome, manifest: &std::path::Path) -> std::process::Chi
     let up = home
         .command(["up", manifest.to_str().expect("text"), "--detach", "--quiet"])
         .spawn()
-        .expect("it runs");
+        .expect("run command");
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !home.path("began").exists() {
         assert!(Instant::now() < deadline, "the build did not start");
@@ -250,14 +252,15 @@ fn interrupted_build_can_clean_up() {
     let home = TestHome::new();
     let mut up = start_build(&home, &manifest_with_build(&home, BUILD_WITH_CLEANUP));
     kill(up.id(), "INT");
-    assert_eq!(up.wait().expect("it ends").code(), Some(130));
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
     assert!(home.path("tidied").exists());
 }
 
 #[test]
 fn stops_orphaned_build_before_next_build() {
     let home = TestHome::new();
-    // More than a pipe holds: the build goes on only when the command reads, and so has written down its process.
+    // Overfill the pipe, so that the build blocks until `up` reads it. By then `up` has recorded
+    // the build's pid.
     let command = format!(
         "test -e ../began || head -c 200000 /dev/zero; {}",
         BUILD_WITH_CLEANUP.replace("echo tidying; ", "")
@@ -265,7 +268,7 @@ fn stops_orphaned_build_before_next_build() {
     let manifest = manifest_with_build(&home, &command);
     let mut up = start_build(&home, &manifest);
     kill(up.id(), "KILL");
-    up.wait().expect("it ends");
+    up.wait().expect("wait for exit");
     home.up(&manifest).expect_stderr("ending the build that an earlier command has left");
     assert!(home.path("tidied").exists());
 }
@@ -282,6 +285,6 @@ fn newly_touched_output_causes_one_extra_build() {
     for _ in 0..3 {
         home.up(&manifest);
     }
-    let builds = fs::read_to_string(home.path("builds.txt")).expect("it was built");
+    let builds = fs::read_to_string(home.path("builds.txt")).expect("read build log");
     assert_eq!(builds, "old\nnewer\nnewer\n");
 }

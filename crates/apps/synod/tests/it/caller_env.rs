@@ -1,4 +1,4 @@
-//! What instances have of the shell in which `up` was called.
+//! Tests the environment that instances inherit from the shell that ran `up`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::home::{CliOutput, TestHome, kill};
 
-/// In every value, so that it can be looked for.
+/// A marker in every secret value, so that leaks can be found.
 const SECRET: &str = "hush";
 
 const APP: &str = r#"
@@ -24,16 +24,18 @@ run = "$OBEDIENT"
 ports.http = "auto"
 "#;
 
-/// `up` from a shell with these variables.
+/// Runs `up` from a shell with `variables`, and asserts that it prints no secret.
 fn up(home: &TestHome, extra: &[&str], variables: &[(&str, &str)]) -> CliOutput {
     let arguments = [&["up", "env.toml"], extra].concat();
     let synod = home.command(arguments);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -Sn 321; umask 027; exec \"$0\" \"$@\""]).arg(synod.get_program());
-    command.args(synod.get_args()).current_dir(synod.get_current_dir().expect("it has one"));
+    command
+        .args(synod.get_args())
+        .current_dir(synod.get_current_dir().expect("working directory is set"));
     command.envs(synod.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.env_remove("TOKEN").envs(variables.iter().copied());
-    let output = CliOutput(command.output().expect("the binary runs"));
+    let output = CliOutput(command.output().expect("run synod"));
     assert!(
         !(output.stdout() + &output.stderr()).contains(SECRET),
         "{}{}",
@@ -53,16 +55,18 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     found.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
-/// The files with values, which nobody else may read and which no store or log may be.
+/// Asserts that secrets appear only in the expected private files, and never in the store, a log or
+/// a command line.
 fn check_secrets(home: &TestHome) {
-    // The log is long: only what the standard library does with it is fast in a test.
+    // The log is large, so search it with the standard library, which is optimized even in test
+    // builds.
     let has_secret = |path: &PathBuf| {
         fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(SECRET))
     };
     let found: Vec<_> = files(&home.data_dir()).into_iter().filter(has_secret).collect();
     assert!(!found.is_empty());
     for path in found {
-        // One that is being written anew goes by another name for a moment.
+        // A temporary file may have been renamed in the meantime.
         let Ok(metadata) = path.metadata() else { continue };
         let mode = metadata.permissions().mode() & 0o777;
         let is_expected = path.parent().is_some_and(|parent| parent.ends_with("surroundings"))
@@ -80,9 +84,9 @@ fn check_secrets(home: &TestHome) {
 fn instances_inherit_caller_environment() {
     let home = TestHome::new();
     home.manifest("env.toml", APP);
-    let file = |name: &str, text: &str| fs::write(home.path(name), text).expect("it writes");
+    let file = |name: &str, text: &str| fs::write(home.path(name), text).expect("write file");
 
-    // Nothing is begun before everything is there.
+    // Nothing starts while a file or a variable is missing.
     let output = up(&home, &["--detach"], &[("KEY", "hush-1"), ("PLACE", "x")]);
     output.expect_code(3);
     output.expect_stderr("service.named.env_file: cannot read");
@@ -94,7 +98,7 @@ fn instances_inherit_caller_environment() {
     output.expect_stderr("KEY=... synod up");
     assert!(!home.data_dir().join("store").exists());
 
-    // The daemon is another shell's.
+    // Start the daemon from a different shell.
     let other = home.manifest("other.toml", "app = \"other\"\n[service.a]\nrun = \"sleep 1000\"\n");
     home.up(&other);
     file(".env", "KEY=never\nPLACE=hush-there # a comment\n");
@@ -107,13 +111,13 @@ fn instances_inherit_caller_environment() {
     assert_eq!(env_var(&home, "plain", "TOKEN"), "hush-old");
     check_secrets(&home);
     let limits = fs::read_to_string(format!("/proc/{}/limits", home.instance("plain").1));
-    let limits = limits.expect("it runs");
+    let limits = limits.expect("read limits");
     let open_files = limits.lines().find(|line| line.starts_with("Max open files"));
     assert!(open_files.is_some_and(|line| line.contains(" 321 ")), "{limits}");
     let status = fs::read_to_string(format!("/proc/{}/status", home.instance("plain").1));
-    assert!(status.expect("it runs").contains("Umask:\t0027"));
+    assert!(status.expect("read status").contains("Umask:\t0027"));
 
-    // What the manifest does not name replaces nothing, and is told.
+    // Changing a variable that the manifest does not reference is reported, but restarts nothing.
     let before = (home.instance("named"), home.instance("plain"));
     let output = up(&home, &["--detach"], &[("KEY", "hush-1"), ("TOKEN", "hush-new")]);
     output.expect_code(0);
@@ -121,14 +125,14 @@ fn instances_inherit_caller_environment() {
     output.expect_stderr("TOKEN changed in your shell");
     assert_eq!((home.instance("named"), home.instance("plain")), before);
 
-    // Neither a crash of the daemon nor a restart brings another environment.
+    // The environment survives a daemon crash and a restart.
     kill(home.daemon_pid(), "KILL");
     home.up(&other);
     home.run(["restart", "env/plain"]).expect_code(0);
     assert_ne!(home.instance("plain"), before.1);
     assert_eq!(env_var(&home, "plain", "TOKEN"), "hush-old");
 
-    // What it names replaces the service that does.
+    // Changing a referenced variable restarts only the service that references it.
     let plain = home.instance("plain");
     let second = [("KEY", "hush-2"), ("TOKEN", "hush-new")];
     file("more.env", "MORE=hush-less");
@@ -148,11 +152,11 @@ fn instances_inherit_caller_environment() {
     assert_eq!(
         files(&home.data_dir().join("surroundings")).len(),
         3,
-        "one for each that is in use"
+        "one file per environment in use"
     );
 
     home.run(["down", "--all"]).expect_code(0);
-    assert!(!home.data_dir().join("surroundings").exists(), "nothing is kept for nobody");
+    assert!(!home.data_dir().join("surroundings").exists(), "unused environments are deleted");
 }
 
 #[test]
@@ -168,7 +172,7 @@ fn redacts_caller_values_in_health_check_output() {
     home.manifest("env.toml", manifest);
     fs::write(home.path(".env"), "PASSWORD=hush-file\n").expect("written");
     up(&home, &["--detach", "--wait", "1ms"], &[("TOKEN", "hush-shell")]);
-    home.wait_for("web", "the check has failed", |rows| {
+    home.wait_for("web", "the check to fail", |rows| {
         rows.iter().any(|row| row.to_string().contains("denied"))
     });
     let status = home.ps().to_string();

@@ -1,4 +1,4 @@
-//! Clusters of processes: killed, replaced and upgraded while clients write.
+//! Tests killing, replacing and upgrading cluster members under write load.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,17 +18,16 @@ use crate::process_cluster::{FailoverClient, ProcessCluster};
 
 const WRITERS: usize = 4;
 
-/// How long a write may take while leadership moves. Members themselves wait seven seconds for a
-/// leader.
+/// The longest allowed write during a leader change. Members wait up to seven seconds for a leader.
 const MAX_WRITE_LATENCY: Duration = Duration::from_secs(10);
 
-/// Clients that write until they are told to stop. Every write that they count was acknowledged.
+/// Background clients that write until stopped, and record every acknowledged write.
 pub(crate) struct WriteLoad {
     stop: Arc<AtomicBool>,
     writers: JoinSet<WriterResult>,
 }
 
-/// What one client has written, and how long it took at most.
+/// One client's acknowledged writes, and its highest latency.
 type WriterResult = (BTreeMap<String, String>, Duration);
 
 impl WriteLoad {
@@ -57,8 +56,8 @@ impl WriteLoad {
         Self { stop, writers }
     }
 
-    /// Ends the writing, and checks that no write took long and that every member has what was
-    /// acknowledged.
+    /// Stops the writers, and asserts that no write was slow and that every member has all
+    /// acknowledged writes.
     pub(crate) async fn check(self, cluster: &ProcessCluster) {
         self.stop.store(true, Ordering::Relaxed);
         let (written, longest): (Vec<_>, Vec<_>) =
@@ -78,7 +77,7 @@ impl WriteLoad {
 async fn leader_kill_loses_no_acknowledged_write() {
     let mut cluster = ProcessCluster::new(3);
     let load = WriteLoad::start(&cluster);
-    // The leader is the one whose death is felt.
+    // Killing the leader is the most disruptive case.
     for _ in 0..2 {
         let victim = cluster.leader();
         cluster.kill(&victim);
@@ -101,8 +100,8 @@ async fn rolling_restart_fails_no_request() {
     load.check(&cluster).await;
 }
 
-/// There is no earlier release yet. A member that is told to understand the first feature level only
-/// does what one would do: it announces that, and stops at whatever is newer.
+/// `--feature-level 1` simulates an older release: the member advertises that level, and stops at
+/// any newer operation.
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_upgrade_raises_feature_level() {
     const OLD: [&str; 2] = ["--feature-level", "1"];
@@ -127,7 +126,7 @@ async fn rolling_upgrade_raises_feature_level() {
     let refused = cluster.fail_to_start("n4", &[&OLD[..], &join].concat());
     refused.expect_code(4);
     refused.expect_stderr(&format!("has feature level {new}, and that release understands 1"));
-    // It is too late to go back.
+    // A downgrade is no longer possible.
     cluster.stop("n1");
     cluster.fail_to_start("n1", &OLD).expect_stderr(&format!("has feature level {new}"));
     cluster.start("n1", &[]);
@@ -144,7 +143,7 @@ async fn replaces_lost_member() {
     let join = ["--join", &cluster.peer_url("n2")];
     cluster.synod("n1", &["member", "add", &cluster.peer_url("n4")]).expect_code(0);
     cluster.start("n4", &join);
-    cluster.eventually("n4", "it votes", || {
+    cluster.eventually("n4", "the member is a voter", || {
         cluster.status("n4").filter(|status| status["is_learner"] == false).map(drop)
     });
     cluster.wait_until_ready("n4");
@@ -156,9 +155,11 @@ async fn replaces_lost_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_member_exits_and_can_rejoin() {
     let mut cluster = ProcessCluster::new(3);
-    // A leader hands over first, to one that may not have heard of the third yet.
+    // Remove a follower. A leader would first transfer leadership, to a member that may not have
+    // contacted the third yet.
     let removed = if cluster.leader() == "n3" { "n2" } else { "n3" };
-    let id = cluster.status(removed).expect("it is up")["id"].as_str().expect("an id").to_owned();
+    let id =
+        cluster.status(removed).expect("member status")["id"].as_str().expect("an id").to_owned();
     cluster.synod("n1", &["member", "remove", removed]).expect_code(0);
     expect_permanent_stop(
         &mut cluster,
@@ -171,15 +172,16 @@ async fn removed_member_exits_and_can_rejoin() {
     cluster.converge();
 }
 
-/// It comes back under its old id, since that follows from its flags, and knows neither what it has
-/// acknowledged nor for whom it has voted. With its help the third member would forget the write.
+/// The member returns with its old id, which derives from its flags, but without its log and votes.
+/// Together with the third member it could form a quorum that loses the write.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_member_that_lost_its_disk() {
     let mut cluster = ProcessCluster::new(3);
     wait_for_incarnations(&cluster);
     cluster.kill("n3");
     FailoverClient::new(&[cluster.client_url("n1")]).put("key", "value").await;
-    let lost = cluster.status("n2").expect("it is up")["id"].as_str().expect("an id").to_owned();
+    let lost =
+        cluster.status("n2").expect("member status")["id"].as_str().expect("an id").to_owned();
     let initial_cluster = cluster.initial_cluster(3);
     cluster.kill("n2");
     lose_disk(&cluster, "n2");
@@ -192,7 +194,7 @@ async fn rejects_member_that_lost_its_disk() {
     cluster.wait_until_ready("n1");
     cluster.wait_until_ready("n3");
 
-    // What the refusal says helps.
+    // Follow the error's advice.
     cluster.synod("n1", &["member", "remove", &lost]).expect_code(0);
     lose_disk(&cluster, "n2");
     cluster.start("n2", &["--join", &cluster.peer_url("n1")]);
@@ -204,13 +206,13 @@ async fn rejects_member_that_lost_its_disk() {
     }
 }
 
-/// Two of three are a quorum, and would serve an empty store under the name of the old one.
+/// Two of three members are a quorum, and would serve an empty store under the old cluster id.
 #[tokio::test(flavor = "multi_thread")]
 async fn wiped_majority_does_not_bootstrap_again() {
     let mut cluster = ProcessCluster::new(3);
     wait_for_incarnations(&cluster);
     let id = |name: &str| {
-        cluster.status(name).expect("it is up")["id"].as_str().expect("an id").to_owned()
+        cluster.status(name).expect("member status")["id"].as_str().expect("an id").to_owned()
     };
     let lost = ["n2", "n3"].map(|name| (name, id(name)));
     let initial_cluster = cluster.initial_cluster(3);
@@ -226,7 +228,7 @@ async fn wiped_majority_does_not_bootstrap_again() {
     }
 }
 
-/// It has a quorum by itself, as it had when it was the only one, and would serve an empty store.
+/// The wiped member bootstraps as a sole voter again, and would serve an empty store.
 #[tokio::test(flavor = "multi_thread")]
 async fn wiped_first_member_stops_on_peer_contact() {
     let mut cluster = ProcessCluster::empty();
@@ -234,13 +236,14 @@ async fn wiped_first_member_stops_on_peer_contact() {
     cluster.wait_until_ready("n1");
     for name in ["n2", "n3"] {
         cluster.start(name, &["--join", &cluster.peer_url("n1")]);
-        cluster.eventually(name, "it votes", || {
+        cluster.eventually(name, "the member is a voter", || {
             cluster.status(name).filter(|status| status["is_learner"] == false).map(drop)
         });
         cluster.wait_until_ready(name);
     }
     wait_for_incarnations(&cluster);
-    let lost = cluster.status("n1").expect("it is up")["id"].as_str().expect("an id").to_owned();
+    let lost =
+        cluster.status("n1").expect("member status")["id"].as_str().expect("an id").to_owned();
     cluster.kill("n1");
     lose_disk(&cluster, "n1");
     FailoverClient::new(&[cluster.client_url("n2"), cluster.client_url("n3")])
@@ -253,9 +256,9 @@ async fn wiped_first_member_stops_on_peer_contact() {
     assert_eq!(found["key"], "value");
 }
 
-/// Waits until each of three members knows the others.
+/// Waits until each of the three members has recorded all incarnations.
 fn wait_for_incarnations(cluster: &ProcessCluster) {
-    cluster.eventually("all", "they have met", || {
+    cluster.eventually("all", "all incarnations are recorded", || {
         let knows_all = |name: &String| {
             let known = std::fs::read_to_string(cluster.data_dir(name).join("store/incarnations"));
             known.is_ok_and(|known| known.lines().count() == 3)
@@ -265,27 +268,28 @@ fn wait_for_incarnations(cluster: &ProcessCluster) {
 }
 
 fn lose_disk(cluster: &ProcessCluster, name: &str) {
-    std::fs::remove_dir_all(cluster.data_dir(name)).expect("nobody uses it");
+    std::fs::remove_dir_all(cluster.data_dir(name)).expect("remove data dir");
 }
 
-/// What is said of a member that came back without its data.
 fn lost_directory_message(id: &str) -> String {
     format!("the data directory of member {id} was lost or replaced")
 }
 
-/// Waits until a member has said that `lost` came back without its data.
+/// Waits until member `name` logs that `lost` returned without its data.
 fn wait_until_refused(cluster: &ProcessCluster, name: &str, lost: &str) {
     let reason = lost_directory_message(lost);
-    cluster.eventually(name, "it tells of a lost directory", || {
+    cluster.eventually(name, "the lost directory is logged", || {
         let logs = cluster.logs(name);
         logs.lines().any(|line| line.contains("ERROR") && line.contains(&reason)).then_some(())
     });
 }
 
-/// Waits until a member has stopped for this reason, and sees that it does not start again.
+/// Waits until the member stops with `reason`, and asserts that it cannot restart.
 fn expect_permanent_stop(cluster: &mut ProcessCluster, name: &str, reason: &str) {
     let stopped = format!("the store has stopped: {reason}");
-    cluster.eventually(name, "it stops", || cluster.logs(name).contains(&stopped).then_some(()));
+    cluster.eventually(name, "the store stops", || {
+        cluster.logs(name).contains(&stopped).then_some(())
+    });
     cluster.kill(name);
     cluster.fail_to_start(name, &[]).expect_stderr(reason);
 }
@@ -296,11 +300,11 @@ async fn restores_backup_as_new_cluster() {
     let mut client = FailoverClient::new(&[cluster.client_url("n1")]);
     client.put("key", "value").await;
     let file = cluster.path("backup");
-    let file = file.to_str().expect("temporary paths are text");
+    let file = file.to_str().expect("UTF-8 path");
     cluster.synod("n1", &["snapshot", "save", file]).expect_code(0);
     cluster.synod("n1", &["snapshot", "status", file]).expect_code(0);
     let (dir, members) = (cluster.data_dir("n2"), format!("n2={}", cluster.peer_url("n2")));
-    let dir = dir.to_str().expect("temporary paths are text");
+    let dir = dir.to_str().expect("UTF-8 path");
     let restore = ["--data-dir", dir, "snapshot", "restore", file, "--name", "n2"];
     let restore = [&restore[..], &["--initial-cluster", &members]].concat();
     cluster.synod("n1", &restore).expect_code(0);
@@ -344,12 +348,12 @@ async fn tls_join_requires_single_use_token() {
     cluster.wait_until_ready("n2");
 }
 
-/// Runs the commands as a reader pastes them, but at an address and in a folder of the test's own.
+/// Runs the documented commands verbatim, except for a private address and home directory.
 #[test]
 fn documented_commands_start_cluster() {
     let cluster = ProcessCluster::empty();
     let documentation = include_str!("../../../../../docs/cluster.md");
-    let (_, section) = documentation.split_once("## Start one\n").expect("the section is there");
+    let (_, section) = documentation.split_once("## Start one\n").expect("find section");
     let blocks = section.split("```sh\n").skip(1).filter_map(|block| block.split("```").next());
     let with_test_address = |block: &str| block.replace("127.0.0.1", &cluster.address("n1"));
     let blocks: Vec<String> = blocks.take(2).map(with_test_address).collect();
@@ -362,26 +366,27 @@ fn documented_commands_start_cluster() {
         shell
     };
 
-    // The members end with the shell's input, so also when this panics.
+    // The members exit when the shell's stdin closes, even if this test panics.
     let end = "trap '' TERM; read end; kill 0; wait";
     let log = File::create(cluster.path("shell.log")).expect("a log");
     let mut members = shell(&format!("{}\n{end}", blocks[0]));
     let members = members.process_group(0).stdin(Stdio::piped()).stderr(log).spawn();
-    let mut members = members.expect("it starts");
+    let mut members = members.expect("spawn shell");
     cluster.eventually("shell", "all are ready", || {
         let logs = cluster.logs("shell");
         (logs.matches("ready to serve client requests").count() == 3).then_some(())
     });
-    // Right after its start a member may not have said its name yet.
+    // A member that has just started may not have published its name yet.
     cluster.eventually("shell", "all are listed", || {
-        let listed = CliOutput(shell(&blocks[1]).output().expect("it runs"));
+        let listed = CliOutput(shell(&blocks[1]).output().expect("run command"));
         ["n1", "n2", "n3"].iter().all(|name| listed.stdout().contains(name)).then_some(())
     });
     drop(members.stdin.take());
-    members.wait().expect("it ends");
+    members.wait().expect("wait for exit");
 }
 
-/// As a script starts them. Only one may catch up at a time; the others wait, and keep their tokens.
+/// A script starts members at the same time. Only one may catch up at a time; the others wait, and
+/// their tokens stay valid.
 #[test]
 fn concurrent_joins_succeed() {
     let mut cluster = ProcessCluster::empty();
@@ -392,27 +397,27 @@ fn concurrent_joins_succeed() {
         let invited = cluster.synod("n1", &["member", "invite"]);
         invited.expect_code(0);
         let file = cluster.path(&format!("{name}.token"));
-        std::fs::write(&file, invited.stdout()).expect("it is written");
+        std::fs::write(&file, invited.stdout()).expect("write file");
         file
     });
     for (name, token) in names.iter().zip(&tokens) {
-        let token = token.to_str().expect("temporary paths are text");
+        let token = token.to_str().expect("UTF-8 path");
         cluster.start(name, &["--join", &cluster.peer_url("n1"), "--token-file", token]);
     }
     for name in names {
-        cluster.eventually(name, "it votes", || {
+        cluster.eventually(name, "the member is a voter", || {
             cluster.status(name).filter(|status| status["is_learner"] == false).map(drop)
         });
         cluster.wait_until_ready(name);
     }
-    let token = tokens[0].to_str().expect("temporary paths are text");
+    let token = tokens[0].to_str().expect("UTF-8 path");
     let again =
         cluster.fail_to_start("n5", &["--join", &cluster.peer_url("n1"), "--token-file", token]);
     again.expect_code(4);
     again.expect_stderr("token");
 }
 
-/// Without it nobody new could join once the first member is lost.
+/// Without a copy of the CA, no member could join once the first member is lost.
 #[test]
 fn copied_ca_can_invite_members() {
     let mut cluster = ProcessCluster::empty();
@@ -427,12 +432,12 @@ fn copied_ca_can_invite_members() {
         let token = invite(&cluster, "n1");
         cluster.start(name, &["--join", &cluster.peer_url("n1"), "--token", &token]);
         cluster.wait_until_ready(name);
-        cluster.eventually(name, "it votes", || {
+        cluster.eventually(name, "the member is a voter", || {
             cluster.status(name).filter(|status| status["is_learner"] == false).map(drop)
         });
     }
     let authority = |name| cluster.data_dir(name).join("authority.pem");
-    std::fs::copy(authority("n1"), authority("n2")).expect("it is copied");
+    std::fs::copy(authority("n1"), authority("n2")).expect("copy CA");
     cluster.kill("n1");
     cluster.synod("n2", &["member", "remove", "n1"]).expect_code(0);
     cluster.stop("n2");
@@ -464,13 +469,13 @@ fn public_listener_requires_certificates() {
     }
 }
 
-/// The name alone makes it etcd.
+/// The program name alone selects etcd mode.
 #[tokio::test(flavor = "multi_thread")]
 async fn accepts_etcd_flags_when_named_etcd() {
     let cluster = ProcessCluster::empty();
     let etcd = cluster.path("etcd");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_synod"), &etcd).expect("a link");
-    let run = |args: &[&str]| Command::new(&etcd).args(args).output().expect("it runs");
+    let run = |args: &[&str]| Command::new(&etcd).args(args).output().expect("run command");
     let version = run(&["--version"]);
     assert!(String::from_utf8_lossy(&version.stdout).starts_with("etcd Version: 3."));
     let refused = run(&["--client-crl-file=/x"]);
@@ -485,29 +490,32 @@ async fn accepts_etcd_flags_when_named_etcd() {
         .args(["--initial-cluster", &format!("n1={peer}"), "--snapshot-count=100"])
         .stderr(Stdio::null())
         .spawn()
-        .expect("it starts");
+        .expect("spawn server");
     cluster.wait_until_ready("n1");
     FailoverClient::new(&[client]).put("key", "value").await;
-    server.kill().expect("it can be killed");
-    server.wait().expect("it ends");
+    server.kill().expect("kill server");
+    server.wait().expect("wait for exit");
 }
 
-/// What kubeadm says of peers: certificates that name hosts, made by an authority of its own.
+/// Uses kubeadm's peer setup: host certificates issued by an external CA.
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_mode_authenticates_peers_with_external_ca() {
     let mut cluster = ProcessCluster::empty();
     let [trusted_ca, other_ca] =
         [1, 2].map(|id| ClusterCa::create(ClusterId::new(id)).expect("a CA"));
     let ca = cluster.path("ca.pem");
-    trusted_ca.save(&ca).expect("it is written");
+    trusted_ca.save(&ca).expect("write file");
     let start =
         |cluster: &mut ProcessCluster, name: &str, authority: &ClusterCa, members: &[&str]| {
             let (key, file) =
                 (MemberKey::create().expect("a key"), cluster.path(&format!("{name}.pem")));
             let (request, hosts) = (key.request().expect("a request"), [cluster.address(name)]);
             let issued =
-                authority.issue(MemberId::new(99), &request, &hosts).expect("it is issued");
-            key.with_certificates(issued).expect("they fit").save(&file).expect("it is written");
+                authority.issue(MemberId::new(99), &request, &hosts).expect("issue certificate");
+            key.with_certificates(issued)
+                .expect("key matches certificate")
+                .save(&file)
+                .expect("write file");
             let url = |name: &str| format!("https://{}:2380", cluster.address(name));
             let pairs: Vec<String> =
                 members.iter().map(|name| format!("{name}={}", url(name))).collect();
@@ -540,7 +548,7 @@ async fn etcd_mode_authenticates_peers_with_external_ca() {
     assert_eq!(found["key"], "value");
 
     start(&mut cluster, "n5", &other_ca, &["n1", "n2", "n3", "n5"]);
-    cluster.eventually("n5", "it is refused", || {
+    cluster.eventually("n5", "the certificate is rejected", || {
         cluster.logs("n5").contains("UnknownCA").then_some(())
     });
 }

@@ -1,4 +1,4 @@
-//! Commands return when what they were to do is done, or say why it is not.
+//! Tests that commands return only when their work is complete, or report why it is not.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::home::TestHome;
 
-/// Ends when there is a file `end`, and only then.
+/// After SIGTERM, the service exits only once the file `end` exists.
 const SLOW_STOP_APP: &str = r#"
 app = "slow"
 [service.db]
@@ -15,11 +15,13 @@ health.ready = "log:trapped"
 stop.grace = "10m"
 "#;
 
-/// The app, with a `synod stop` that waits for it.
+/// Starts the app, and spawns a `synod stop` that blocks on it.
 fn spawn_blocked_stop(home: &TestHome) -> Child {
     home.up(&home.manifest("slow.toml", SLOW_STOP_APP));
-    let stop = home.command(["stop", "db"]).stderr(Stdio::piped()).spawn().expect("it runs");
-    home.wait_for("db", "its stop", |rows| rows.iter().any(|row| row["state"] == "stopping"));
+    let stop = home.command(["stop", "db"]).stderr(Stdio::piped()).spawn().expect("run command");
+    home.wait_for("db", "the stopping state", |rows| {
+        rows.iter().any(|row| row["state"] == "stopping")
+    });
     stop
 }
 
@@ -27,7 +29,7 @@ fn spawn_blocked_stop(home: &TestHome) -> Child {
 fn stop_waits_for_exit() {
     let home = TestHome::new();
     let mut stop = spawn_blocked_stop(&home);
-    assert_eq!(stop.try_wait().expect("it can be asked"), None);
+    assert_eq!(stop.try_wait().expect("poll child"), None);
     let output = home.run(["stop", "db", "--wait", "10ms"]);
     output.expect_code(5);
     output.expect_stderr("db has not stopped after 10ms");
@@ -35,13 +37,13 @@ fn stop_waits_for_exit() {
     home.run(["stop", "db", "--no-wait"]).expect_code(0);
     home.run_until_stderr(&["down", "--wait", "10ms"], &["slow is not down after 10ms"])
         .expect_code(5);
-    fs::write(home.path("end"), "").expect("it can be written");
-    assert_eq!(stop.wait().expect("it ends").code(), Some(0));
-    // Also the daemon goes with its last app, though `down` did not wait for that.
+    fs::write(home.path("end"), "").expect("write file");
+    assert_eq!(stop.wait().expect("wait for exit").code(), Some(0));
+    // The daemon exits with its last app, even though `down` did not wait.
     home.expect_nothing_running();
 }
 
-/// The worker has something to say at its end, and needs the database for it.
+/// The worker needs the database during its shutdown.
 #[test]
 fn stops_dependents_first() {
     let home = TestHome::new();
@@ -57,10 +59,12 @@ fn stops_dependents_first() {
     let worker = service("worker", "while [ ! -e end ]; do sleep 0.05; done");
     let text = format!("app = \"last\"\n{}{worker}needs = [\"db\"]\n", service("db", ":"));
     home.up(&home.manifest("last.toml", &text));
-    let mut stop = home.command(["stop", "db", "worker"]).spawn().expect("it runs");
-    home.wait_for("worker", "its stop", |rows| rows.iter().any(|row| row["state"] == "stopping"));
-    fs::write(home.path("end"), "").expect("it can be written");
-    assert_eq!(stop.wait().expect("it ends").code(), Some(0));
+    let mut stop = home.command(["stop", "db", "worker"]).spawn().expect("run command");
+    home.wait_for("worker", "the stopping state", |rows| {
+        rows.iter().any(|row| row["state"] == "stopping")
+    });
+    fs::write(home.path("end"), "").expect("write file");
+    assert_eq!(stop.wait().expect("wait for exit").code(), Some(0));
     assert_eq!(fs::read_to_string(home.path("order")).expect("both wrote"), "worker\ndb\n");
 }
 
@@ -68,7 +72,7 @@ fn stops_dependents_first() {
 fn restart_waits_until_old_instance_is_gone() {
     let home = TestHome::new();
     home.up(&home.manifest("slow.toml", SLOW_STOP_APP));
-    fs::write(home.path("end"), "").expect("it can be written");
+    fs::write(home.path("end"), "").expect("write file");
     let (old, _) = home.instance("db");
     home.run(["restart", "db"]).expect_code(0);
     let rows = home.instances(Some("db"));
@@ -77,11 +81,11 @@ fn restart_waits_until_old_instance_is_gone() {
     assert!(home.run(["ps"]).stdout().contains("slow/db is stopped"));
 }
 
-/// Reads what a command says until a part of a line is there.
+/// Reads the command's stderr until a line contains `needle`.
 fn read_until(command: &mut Child, needle: &str) {
     let mut stderr = BufReader::new(command.stderr.as_mut().expect("stderr is piped")).lines();
     let found = stderr.by_ref().map_while(Result::ok).any(|line| line.contains(needle));
-    assert!(found, "{needle:?} was not said");
+    assert!(found, "{needle:?} was not printed");
 }
 
 #[test]
@@ -93,12 +97,12 @@ fn explains_long_wait() {
     home.up(&home.manifest("first.toml", &owned.replace("NAME", "first")));
     let second = home.manifest("second.toml", &owned.replace("NAME", "second"));
     let up = ["up", second.to_str().expect("text"), "--detach"];
-    let mut up = home.command(up).stderr(Stdio::piped()).spawn().expect("it runs");
+    let mut up = home.command(up).stderr(Stdio::piped()).spawn().expect("run command");
     read_until(&mut up, "which service a of app first");
     home.run(["down", "first"]).expect_code(0);
-    assert_eq!(up.wait().expect("it ends").code(), Some(0));
-    fs::write(home.path("end"), "").expect("it can be written");
-    assert_eq!(stop.wait().expect("it ends").code(), Some(0));
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(0));
+    fs::write(home.path("end"), "").expect("write file");
+    assert_eq!(stop.wait().expect("wait for exit").code(), Some(0));
 }
 
 #[test]
@@ -118,14 +122,15 @@ fn stop_reports_conflicting_restart() {
     let home = TestHome::new();
     let stop = spawn_blocked_stop(&home);
     home.run(["restart", "db", "--no-wait"]).expect_code(0);
-    let stop = stop.wait_with_output().expect("it ends");
+    let stop = stop.wait_with_output().expect("wait for exit");
     let stderr = String::from_utf8_lossy(&stop.stderr);
     assert_eq!(stop.status.code(), Some(4), "{stderr}");
     assert!(stderr.contains("slow/db was started again by another command"), "{stderr}");
-    fs::write(home.path("end"), "").expect("it can be written");
+    fs::write(home.path("end"), "").expect("write file");
 }
 
-/// `a` comes first and stays given up. `b` is never ready, however long it takes to fail.
+/// `a` sorts first and has failed permanently. `b` never becomes ready, however long it takes to
+/// fail.
 const TWO_FAIL: &str = r#"
 app = "bad"
 [service.a]
@@ -149,7 +154,7 @@ fn restart_reports_failure_of_requested_service() {
     output.expect_stderr("bad/b keeps failing");
 }
 
-/// `a` fails once. `b` fails again and again, but only after `up` has told of `a` in the file `said`.
+/// `a` fails once. `b` fails repeatedly, but only after `up` has reported `a` in its stderr file.
 const FAIL_IN_TURN: &str = r#"
 app = "bad"
 [service.a]
@@ -166,9 +171,10 @@ restart.backoff = "10ms"
 fn prints_each_failure_once() {
     let home = TestHome::new();
     home.manifest("app.toml", FAIL_IN_TURN);
-    let stderr = fs::File::create(home.path("said")).expect("it can be written");
-    let up = home.command(["up", "app.toml", "--detach"]).stderr(stderr).status().expect("it runs");
-    let stderr = fs::read_to_string(home.path("said")).expect("it said something");
+    let stderr = fs::File::create(home.path("said")).expect("write file");
+    let up =
+        home.command(["up", "app.toml", "--detach"]).stderr(stderr).status().expect("run command");
+    let stderr = fs::read_to_string(home.path("said")).expect("read stderr");
     assert_eq!(up.code(), Some(1), "{stderr}");
     assert!(stderr.contains("`synod up` tries again at once"), "{stderr}");
     assert_eq!(stderr.matches("no licence").count(), 2, "{stderr}");
@@ -193,9 +199,9 @@ fn restart_gives_up_on_failing_dependency() {
     let task =
         "[service.init]\nkind = \"task\"\nrun = \"test -e fine\"\nrestart.backoff = \"10ms\"\n";
     let service = "[service.db]\nrun = \"sleep 1000\"\nneeds = [\"init\"]\n";
-    fs::write(home.path("fine"), "").expect("it can be written");
+    fs::write(home.path("fine"), "").expect("write file");
     home.up(&home.manifest("app.toml", &format!("app = \"bad\"\n{task}{service}")));
-    fs::remove_file(home.path("fine")).expect("it is there");
+    fs::remove_file(home.path("fine")).expect("remove file");
     home.run(["restart", "init", "--no-wait"]).expect_code(0);
     home.wait_for("init", "its failures", |rows| {
         rows.iter().any(|row| row["failures"].as_u64() > Some(3))
@@ -205,7 +211,8 @@ fn restart_gives_up_on_failing_dependency() {
     output.expect_stderr("bad/init keeps failing");
 }
 
-/// Prints what sets a title and clears the screen, and answers probes with it.
+/// Emits escape sequences that set the title and clear the screen, in its log and its probe
+/// response.
 const ESCAPES: &str = r#"
 app = "escapes"
 [service.web]
@@ -231,7 +238,7 @@ fn escapes_terminal_control_sequences() {
     let manifest = home.manifest("app.toml", ESCAPES);
     let manifest = manifest.to_str().expect("text");
     home.run(["up", manifest, "--detach", "--wait", "10ms"]).expect_code(5);
-    home.wait_for("web", "its answer", |rows| {
+    home.wait_for("web", "the probe response", |rows| {
         rows.iter().any(|row| row["reason"].as_str().is_some_and(|reason| reason.ends_with("why")))
     });
     let pty = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)";
@@ -240,7 +247,7 @@ fn escapes_terminal_control_sequences() {
         command.args(["-c", pty, env!("CARGO_BIN_EXE_synod")]).args(args);
         command.env("SYNOD_DATA_DIR", home.data_dir()).env_remove("NO_COLOR");
         let output =
-            command.current_dir(home.path("")).stdin(Stdio::null()).output().expect("it runs");
+            command.current_dir(home.path("")).stdin(Stdio::null()).output().expect("run command");
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(text.contains(expected) && text.contains("\\u{1b}]0;title"), "{args:?}: {text:?}");
         assert!(!text.contains("\x1b]") && !text.contains("\x1b[2J"), "{args:?}: {text:?}");

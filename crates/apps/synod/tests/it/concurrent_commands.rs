@@ -1,4 +1,4 @@
-//! Commands in two terminals that want different things of one app.
+//! Tests concurrent commands that conflict over one app.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines};
@@ -6,7 +6,7 @@ use std::process::{Child, ChildStderr, Stdio};
 
 use crate::home::{TestHome, kill};
 
-/// A command that goes on while the test does something else.
+/// A `synod` command that runs in the background, with its stderr captured.
 struct BackgroundCommand {
     command: Child,
     stderr: Lines<BufReader<ChildStderr>>,
@@ -14,7 +14,7 @@ struct BackgroundCommand {
 
 impl BackgroundCommand {
     fn spawn(home: &TestHome, args: &[&str]) -> Self {
-        let mut command = home.command(args).stderr(Stdio::piped()).spawn().expect("it runs");
+        let mut command = home.command(args).stderr(Stdio::piped()).spawn().expect("spawn synod");
         let stderr = BufReader::new(command.stderr.take().expect("stderr is piped")).lines();
         Self { command, stderr }
     }
@@ -22,7 +22,7 @@ impl BackgroundCommand {
     #[track_caller]
     fn expect_line(&mut self, needle: &str) {
         let mut lines = self.stderr.by_ref().map_while(Result::ok);
-        assert!(lines.any(|line| line.contains(needle)), "{needle:?} was not said");
+        assert!(lines.any(|line| line.contains(needle)), "{needle:?} was not printed");
     }
 
     fn signal(&self, signal: &str) {
@@ -32,12 +32,12 @@ impl BackgroundCommand {
     #[track_caller]
     fn expect_exit(mut self, code: i32, needle: &str) {
         let stderr: Vec<String> = self.stderr.map_while(Result::ok).collect();
-        assert_eq!(self.command.wait().expect("it ends").code(), Some(code), "{stderr:#?}");
+        assert_eq!(self.command.wait().expect("wait for exit").code(), Some(code), "{stderr:#?}");
         assert!(stderr.iter().any(|line| line.contains(needle)), "no {needle:?} in {stderr:#?}");
     }
 }
 
-/// Ends when there is a file `end`, and only then.
+/// After SIGTERM, the service exits only once the file `end` exists.
 const SLOW_STOP_APP: &str = r#"
 app = "slow"
 [service.db]
@@ -46,7 +46,7 @@ health.ready = "log:trapped"
 stop.grace = "10m"
 "#;
 
-/// The app, with a `synod down` that waits for it.
+/// Starts the app, and spawns a `synod down` that blocks on it.
 fn spawn_blocked_down(home: &TestHome) -> BackgroundCommand {
     home.up(&home.manifest("app.toml", SLOW_STOP_APP));
     let mut down = BackgroundCommand::spawn(home, &["down", "--wait", "30s"]);
@@ -54,11 +54,11 @@ fn spawn_blocked_down(home: &TestHome) -> BackgroundCommand {
     down
 }
 
-/// Starts the app again while its last instance ends.
+/// Starts the app again while its last instance is stopping.
 fn up_during_down(home: &TestHome) {
     let mut up = BackgroundCommand::spawn(home, &["up", "--detach"]);
     up.expect_line("create service db");
-    fs::write(home.path("end"), "").expect("it can be written");
+    fs::write(home.path("end"), "").expect("write file");
     up.expect_exit(0, "ready");
 }
 
@@ -76,7 +76,7 @@ fn down_fails_if_up_restarts_app() {
     }
 }
 
-/// The command gets the second Ctrl-C before it has read of the `up`.
+/// `down` gets the second Ctrl-C before it has noticed the `up`.
 #[test]
 fn down_does_not_kill_restarted_app() {
     let home = TestHome::new();
@@ -108,22 +108,22 @@ fn up_fails_if_app_is_taken_down() {
 fn down_all_tolerates_already_stopped_app() {
     let home = TestHome::new();
     let quick = |name: &str| format!("app = \"{name}\"\n[service.a]\nrun = \"sleep 1000\"\n");
-    // They are waited for in the order of their names.
+    // `down` waits for the apps in name order.
     home.up(&home.manifest("slow.toml", SLOW_STOP_APP));
     home.up(&home.manifest("swift.toml", &quick("swift")));
     home.up(&home.manifest("tail.toml", &quick("tail")));
     let mut down = BackgroundCommand::spawn(&home, &["down", "--all"]);
     down.expect_line("stopping");
-    home.wait_for("a", "their end", <[_]>::is_empty);
-    fs::write(home.path("end"), "").expect("it can be written");
+    home.wait_for("a", "the instances to exit", <[_]>::is_empty);
+    fs::write(home.path("end"), "").expect("write file");
     down.expect_exit(0, "slow is down");
     home.expect_nothing_running();
 }
 
-/// An app whose build lasts until there is a file `built`, or for a minute.
+/// Writes a manifest whose build blocks until the file `built` exists, for at most a minute.
 fn slow_build(home: &TestHome, name: &str) {
     fs::create_dir_all(home.path("src")).expect("a directory");
-    let command = "echo begun; until [ -e ../built ]; do sleep 0.05; done";
+    let command = "echo started; until [ -e ../built ]; do sleep 0.05; done";
     let text = format!(
         "app = \"{name}\"\n[service.a]\nrun = \"sleep 1000\"\ndir = \"src\"\n\
          build = {{ command = \"{command}\", timeout = \"1m\" }}\n"
@@ -136,12 +136,12 @@ fn ctrl_c_cancels_up_waiting_for_build() {
     let home = TestHome::new();
     slow_build(&home, "app");
     let mut first = BackgroundCommand::spawn(&home, &["up", "--detach"]);
-    first.expect_line("| begun");
+    first.expect_line("| started");
     let mut second = BackgroundCommand::spawn(&home, &["up"]);
     second.expect_line("waiting for another command");
     second.signal("INT");
     second.expect_exit(130, "nothing was changed");
-    fs::write(home.path("built"), "").expect("it can be written");
+    fs::write(home.path("built"), "").expect("write file");
     first.expect_exit(0, "ready");
     home.instance("a");
 }
@@ -152,10 +152,10 @@ fn builds_in_same_directory_are_serialized() {
     slow_build(&home, "one");
     slow_build(&home, "two");
     let mut one = BackgroundCommand::spawn(&home, &["up", "one.toml", "--detach"]);
-    one.expect_line("| begun");
+    one.expect_line("| started");
     let mut two = BackgroundCommand::spawn(&home, &["up", "two.toml", "--detach"]);
-    let first_line = two.stderr.next().expect("it says something").expect("it is text");
-    fs::write(home.path("built"), "").expect("it can be written");
+    let first_line = two.stderr.next().expect("first line").expect("UTF-8 output");
+    fs::write(home.path("built"), "").expect("write file");
     one.expect_exit(0, "ready");
     two.expect_exit(0, "ready");
     assert!(first_line.contains("waiting for another command"), "{first_line}");
@@ -176,14 +176,14 @@ fn waiting_commands_survive_daemon_restart() {
             restart
                 .env("SYNOD_TRUSTED_PROXIES", "10.0.0.1")
                 .output()
-                .expect("it runs")
+                .expect("run synod")
                 .status
                 .success()
         );
-        fs::write(home.path("end"), "").expect("it can be written");
+        fs::write(home.path("end"), "").expect("write file");
         waiting.expect_exit(0, done);
         let trusted = fs::read_to_string(home.data_dir().join("gateway.trusted"));
-        assert!(trusted.expect("it is kept").contains("10.0.0.1"));
+        assert!(trusted.expect("the setting is preserved").contains("10.0.0.1"));
     }
 }
 
@@ -196,12 +196,12 @@ fn down_all_skips_restarted_app() {
     let mut down = BackgroundCommand::spawn(&home, &["down", "--all"]);
     down.expect_line("stopping");
     home.up(&quick);
-    fs::write(home.path("end"), "").expect("it can be written");
+    fs::write(home.path("end"), "").expect("write file");
     down.expect_exit(4, "z was started again by another command");
     home.instance("b");
 }
 
-/// The app, with a `synod up` whose build ends when there is a file `.built`.
+/// Spawns a `synod up` whose build blocks until the file `.built` exists.
 fn spawn_blocked_up(home: &TestHome) -> BackgroundCommand {
     home.manifest("app.toml", &blocking_build_manifest("1000"));
     let mut up = BackgroundCommand::spawn(home, &["up", "--detach"]);
@@ -220,7 +220,7 @@ fn test_rejects_app_started_while_waiting() {
     let up = spawn_blocked_up(&home);
     let mut test = BackgroundCommand::spawn(&home, &["test", "--", "true"]);
     test.expect_line("waiting for another command");
-    fs::write(home.path(".built"), "").expect("it can be written");
+    fs::write(home.path(".built"), "").expect("write file");
     test.expect_exit(4, "a test would end it");
     up.expect_exit(0, "ready");
 }
@@ -232,9 +232,9 @@ fn waiting_up_rereads_manifest() {
     let mut second = BackgroundCommand::spawn(&home, &["up", "--detach"]);
     second.expect_line("waiting for another command");
     home.manifest("app.toml", &blocking_build_manifest("2000"));
-    fs::write(home.path(".built"), "").expect("it can be written");
+    fs::write(home.path(".built"), "").expect("write file");
     second.expect_exit(0, "ready");
     first.expect_exit(0, "ready");
     let cmdline = fs::read_to_string(format!("/proc/{}/cmdline", home.instance("a").1));
-    assert_eq!(cmdline.expect("it runs"), "sleep\x002000\0");
+    assert_eq!(cmdline.expect("read cmdline"), "sleep\x002000\0");
 }

@@ -1,4 +1,5 @@
-//! Who gets into the console, and the gateway's page for browsers. `interop/console.py` has a browser use the pages.
+//! Tests console access control and the gateway's index page. `interop/console.py` tests the pages
+//! in a browser.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,7 +9,7 @@ use crate::home::{TestHome, WAIT_TIMEOUT};
 
 const SECRET: &str = "a-secret-of-web";
 
-/// What a link names.
+/// A parsed console login link.
 pub(crate) struct ConsoleLink {
     host: String,
     port: u16,
@@ -16,7 +17,7 @@ pub(crate) struct ConsoleLink {
 }
 
 impl ConsoleLink {
-    /// The first one in a text.
+    /// Parses the first link in `text`.
     pub(crate) fn find_in(text: &str) -> Self {
         let (_, url) =
             text.split_once("http://synod-").unwrap_or_else(|| panic!("no link in {text}"));
@@ -33,7 +34,7 @@ impl ConsoleLink {
         send_request(self.port, &format!("{}:{}", self.host, self.port), request, headers)
     }
 
-    /// Opens it, and answers the header with the cookie.
+    /// Opens the link, and returns the session's `cookie` header.
     pub(crate) fn open(&self) -> String {
         let response = self.request(&format!("GET {}", self.target), &[]);
         assert!(
@@ -47,7 +48,7 @@ impl ConsoleLink {
     }
 }
 
-/// The whole answer.
+/// Sends a request and returns the raw response.
 fn send_request(port: u16, host: &str, request: &str, headers: &[&str]) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
@@ -63,7 +64,7 @@ fn status(response: &str) -> &str {
     &response[9..12]
 }
 
-/// Brings an app up, and answers the link that `up` prints.
+/// Starts an app, and returns the link that `up` prints.
 fn up(home: &TestHome) -> ConsoleLink {
     let web = format!("run = '$OBEDIENT'\nports.http = 'auto'\nenv.KEY = '{SECRET}'");
     let text = format!("app = 'seen'\n[service.web]\n{web}\n[route.site]\nto = 'web'");

@@ -1,4 +1,4 @@
-//! Which app commands mean by the place where they run.
+//! Tests how commands select an app from the working directory.
 
 use std::fs;
 use std::path::Path;
@@ -6,16 +6,16 @@ use std::path::Path;
 use crate::home::{CliOutput, TestHome};
 
 fn write_app(home: &TestHome, dir: &str, name: &str) {
-    fs::create_dir_all(home.path(dir)).expect("it can be made");
+    fs::create_dir_all(home.path(dir)).expect("create dir");
     let text = format!("app = \"{name}\"\n[service.db]\nrun = \"sleep 1000\"\n");
     home.manifest(&format!("{dir}/app.toml"), &text);
 }
 
 fn run(home: &TestHome, dir: &str, args: &[&str]) -> CliOutput {
-    // A shell tells by which links its user came.
+    // Set `PWD` as a shell would, with symlinks unresolved.
     let dir = home.path(dir);
     let mut command = home.command(args);
-    CliOutput(command.current_dir(&dir).env("PWD", &dir).output().expect("it runs"))
+    CliOutput(command.current_dir(&dir).env("PWD", &dir).output().expect("run synod"))
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn commands_target_only_local_manifest() {
     let home = TestHome::new();
     write_app(&home, "a", "alpha");
     write_app(&home, "b", "beta");
-    fs::create_dir_all(home.path("a/src/deep")).expect("it can be made");
+    fs::create_dir_all(home.path("a/src/deep")).expect("create dir");
     run(&home, "a/src", &["up", "--detach"]).expect_code(0);
     let db = home.instance("db");
     for args in [&["down"][..], &["stop", "db"], &["restart", "db"], &["down", "../b"]] {
@@ -33,7 +33,7 @@ fn commands_target_only_local_manifest() {
         output.expect_stderr("does not run");
     }
     assert_eq!(home.instance("db"), db);
-    // By its name everybody can mean it, also when the daemon has to be started for that.
+    // An explicit app name works from any directory, even if the daemon must be started first.
     home.run(["daemon", "stop"]).expect_code(0);
     run(&home, "b", &["restart", "alpha"]).expect_code(0);
     assert_ne!(home.instance("db"), db);
@@ -50,7 +50,7 @@ fn app_keeps_identity_when_manifest_moves() {
     write_app(&home, "releases/2", "site");
     let link_current = |release: &str| {
         let _ = fs::remove_file(home.path("current"));
-        std::os::unix::fs::symlink(release, home.path("current")).expect("it can be made");
+        std::os::unix::fs::symlink(release, home.path("current")).expect("create symlink");
     };
     link_current("releases/1");
     run(&home, "current", &["up", "--detach"]).expect_code(0);
@@ -59,11 +59,11 @@ fn app_keeps_identity_when_manifest_moves() {
     run(&home, ".", &["up", "current/app.toml", "--detach"]).expect_code(0);
     let second = home.instance("db");
     assert_ne!(first, second, "it runs in the directory of the new release");
-    // Another checkout is another app, as long as the first one is there.
+    // Another checkout counts as a different app while the first one exists.
     run(&home, "releases/1", &["up", "--detach"]).expect_code(4);
 
-    fs::remove_file(home.path("current")).expect("it is there");
-    fs::rename(home.path("releases/2"), home.path("moved")).expect("it can be moved");
+    fs::remove_file(home.path("current")).expect("remove symlink");
+    fs::rename(home.path("releases/2"), home.path("moved")).expect("move release");
     let lost = run(&home, "moved", &["down"]);
     lost.expect_code(3);
     lost.expect_stderr("`synod up` here takes it over");

@@ -1,5 +1,4 @@
-//! The process that moves requests, and the daemon beside it: either may die, and both are replaced by newer
-//! ones, while people use what runs.
+//! Tests that traffic continues while the gateway or the daemon crashes or is upgraded.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -13,7 +12,7 @@ use std::time::Instant;
 use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
 use crate::stale_copies::copy_dir;
 
-/// Says back what it is told, over HTTP, after an upgrade, and over plain TCP.
+/// An echo server for HTTP, upgraded connections and plain TCP.
 const ECHO: &str = r#"
 import os, socketserver, sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -71,7 +70,7 @@ fn start_echo_app() -> TestHome {
     home
 }
 
-/// The data planes that run, oldest first.
+/// Returns the pids of the running gateways, oldest first.
 fn gateway_pids(home: &TestHome) -> Vec<u32> {
     let is_gateway = |pid: &u32| {
         let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -80,19 +79,18 @@ fn gateway_pids(home: &TestHome) -> Vec<u32> {
     home.processes().into_iter().filter(is_gateway).collect()
 }
 
-/// A byte goes there and comes back.
 #[track_caller]
 fn expect_echo(stream: &mut TcpStream) {
-    stream.write_all(b"x").expect("it is open");
+    stream.write_all(b"x").expect("write to socket");
     let mut byte = [0];
-    stream.read_exact(&mut byte).expect("it answers");
+    stream.read_exact(&mut byte).expect("read response");
     assert_eq!(&byte, b"x");
 }
 
 fn connect(port: u16, first: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("connect");
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
-    stream.write_all(first.as_bytes()).expect("it is open");
+    stream.write_all(first.as_bytes()).expect("write to socket");
     stream
 }
 
@@ -104,26 +102,26 @@ fn connect_websocket(port: u16) -> TcpStream {
     let mut response = Vec::new();
     while !response.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
-        stream.read_exact(&mut byte).expect("it answers");
+        stream.read_exact(&mut byte).expect("read response");
         response.push(byte[0]);
     }
     assert!(response.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&response));
     stream
 }
 
-/// Where the gateway answers for the database, as its clients are told.
+/// Returns the gateway's port for the database, from the service's environment.
 fn database_port(home: &TestHome) -> u16 {
     let output = home.run(["env", "database"]);
     output.expect_code(0);
     let variables = output.stdout();
-    let (_, port) = variables.split_once("DATABASE_PORT='").expect("it is told");
+    let (_, port) = variables.split_once("DATABASE_PORT='").expect("DATABASE_PORT is set");
     port.split('\'').next().and_then(|port| port.parse().ok()).expect("a port")
 }
 
 fn wait_for(description: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "{description} did not come");
+        assert!(Instant::now() < deadline, "timed out waiting for {description}");
         thread::yield_now();
     }
 }
@@ -146,7 +144,7 @@ fn connections_survive_daemon_crash_and_upgrade() {
                 scope.spawn(|| {
                     let mut responses = 0;
                     while !stop.load(Ordering::Relaxed) {
-                        let (status, body) = get(port, HOST, "/").expect("it is answered");
+                        let (status, body) = get(port, HOST, "/").expect("request succeeds");
                         assert_eq!((status, &*body), (200, "here"));
                         responses += 1;
                     }
@@ -169,12 +167,12 @@ fn connections_survive_daemon_crash_and_upgrade() {
         copy_synod(&newer);
         restart(&home, &newer);
         wait_for("another data plane", || gateway_pids(&home).len() == 2);
-        assert!(gateway_pids(&home).contains(&before[0]), "connections are left there");
+        assert!(gateway_pids(&home).contains(&before[0]), "the old gateway is still draining");
         expect_echo(&mut socket);
         expect_echo(&mut database);
-        upload.write_all(b"cd").expect("it is open");
+        upload.write_all(b"cd").expect("write to socket");
         let mut response = String::new();
-        upload.read_to_string(&mut response).expect("it answers");
+        upload.read_to_string(&mut response).expect("read response");
         assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("abcd"), "{response}");
 
         drop(stop_guard);
@@ -187,7 +185,7 @@ fn connections_survive_daemon_crash_and_upgrade() {
     assert_eq!(home.get(HOST, "/").0, 200);
 }
 
-/// Has the callers end, also when the test fails.
+/// Stops the client threads on drop, even if the test panics.
 struct StopClientsGuard<'a>(&'a AtomicBool);
 
 impl Drop for StopClientsGuard<'_> {
@@ -196,22 +194,21 @@ impl Drop for StopClientsGuard<'_> {
     }
 }
 
-/// A process of its own copies. What this one has open for writing, children of other tests may inherit at that
-/// moment, and then nobody can run it.
+/// Copies with `cp`. If this process opened the file for writing, a child forked by another test
+/// could inherit the descriptor, and running the copy would fail with `ETXTBSY`.
 fn copy_synod(to: &Path) {
     let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_synod")).arg(to).status();
-    assert!(copied.expect("cp is there").success());
+    assert!(copied.expect("run cp").success());
 }
 
 fn restart(home: &TestHome, program: &Path) {
     restart_with_gateway_port(home, program, 0);
 }
 
-/// The same with this port for the gateway.
 fn restart_with_gateway_port(home: &TestHome, program: &Path, port: u16) {
     let mut command = Command::new(program);
     command.args(["daemon", "restart"]).env("SYNOD_DATA_DIR", home.data_dir());
-    let output = command.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("it runs");
+    let output = command.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("run command");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -221,20 +218,20 @@ fn connections_queue_while_gateway_restarts() {
     let port = home.gateway_port();
     let first = gateway_pids(&home)[0];
     kill(first, "KILL");
-    assert_eq!(get(port, HOST, "/").expect("it waits").0, 200);
-    // One that hangs counts as dead.
+    assert_eq!(get(port, HOST, "/").expect("queued request succeeds").0, 200);
+    // A hung gateway is replaced too.
     let second = gateway_pids(&home)[0];
     kill(second, "STOP");
-    // Until then one of its threads could accept the request, and take it along.
-    wait_for("its stop", || {
+    // Until the process has stopped, one of its threads could accept the request and lose it.
+    wait_for("the gateway to stop", || {
         let stat = fs::read_to_string(format!("/proc/{second}/stat"));
         stat.map_or(true, |stat| stat.contains(") T "))
     });
-    assert_eq!(get(port, HOST, "/").expect("it waits").0, 200);
-    // After one that fails again and again they are told.
-    wait_for("a reason", || {
+    assert_eq!(get(port, HOST, "/").expect("queued request succeeds").0, 200);
+    // If the gateway keeps crashing, clients get a 503 with the reason.
+    wait_for("a 503 response", || {
         gateway_pids(&home).into_iter().for_each(|pid| kill(pid, "KILL"));
-        let (status, body) = get(port, HOST, "/").expect("somebody answers");
+        let (status, body) = get(port, HOST, "/").expect("read response");
         assert!(status == 200 || body.contains("does not run"), "{status} {body}");
         status == 503
     });
@@ -256,11 +253,11 @@ fn recovers_when_daemon_and_gateway_both_die() {
         wait_for("the next daemon", || {
             home.run(["daemon", "status"]).0.status.success() && home.daemon_pid() != old_pid
         });
-        assert_eq!(get(port, HOST, "/").expect("it waits").0, 200);
+        assert_eq!(get(port, HOST, "/").expect("queued request succeeds").0, 200);
         assert_eq!([home.instance("echo"), home.instance("database")], instances);
         wait_for("one gateway", || gateway_pids(&home).len() == 1);
     }
-    // Nobody follows a daemon that was ended.
+    // A daemon that was stopped on purpose is not restarted.
     home.run(["daemon", "stop"]).expect_code(0);
     kill(gateway_pids(&home)[0], "KILL");
     wait_for("the end of the gateway", || gateway_pids(&home).is_empty());
@@ -294,14 +291,14 @@ fn repeated_upgrades_leave_one_gateway() {
     let other = synod_testkit::reserved_address();
     for port in [other.port(), port] {
         restart_with_gateway_port(&home, program, port);
-        assert_eq!(home.gateway_port(), port, "it moves, and back at once");
+        assert_eq!(home.gateway_port(), port, "the port changes immediately");
     }
     wait_for("one gateway", || gateway_pids(&home).len() == 1);
-    // Its successor has yet to begin.
+    // Stop the daemon before the replacement gateway has started.
     kill(gateway_pids(&home)[0], "KILL");
     home.run(["daemon", "stop"]).expect_code(0);
     wait_for("one gateway", || gateway_pids(&home).len() == 1);
-    assert_eq!(get(port, HOST, "/").expect("it goes on").0, 200);
+    assert_eq!(get(port, HOST, "/").expect("the gateway still serves").0, 200);
     home.run(["daemon", "start"]).expect_code(0);
     assert_eq!(home.gateway_port(), port);
 }
@@ -310,21 +307,22 @@ fn repeated_upgrades_leave_one_gateway() {
 fn retires_leftover_gateway() {
     let home = start_echo_app();
     let first = gateway_pids(&home)[0];
-    // One that can't be heard is not retired either, as if the daemon had died before it could.
+    // Hide the control socket so that the old gateway is not retired, as if the daemon had died
+    // first.
     let control = home.data_dir().join("proxy/1/control.sock");
     let aside = home.data_dir().join("proxy/1/aside.sock");
     home.run(["daemon", "stop"]).expect_code(0);
     fs::rename(&control, &aside).expect("a socket");
     fs::write(&control, "").expect("a file");
     home.run(["daemon", "start"]).expect_code(0);
-    // What is up can be reached by the second one.
+    // `up` returns only once the second gateway routes to the app.
     let other = "app = \"other\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
     home.up(&home.manifest("other.toml", other));
     assert_eq!(gateway_pids(&home).len(), 2);
     home.run(["daemon", "stop"]).expect_code(0);
     fs::rename(&aside, &control).expect("a socket");
     home.run(["daemon", "start"]).expect_code(0);
-    wait_for("the end of the older one", || gateway_pids(&home).len() == 1);
+    wait_for("the old gateway to exit", || gateway_pids(&home).len() == 1);
     assert_ne!(gateway_pids(&home), [first]);
     assert_eq!(home.get(HOST, "/").0, 200);
 }
@@ -350,7 +348,7 @@ fn saturated_gateway_accepts_new_daemon() {
     drop(clients);
 }
 
-/// As after the machine was off. What the store last heard is not so any more.
+/// Simulates a reboot, after which the stored instance states are stale.
 #[test]
 fn dead_instance_is_not_ready_after_reboot() {
     let home = start_echo_app();
@@ -362,7 +360,7 @@ fn dead_instance_is_not_ready_after_reboot() {
     assert_eq!(home.get(HOST, "/").0, 200);
 }
 
-/// Where the gateway has seen more than the store has, nothing it waits for would come.
+/// The gateway's revision is ahead of the restored store, so its watch would never fire.
 #[test]
 fn gateway_follows_rolled_back_store() {
     let home = start_echo_app();
@@ -372,8 +370,8 @@ fn gateway_follows_rolled_back_store() {
     home.run(["daemon", "start"]).expect_code(0);
     (0..3).for_each(|_| home.run(["restart", "talk/echo"]).expect_code(0));
     home.run(["daemon", "stop"]).expect_code(0);
-    fs::remove_dir_all(&store).expect("the store of before");
+    fs::remove_dir_all(&store).expect("remove store");
     copy_dir(&old, &store);
     home.up(&home.path("talk.toml"));
-    wait_for("an answer", || home.get(HOST, "/").0 == 200);
+    wait_for("a response", || home.get(HOST, "/").0 == 200);
 }

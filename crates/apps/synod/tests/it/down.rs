@@ -1,4 +1,4 @@
-//! Ending an app, whatever else has ended.
+//! Tests stopping apps, including when the daemon or the store is unavailable.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};
@@ -25,7 +25,7 @@ fn down_works_without_a_live_daemon() {
     home.expect_nothing_running();
 }
 
-/// As one that is traced, or on a machine that swaps.
+/// SIGSTOP simulates a daemon under a debugger or on a swapping machine.
 #[test]
 fn commands_do_not_bypass_unresponsive_daemon() {
     let home = TestHome::new();
@@ -44,10 +44,10 @@ fn commands_do_not_bypass_unresponsive_daemon() {
     ];
     let running = commands.map(|args| {
         let mut command = home.command(args);
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs")
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("run command")
     });
     for (args, command) in commands.iter().zip(running) {
-        let output = CliOutput(command.wait_with_output().expect("it ends"));
+        let output = CliOutput(command.wait_with_output().expect("wait for exit"));
         output.expect_code(5);
         output.expect_stderr(&format!("the daemon (pid {daemon}) does not answer"));
         output.expect_stderr(&format!("kill -CONT {daemon}"));
@@ -67,15 +67,15 @@ fn ctrl_c_stops_the_app_cleanly() {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .expect("the binary runs");
+        .expect("run synod");
     home.wait_for("a", "a ready instance", |rows| rows.iter().any(|row| row["ready"] == true));
     kill(up.id(), "INT");
-    let status = up.wait().expect("it ends");
+    let status = up.wait().expect("wait for exit");
     assert_eq!(status.code(), Some(130));
     home.expect_nothing_running();
 }
 
-/// Does not end when it is asked to.
+/// Ignores SIGTERM.
 const STUBBORN: &str = r#"
 app = "stubborn"
 [service.a]
@@ -87,13 +87,13 @@ stop.grace = "10m"
 fn down_warns_before_killing() {
     let home = TestHome::new();
     home.up(&home.manifest("stubborn.toml", STUBBORN));
-    let mut down = home.command(["down"]).stderr(Stdio::piped()).spawn().expect("it runs");
+    let mut down = home.command(["down"]).stderr(Stdio::piped()).spawn().expect("run command");
     let mut stderr = BufReader::new(down.stderr.take().expect("stderr is piped")).lines();
     let mut first_of = |needles: [&str; 2]| {
         let mut lines = stderr.by_ref().map_while(Result::ok);
         lines
             .find(|line| needles.iter().any(|needle| line.contains(needle)))
-            .expect("one of them is said")
+            .expect("expected line is printed")
     };
     first_of(["stopping"; 2]);
     kill(down.id(), "INT");
@@ -101,7 +101,7 @@ fn down_warns_before_killing() {
     assert!(warning.contains("Ctrl-C again kills"), "{warning}");
     kill(down.id(), "INT");
     first_of(["killing"; 2]);
-    assert_eq!(down.wait().expect("it ends").code(), Some(0));
+    assert_eq!(down.wait().expect("wait for exit").code(), Some(0));
     home.expect_nothing_running();
 }
 
@@ -124,24 +124,24 @@ fn ctrl_c_message_replaces_table() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("python3 runs");
-    let mut keys = terminal.stdin.take().expect("it is piped");
-    let mut screen = terminal.stdout.take().expect("it is piped");
+    let mut keys = terminal.stdin.take().expect("piped stdio");
+    let mut screen = terminal.stdout.take().expect("piped stdio");
     let mut seen = String::new();
     let mut wait_for = |needle: &str| {
         while !seen.contains(needle) {
             let mut buffer = [0; 4096];
-            let count = screen.read(&mut buffer).expect("it can be read");
+            let count = screen.read(&mut buffer).expect("read terminal");
             assert!(count > 0, "{needle:?} was not on the screen: {seen:?}");
             seen.push_str(&String::from_utf8_lossy(&buffer[..count]));
         }
     };
     wait_for("a-0-");
-    keys.write_all(b"\x03").expect("it listens");
+    keys.write_all(b"\x03").expect("send Ctrl-C");
     wait_for("\x1b[Jwhat runs is still ending; Ctrl-C again kills it");
-    keys.write_all(b"\x03").expect("it listens");
+    keys.write_all(b"\x03").expect("send Ctrl-C");
     wait_for("\x1b[Jkilling");
     wait_for("stubborn is down");
-    terminal.wait().expect("it ends");
+    terminal.wait().expect("wait for exit");
     home.expect_nothing_running();
 }
 
@@ -153,11 +153,11 @@ fn second_ctrl_c_kills_services() {
         .command(["up", manifest.to_str().expect("text")])
         .stderr(Stdio::piped())
         .spawn()
-        .expect("the binary runs");
+        .expect("run synod");
     let mut stderr = BufReader::new(up.stderr.take().expect("stderr is piped")).lines();
     let mut wait_for = |needle: &str| {
         let found = stderr.by_ref().map_while(Result::ok).any(|line| line.contains(needle));
-        assert!(found, "{needle} was not said");
+        assert!(found, "{needle} was not printed");
     };
     wait_for("stubborn is ready");
     kill(up.id(), "INT");
@@ -166,7 +166,7 @@ fn second_ctrl_c_kills_services() {
     kill(up.id(), "INT");
     wait_for("killing");
     wait_for("stubborn is down");
-    assert_eq!(up.wait().expect("it ends").code(), Some(130));
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
     home.expect_nothing_running();
 }
 
@@ -177,7 +177,7 @@ fn down_without_store_stops_only_named_app() {
     home.up(&home.manifest("two.toml", &APP.replace("\"one\"", "\"two\"")));
     let instances = home.instances(None);
     let runs = |app: &str| {
-        let row = instances.iter().find(|row| row["app"] == app).expect("it is up");
+        let row = instances.iter().find(|row| row["app"] == app).expect("find instance");
         home.processes().into_iter().any(|pid| row["pid"] == pid)
     };
     home.run(["daemon", "stop"]).expect_code(0);
@@ -186,7 +186,7 @@ fn down_without_store_stops_only_named_app() {
     home.run(["down"]).expect_code(2);
     assert!(runs("one") && runs("two"));
     home.run(["down", "one"]).expect_code(0);
-    assert!(!runs("one") && runs("two"), "the other app runs on");
+    assert!(!runs("one") && runs("two"), "the other app keeps running");
     home.run(["down", "--all"]).expect_code(0);
     home.expect_nothing_running();
 }
@@ -198,9 +198,9 @@ fn down_without_daemon_is_permanent() {
     home.up(&home.manifest("two.toml", &APP.replace("\"one\"", "\"two\"")));
     home.run(["daemon", "stop"]).expect_code(0);
     let (store, away) = (home.data_dir().join("store"), home.path("away"));
-    std::fs::rename(&store, &away).expect("no daemon has it");
+    std::fs::rename(&store, &away).expect("move store away");
     home.run(["down", "one"]).expect_code(0);
-    std::fs::rename(&away, &store).expect("nobody has made another");
+    std::fs::rename(&away, &store).expect("move store back");
     let before = home.ps()["instances"].to_string();
     assert!(!before.contains("\"starting\""), "nothing is started again: {before}");
     home.wait_for("a", "the end of the app", |rows| rows.iter().all(|row| row["app"] == "two"));
@@ -210,14 +210,15 @@ fn down_without_daemon_is_permanent() {
 fn down_rejects_server_data_dir() {
     let cluster = ProcessCluster::new(1);
     let dir = cluster.data_dir("n1");
-    let dir = dir.to_str().expect("temporary paths are text");
+    let dir = dir.to_str().expect("UTF-8 path");
     let output = cluster.synod("n1", &["--data-dir", dir, "down"]);
     output.expect_code(3);
     output.expect_stderr("no app runs");
     output.expect_stderr("synod server");
 }
 
-/// An app that runs, and the store that it has lost. The store ends after the daemon that uses it.
+/// Starts an app and kills its store. The cluster comes first in the tuple, so that its binding is
+/// dropped after the daemon's.
 fn with_lost_store() -> (ProcessCluster, TestHome, String) {
     let mut cluster = ProcessCluster::new(1);
     let home = TestHome::new();
@@ -231,14 +232,14 @@ fn with_lost_store() -> (ProcessCluster, TestHome, String) {
 fn ctrl_c_exits_when_store_is_lost() {
     let (mut cluster, home, manifest) = with_lost_store();
     for args in [&["up", &manifest, "--detach"][..], &["down"]] {
-        let mut command = home.command(args).stderr(Stdio::piped()).spawn().expect("it runs");
-        let stderr = command.stderr.take().expect("it is piped");
+        let mut command = home.command(args).stderr(Stdio::piped()).spawn().expect("run command");
+        let stderr = command.stderr.take().expect("piped stdio");
         while !catches_interrupts(command.id()) {}
         kill(command.id(), "INT");
         let mut stderr = BufReader::new(stderr).lines().map_while(Result::ok);
         assert!(stderr.any(|line| line.contains("Ctrl-C again leaves")), "{args:?}");
         kill(command.id(), "INT");
-        assert_eq!(command.wait().expect("it ends").code(), Some(130), "{args:?}");
+        assert_eq!(command.wait().expect("wait for exit").code(), Some(130), "{args:?}");
     }
     home.run(["daemon", "stop"]).expect_code(0);
     home.run(["down"]).expect_code(0);
@@ -246,9 +247,10 @@ fn ctrl_c_exits_when_store_is_lost() {
     cluster.wait_until_ready("n1");
 }
 
-/// Whether the process does something of its own at Ctrl-C.
+/// Returns whether the process has installed a SIGINT handler.
 fn catches_interrupts(pid: u32) -> bool {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+    let status =
+        std::fs::read_to_string(format!("/proc/{pid}/status")).expect("read process status");
     let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).expect("a mask");
     u64::from_str_radix(caught.trim(), 16).expect("a mask") & 0b10 != 0
 }

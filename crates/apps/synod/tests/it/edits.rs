@@ -1,4 +1,4 @@
-//! What changed is what runs: edited programs, with `up` and on save.
+//! Tests that edited programs are restarted, both by `up` and on save.
 
 use std::fs;
 use std::path::Path;
@@ -9,8 +9,8 @@ use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
 fn write(home: &TestHome, name: &str, text: &str) {
     let path = home.path(name);
-    fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
-    fs::write(path, text).expect("it can be written");
+    fs::create_dir_all(path.parent().expect("path has a parent")).expect("a directory");
+    fs::write(path, text).expect("write file");
 }
 
 fn plan(home: &TestHome, manifest: &Path) -> String {
@@ -19,7 +19,7 @@ fn plan(home: &TestHome, manifest: &Path) -> String {
     output.stdout()
 }
 
-/// `web` writes to a file that it names, as a database does.
+/// Like a database, `web` writes to a file that is named in its arguments.
 const EDITED: &str = r#"
 app = "edited"
 [service.web]
@@ -47,7 +47,7 @@ fn up_restarts_services_with_edited_files() {
     write(&home, "web/lib/part.sh", "exec sleep 1000\n");
     assert_eq!(plan(&home, &manifest), "app edited:\n  restart service web: lib/part.sh changed\n");
     home.up(&manifest);
-    home.wait_for("web", "the old one's end", |rows| rows.len() == 1);
+    home.wait_for("web", "the old instance to exit", |rows| rows.len() == 1);
     assert_ne!(home.instance("web"), first);
     let run_log = || fs::read_to_string(home.path("db/ran")).expect("the task ran");
     assert_eq!(run_log(), "one\n");
@@ -67,7 +67,7 @@ fn plan_starts_nothing_and_up_skips_backoff() {
     home.run(args).expect_code(5);
     home.wait_for("a", "its failure", |rows| rows.iter().any(|row| row["failures"] == 1));
     home.run(["daemon", "stop"]).expect_code(0);
-    let run_log = || fs::read_to_string(home.path("ran")).expect("it ran");
+    let run_log = || fs::read_to_string(home.path("ran")).expect("read run log");
     write(&home, "there", "");
     assert!(plan(&home, &manifest).contains("restart service a: it failed"));
     home.expect_nothing_running();
@@ -100,28 +100,30 @@ run = ["sh", "-c", "echo other >> ran"]
     let manifest = home.manifest("app.toml", text);
     home.up(&manifest);
     home.run(["stop", "db"]).expect_code(0);
-    fs::remove_dir_all(home.path("data")).expect("nobody uses it");
+    fs::remove_dir_all(home.path("data")).expect("remove data dir");
     assert!(plan(&home, &manifest).contains("restart service migrate: the data of db is gone"));
     let run_log = || {
-        let run_log = fs::read_to_string(home.path("ran")).expect("they ran");
-        fs::remove_file(home.path("ran")).expect("it is there");
+        let run_log = fs::read_to_string(home.path("ran")).expect("read run log");
+        fs::remove_file(home.path("ran")).expect("remove run log");
         run_log.lines().filter(|line| *line != "other").map(str::to_owned).collect::<Vec<_>>()
     };
     assert_eq!(run_log(), ["init", "db", "migrate"]);
     home.up(&manifest);
-    assert_eq!(run_log(), ["init", "db", "migrate"], "nothing begins with an empty directory");
+    assert_eq!(run_log(), ["init", "db", "migrate"], "`up` initializes the empty directory");
     home.run(["stop", "db"]).expect_code(0);
-    fs::remove_dir_all(home.path("data")).expect("nobody uses it");
+    fs::remove_dir_all(home.path("data")).expect("remove data dir");
     home.run(["restart", "db"]).expect_code(0);
-    home.wait_for("migrate", "its end", |rows| rows.iter().all(|row| row["state"] == "done"));
-    assert_eq!(run_log(), ["init", "db", "migrate"], "nor does a restart");
+    home.wait_for("migrate", "the task to finish", |rows| {
+        rows.iter().all(|row| row["state"] == "done")
+    });
+    assert_eq!(run_log(), ["init", "db", "migrate"], "`restart` initializes it too");
 }
 
-/// `up` that stays, with what it says in a file.
+/// Spawns a foreground `up` that writes its stderr to a file.
 fn spawn_up(home: &TestHome, args: &[&str]) -> Child {
     let stderr = fs::File::create(home.path("said")).expect("a file");
     let mut command = home.command(["up"].iter().chain(args));
-    command.stdout(Stdio::null()).stderr(stderr).spawn().expect("the binary runs")
+    command.stdout(Stdio::null()).stderr(stderr).spawn().expect("run synod")
 }
 
 fn wait_for_stderr(home: &TestHome, needle: &str, times: usize) {
@@ -131,7 +133,7 @@ fn wait_for_stderr(home: &TestHome, needle: &str, times: usize) {
         if stderr.matches(needle).count() >= times {
             return;
         }
-        assert!(Instant::now() < deadline, "{needle:?} was not said {times} times:\n{stderr}");
+        assert!(Instant::now() < deadline, "{needle:?} was not printed {times} times:\n{stderr}");
         std::thread::yield_now();
     }
 }
@@ -148,11 +150,11 @@ fn watch_applies_edits_and_survives_broken_ones() {
     wait_for_stderr(&home, "saved is ready", 1);
     let first = home.instance("web");
 
-    // As an editor does that writes a new file and renames it.
+    // Save like an editor: write a new file and rename it.
     write(&home, ".web.sh.new", "#!/bin/sh\nexec sleep 1001\n");
-    fs::rename(home.path(".web.sh.new"), home.path("web.sh")).expect("it is renamed");
+    fs::rename(home.path(".web.sh.new"), home.path("web.sh")).expect("rename file");
     wait_for_stderr(&home, "saved is ready", 2);
-    home.wait_for("web", "the old one's end", |rows| rows.len() == 1);
+    home.wait_for("web", "the old instance to exit", |rows| rows.len() == 1);
     let second = home.instance("web");
     assert_ne!(second, first);
 
@@ -162,22 +164,22 @@ fn watch_applies_edits_and_survives_broken_ones() {
     wait_for_stderr(&home, "what runs goes on as it was", 2);
     assert_eq!(home.instance("web"), second);
 
-    // As on a branch that has neither.
-    fs::remove_file(&manifest).expect("it is removed");
-    fs::remove_file(home.path("web.sh")).expect("it is removed");
+    // Simulate switching to a branch without the manifest and the script.
+    fs::remove_file(&manifest).expect("remove file");
+    fs::remove_file(home.path("web.sh")).expect("remove file");
     wait_for_stderr(&home, "app.toml is gone", 1);
     write(&home, "other.sh", "");
     home.run(["restart", "web"]).expect_code(0);
     let second = home.instance("web");
 
     write(&home, "web.sh", "#!/bin/sh\nexec sleep 1002\n");
-    fs::write(&manifest, text).expect("it can be written");
+    fs::write(&manifest, text).expect("write file");
     wait_for_stderr(&home, "saved is ready", 3);
-    home.wait_for("web", "another one", |rows| rows.len() == 1 && rows[0]["id"] != *second.0);
-    let stderr = fs::read_to_string(home.path("said")).expect("it said something");
+    home.wait_for("web", "a new instance", |rows| rows.len() == 1 && rows[0]["id"] != *second.0);
+    let stderr = fs::read_to_string(home.path("said")).expect("read stderr");
     assert_eq!(stderr.matches("app.toml is gone").count(), 1, "{stderr}");
     kill(up.id(), "INT");
-    assert_eq!(up.wait().expect("it ends").code(), Some(130));
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
     home.expect_nothing_running();
 }
 
@@ -202,7 +204,7 @@ fn only_watched_paths_restart_without_flag() {
     wait_for_stderr(&home, "some is ready", 2);
     assert_eq!(home.instance("b"), b);
 
-    // Who stops a service may run it in a debugger.
+    // A stopped service stays stopped, because the user may be running it in a debugger.
     home.run(["stop", "b"]).expect_code(0);
     assert_eq!(home.run(["ps", "b"]).stdout(), "some/b is stopped; `synod up` starts it\n");
     write(&home, "a/conf/x.yaml", "three");
@@ -211,7 +213,7 @@ fn only_watched_paths_restart_without_flag() {
     home.run(["restart"]).expect_code(0);
     assert!(home.instances(Some("b")).is_empty());
     kill(up.id(), "INT");
-    assert_eq!(up.wait().expect("it ends").code(), Some(130));
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
 }
 
 #[test]
@@ -225,10 +227,10 @@ fn applies_manifest_saved_during_first_build() {
     let mut up = spawn_up(&home, &["--watch"]);
     wait_for_stderr(&home, "create service b", 1);
     kill(up.id(), "INT");
-    assert_eq!(up.wait().expect("it ends").code(), Some(130));
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
 }
 
-/// `web` writes beside its sources at each start, which it does anew after each build.
+/// `web` writes next to its sources at each start, and each build restarts it.
 #[test]
 fn detects_rebuild_loop() {
     let home = TestHome::new();
@@ -241,11 +243,11 @@ fn detects_rebuild_loop() {
     home.manifest("app.toml", &text);
     let mut up = spawn_up(&home, &["--watch"]);
     wait_for_stderr(&home, "visits.csv changes again and again", 1);
-    let stderr = fs::read_to_string(home.path("said")).expect("it said something");
+    let stderr = fs::read_to_string(home.path("said")).expect("read stderr");
     assert!(stderr.matches("building web").count() <= 3, "{stderr}");
     assert!(!stderr.contains("cache/a"), "{stderr}");
     kill(up.id(), "INT");
-    assert_eq!(up.wait().expect("it ends").code(), Some(130));
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
 }
 
 #[test]
@@ -265,8 +267,8 @@ fn foreground_up_survives_daemon_restart() {
     kill(home.daemon_pid(), "KILL");
     wait_for_stderr(&home, "on runs on", 2);
     kill(up.id(), "INT");
-    assert_eq!(up.wait().expect("it ends").code(), Some(130));
-    let stderr = fs::read_to_string(home.path("said")).expect("it said something");
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
+    let stderr = fs::read_to_string(home.path("said")).expect("read stderr");
     assert_eq!(
         (stderr.matches("hello").count(), stderr.matches("bye").count()),
         (2, 2),
@@ -284,7 +286,7 @@ fn up_tracks_sources_across_restarts() {
     write(&home, "web.sh", "exec sleep 1000\n");
     write(&home, "tool", "#!/bin/sh\nexec sleep 1000\n");
     let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    fs::set_permissions(home.path("tool"), executable).expect("its mode is set");
+    fs::set_permissions(home.path("tool"), executable).expect("set permissions");
     home.up(&manifest);
     write(&home, "web.sh", "exec sleep 1001\n");
     write(&home, "tool", "#!/bin/sh\nexec sleep 1001\n");
@@ -293,15 +295,16 @@ fn up_tracks_sources_across_restarts() {
     write(&home, "web.sh", "exec sleep 1002\n");
     home.up(&manifest).expect_stderr("restart service web: web.sh changed");
 
-    // On a branch that has another program and no manifest; then back.
-    fs::remove_file(&manifest).expect("it is removed");
+    // Switch to a branch with another script and no manifest, restart, and switch back.
+    fs::remove_file(&manifest).expect("remove file");
     write(&home, "web.sh", "exec sleep 1004\n");
     home.run(["restart", "web"]).expect_code(0);
     write(&home, "web.sh", "exec sleep 1002\n");
-    fs::write(&manifest, text).expect("it can be written");
+    fs::write(&manifest, text).expect("write file");
     home.up(&manifest).expect_stderr("restart service web: web.sh changed");
 
-    // A crash runs what is there, and the bytes that were recorded come back.
+    // A crash restarts the service from the edited file, which is then reverted to the recorded
+    // contents.
     write(&home, "web.sh", "exec sleep 1003\n");
     crash(&home);
     write(&home, "web.sh", "exec sleep 1002\n");
@@ -309,7 +312,8 @@ fn up_tracks_sources_across_restarts() {
     home.up(&manifest).expect_stderr("restart service web: web.sh was written");
     home.up(&manifest).expect_stderr("nothing to change");
 
-    // What a crash found as it was applied is no reason, whatever was written since.
+    // A crash restarts the service from the applied contents, so a later edit and revert changes
+    // nothing.
     crash(&home);
     write(&home, "web.sh", "exec sleep 1003\n");
     write(&home, "web.sh", "exec sleep 1002\n");
@@ -320,7 +324,7 @@ fn up_tracks_sources_across_restarts() {
 fn crash(home: &TestHome) {
     let (id, pid) = home.instance("web");
     kill(pid, "KILL");
-    home.wait_for("web", "the next one", |rows| {
+    home.wait_for("web", "a new instance", |rows| {
         rows.len() == 1 && rows[0]["id"] != *id && rows[0]["state"] == "ready"
     });
 }

@@ -1,4 +1,4 @@
-//! What is refused, and how it is said.
+//! Tests the error messages and exit codes for invalid input and conflicts.
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -37,7 +37,7 @@ fn reports_insufficient_disk_space() {
     let home = TestHome::new();
     let dir = home.data_dir();
     let manifest = home.manifest("one.toml", "app = \"one\"\n[service.a]\nrun = \"true\"\n");
-    std::fs::create_dir(&dir).expect("it can be made");
+    std::fs::create_dir(&dir).expect("create dir");
     // Only this command and its daemon see the small disk.
     let on_small_disk = |program: &str| {
         let mount = r#"mount -t tmpfs -o size=24m tmpfs "$SYNOD_DATA_DIR" && exec "$0" "$@""#;
@@ -50,7 +50,7 @@ fn reports_insufficient_disk_space() {
     if !on_small_disk("true").is_ok_and(|probe| probe.status.success()) {
         return skipped("no disk can be mounted here");
     }
-    let output = CliOutput(on_small_disk(env!("CARGO_BIN_EXE_synod")).expect("it runs"));
+    let output = CliOutput(on_small_disk(env!("CARGO_BIN_EXE_synod")).expect("run synod"));
     output.expect_code(1);
     output.expect_stderr("is full: the store needs 64 MiB there");
 }
@@ -66,7 +66,7 @@ fn reports_missing_program() {
     home.run(["down", "missing"]).expect_code(0);
 }
 
-/// Fails to bring up a service that wants `port`.
+/// Runs `up` for a service on `port`, and expects it to fail.
 fn fail_up_on_port(home: &TestHome, port: u16) -> CliOutput {
     let manifest = home.manifest(
         "taken.toml",
@@ -102,7 +102,7 @@ fn reports_port_used_by_gateway() {
 fn start_reports_invalid_setting() {
     let home = TestHome::new();
     let start = home.command(["daemon", "start"]).env("SYNOD_GATEWAY_PORT", "abc").output();
-    let output = CliOutput(start.expect("it runs"));
+    let output = CliOutput(start.expect("run synod"));
     output.expect_code(2);
     output.expect_stderr("SYNOD_GATEWAY_PORT can't be \"abc\"");
     output.expect_stderr("0 takes a free one");
@@ -123,7 +123,7 @@ fn invalid_restart_keeps_daemon_running() {
         ("SYNOD_TRUSTED_PROXIES", "localhost", 2, "`localhost` is no address"),
     ] {
         let output = home.command(["daemon", "restart"]).env(variable, value).output();
-        let output = CliOutput(output.expect("it runs"));
+        let output = CliOutput(output.expect("run synod"));
         output.expect_code(code);
         output.expect_stderr("the daemon stays as it is");
         output.expect_stderr(reason);
@@ -131,7 +131,7 @@ fn invalid_restart_keeps_daemon_running() {
     }
     let mut restart = home.command(["daemon", "restart"]);
     let both = restart.env("SYNOD_API_PORT", "9").env("SYNOD_GATEWAY_PORT", "9");
-    let output = CliOutput(both.output().expect("it runs"));
+    let output = CliOutput(both.output().expect("run synod"));
     output.expect_code(2);
     output.expect_stderr("are both 9");
     assert_eq!(home.daemon_pid(), daemon);
@@ -157,7 +157,7 @@ fn rejects_same_app_from_another_manifest() {
     output.expect_code(4);
     output.expect_stderr("one.toml");
     output.expect_stderr("other.toml");
-    assert!(!home.path("built").exists(), "it is refused before it is built");
+    assert!(!home.path("built").exists(), "the build must not run");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn reports_corrupt_log() {
     output.expect_code(1);
     output.expect_stderr(log.file_name().and_then(|name| name.to_str()).expect("text"));
     output.expect_stderr("SYN-0004");
-    // The store is beyond reach, the instances are not.
+    // `down` stops the instances even though the store is unreadable.
     home.run(["down", "one"]).expect_code(0);
     home.expect_nothing_running();
 }
@@ -228,7 +228,7 @@ fn supports_long_data_dir_path() {
     let manifest = home.manifest("one.toml", text);
     let deep = home.data_dir().join("d".repeat(150));
     for args in [["up", manifest.to_str().expect("text"), "-d"], ["down", "one", "-q"]] {
-        let output = home.command(args).env("SYNOD_DATA_DIR", &deep).output().expect("it runs");
+        let output = home.command(args).env("SYNOD_DATA_DIR", &deep).output().expect("run synod");
         assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     }
 }
@@ -238,7 +238,7 @@ fn rejects_invalid_flight_recorder_size() {
     let home = TestHome::new();
     let start = |size| {
         let mut command = home.command(["daemon", "start"]);
-        let output = command.env("SYNOD_FLIGHT_RECORDER", size).output().expect("the binary runs");
+        let output = command.env("SYNOD_FLIGHT_RECORDER", size).output().expect("run synod");
         CliOutput(output)
     };
     let output = start("lots");

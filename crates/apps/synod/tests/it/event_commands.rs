@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::home::{TestHome, WAIT_TIMEOUT};
 
-/// The service answers 404 there, so every event ends as a dead letter.
+/// The service responds 404 at the subscription's path, so every event becomes a dead letter.
 const APP: &str = r#"
 app = "bank"
 
@@ -25,7 +25,7 @@ give_up = "0s"
 fn run_json(home: &TestHome, args: &[&str]) -> Value {
     let output = home.run(args.iter().chain(&["--output", "json"]));
     output.expect_code(0);
-    serde_json::from_str(&output.stdout()).expect("it prints JSON")
+    serde_json::from_str(&output.stdout()).expect("parse JSON output")
 }
 
 /// Waits until the subscription has these dead letters.
@@ -78,11 +78,11 @@ fn publishes_lists_and_redelivers_events() {
     assert!(later.contains("l2") && !later.contains("l1"), "{later}");
 
     let follow = home.command(["event", "follow", "--after", "1", "--output", "json"]);
-    let mut follow = { follow }.stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut follow = { follow }.stdout(Stdio::piped()).spawn().expect("spawn synod");
     let mut line = String::new();
     BufReader::new(follow.stdout.take().unwrap()).read_line(&mut line).expect("a line");
     assert!(line.contains("account.closed"), "{line}");
-    follow.wait().expect("it ends when nobody reads it");
+    follow.wait().expect("exits when stdout closes");
 
     wait_for_dead_letters(&home, &[1, 2]);
     home.run(["subscription", "dead", "deaf", "--skip", "all"]).expect_code(0);
@@ -103,7 +103,7 @@ fn publishes_lists_and_redelivers_events() {
     home.run(["down"]).expect_code(0);
     home.expect_nothing_running();
 
-    // What it has published outlives it, and so does what it is told from outside, and what nobody took.
+    // Events and dead letters outlive the app, and it still accepts external publishes.
     let dead = run_json(&home, &["subscription", "dead", "deaf", "--app", "bank"]);
     assert_eq!(dead[0]["event"]["type"], "account.closed", "{dead}");
     let retry = home.run(["subscription", "dead", "deaf", "--app", "bank", "--retry", "all"]);

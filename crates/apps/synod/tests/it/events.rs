@@ -1,4 +1,4 @@
-//! What programs of an app do with its events, over `$SYNOD_URL`.
+//! Tests the events API that instances reach at `$SYNOD_URL`.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -22,7 +22,7 @@ ports.http = "auto"
 env = { SYNOD_URL = "theirs" }
 "#;
 
-/// What one instance was told, to ask Synod.
+/// A client with the API URL and token of one instance.
 #[derive(Clone, Debug, PartialEq)]
 struct InstanceClient {
     url: String,
@@ -36,23 +36,23 @@ impl InstanceClient {
         Self { url: env_var("SYNOD_URL"), token: env_var("SYNOD_TOKEN") }
     }
 
-    /// Asks with these headers beside the token's, and gives the status and the answer.
+    /// Sends an authenticated request with extra `headers`, and returns the status and JSON body.
     fn request(&self, request: &str, headers: &str, body: &str) -> (u16, Value) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let response = loop {
             match self.try_request(request, headers, body) {
                 Ok(response) if !response.is_empty() => break response,
-                // One daemon has just died, and the next is about to listen.
+                // The daemon may be restarting.
                 other => assert!(Instant::now() < deadline, "{other:?}"),
             }
         };
-        let (head, body) = response.split_once("\r\n\r\n").expect("an answer");
+        let (head, body) = response.split_once("\r\n\r\n").expect("HTTP response");
         let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
         (status.expect("a status"), serde_json::from_str(body).unwrap_or_default())
     }
 
     fn try_request(&self, request: &str, headers: &str, body: &str) -> io::Result<String> {
-        let address = self.url.strip_prefix("http://").expect("it is plain HTTP");
+        let address = self.url.strip_prefix("http://").expect("http URL");
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         write!(
@@ -84,7 +84,7 @@ fn token_is_valid_for_instance_lifetime() {
     assert_eq!(first.publish("1"), (200, json!({ "position": 1 })));
     assert_eq!(first.publish("2"), (200, json!({ "position": 2 })));
     let known = json!({ "position": 1, "duplicate": true });
-    assert_eq!(first.publish("1"), (200, known), "it was there");
+    assert_eq!(first.publish("1"), (200, known), "the event is a duplicate");
     assert_eq!(InstanceClient::for_service(&home, "own").url, "theirs");
     for token in ["", "x"] {
         let unauthorized = InstanceClient { token: token.into(), ..first.clone() };
@@ -92,7 +92,7 @@ fn token_is_valid_for_instance_lifetime() {
     }
     assert_eq!(first.request("GET /v1/apps", "", "").1["code"], "endpoint-not-found");
 
-    // The next daemon answers at the same place, with the same token; until then connections wait.
+    // The restarted daemon keeps the address and the token. Connections queue in the meantime.
     let daemon = home.daemon_pid();
     kill(daemon, "KILL");
     while Path::new(&format!("/proc/{daemon}/exe")).exists() {
@@ -106,7 +106,7 @@ fn token_is_valid_for_instance_lifetime() {
     home.run(["restart", "web"]).expect_code(0);
     let second = InstanceClient::for_service(&home, "web");
     assert_eq!(second.url, first.url);
-    assert_eq!(first.publish("4").0, 401, "its instance has ended");
+    assert_eq!(first.publish("4").0, 401, "the old token is revoked");
     assert_eq!(second.publish("4"), (200, json!({ "position": 4 })));
     home.run(["down", "--all"]).expect_code(0);
     home.expect_nothing_running();

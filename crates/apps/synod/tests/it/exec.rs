@@ -1,4 +1,4 @@
-//! Commands that run as a service runs.
+//! Tests `synod exec` and `synod env`.
 
 use std::process::Command;
 
@@ -17,9 +17,9 @@ env = { PASSWORD = "it's a 'secret'" }
 #[test]
 fn exec_uses_service_environment() {
     let home = TestHome::new();
-    std::fs::create_dir(home.path("data")).expect("it can be made");
+    std::fs::create_dir(home.path("data")).expect("create dir");
     home.up(&home.manifest("app.toml", APP));
-    let pwd = home.path("data").canonicalize().expect("it is there").display().to_string();
+    let pwd = home.path("data").canonicalize().expect("canonicalize path").display().to_string();
     let script = "echo \"$PASSWORD $PORT $SYNOD_SERVICE $(pwd)\"; exit 7";
     let exec = ["exec", "db", "--", "sh", "-c", script];
     let output = home.run(exec);
@@ -45,7 +45,7 @@ fn exec_uses_service_environment() {
 
     home.run(["exec", "db", "no-such-program", "--help"]).expect_code(127);
     home.run(["exec", "cache", "--", "true"]).expect_code(3);
-    // What runs on can be asked without a daemon, and none is started for that.
+    // Both commands work without a daemon, and do not start one.
     home.run(["daemon", "stop"]).expect_code(0);
     assert_eq!(home.run(exec).stdout(), stdout);
     assert_eq!(home.run(["env", "here/db"]).stdout(), env.stdout());

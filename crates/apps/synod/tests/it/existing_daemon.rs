@@ -1,4 +1,4 @@
-//! Daemons that this command line finds and did not start: of the first release, or about to end.
+//! Tests `up` against a running daemon that is from release 0.1.0, or is shutting down.
 
 use std::fs::{self, DirBuilder};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -8,7 +8,8 @@ use std::thread;
 
 use crate::home::TestHome;
 
-/// Plays a daemon up to the first apply, which gets this answer. Then it is gone.
+/// Spawns a fake daemon that sends `response` (`STATUS|BODY`) to the first apply request, and then
+/// exits.
 fn fake_daemon(home: &TestHome, response: &'static str) -> thread::JoinHandle<()> {
     let socket = home.data_dir().join("api.sock");
     DirBuilder::new().mode(0o700).create(home.data_dir()).expect("a directory");
@@ -28,13 +29,16 @@ fn fake_daemon(home: &TestHome, response: &'static str) -> thread::JoinHandle<()
             reader.read_exact(&mut vec![0; length]).expect("a body");
             let is_last = first.contains("/v1/apply");
             if is_last {
-                fs::remove_file(&socket).expect("it is there");
+                fs::remove_file(&socket).expect("remove socket");
             }
-            let (status, body) =
-                if is_last { response.split_once('|').expect("both") } else { ("200", VERSION) };
+            let (status, body) = if is_last {
+                response.split_once('|').expect("STATUS|BODY")
+            } else {
+                ("200", VERSION)
+            };
             let length = body.len();
             write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{body}")
-                .expect("it reads");
+                .expect("write response");
             if is_last {
                 return;
             }
@@ -53,7 +57,7 @@ fn old_daemon_error_suggests_restart() {
     let daemon = fake_daemon(&home, refused);
     let manifest = home.manifest("a.toml", APP);
     let output = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
-    daemon.join().expect("it was asked");
+    daemon.join().expect("fake daemon panicked");
     output.expect_code(1);
     output.expect_stderr("`synod daemon restart` finishes the upgrade");
     output.expect_stderr("`data`");
@@ -65,6 +69,6 @@ fn starts_new_daemon_if_old_one_exits() {
     let daemon =
         fake_daemon(&home, r#"503|{"title":"The daemon has ended","status":503,"code":"ended"}"#);
     home.up(&home.manifest("a.toml", APP));
-    daemon.join().expect("it was asked");
+    daemon.join().expect("fake daemon panicked");
     home.instance("db");
 }

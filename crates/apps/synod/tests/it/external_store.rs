@@ -1,4 +1,4 @@
-//! Apps that are kept in a cluster, and not in the daemon's own store.
+//! Tests a daemon that stores its apps in an external cluster.
 
 use synod_base::ClusterId;
 use synod_crypto::ClusterCa;
@@ -19,7 +19,7 @@ health.ready = "http:/healthz"
 
 #[test]
 fn daemon_fails_over_to_another_member() {
-    // Ends after the daemon that uses it.
+    // Declared first, so that it is dropped after the daemon that uses it.
     let mut cluster = ProcessCluster::new(3);
     let home = TestHome::new();
     let manifest = home.manifest("guest.toml", APP);
@@ -28,7 +28,7 @@ fn daemon_fails_over_to_another_member() {
     assert!(!home.data_dir().join("store").exists(), "the daemon has no store of its own");
     let (first, _) = home.instance("api");
 
-    // The daemon has tried them in order.
+    // The daemon tries the members in order, so it is connected to n1.
     cluster.kill("n1");
     home.run(["restart", "api"]).expect_code(0);
     home.wait_for("api", "a new instance is ready", |rows| {
@@ -38,12 +38,12 @@ fn daemon_fails_over_to_another_member() {
     let other = home.run(["up", manifest, "--detach", "--store", "own"]);
     other.expect_code(4);
     other.expect_stderr(&store);
-    // Nor when only the instances are left.
+    // Switching stores is also rejected while only the instances are running.
     home.run(["daemon", "stop"]).expect_code(0);
     home.run(["up", manifest, "--detach", "--store", "own"]).expect_code(4);
     home.run(["down", "guest"]).expect_code(0);
     home.expect_nothing_running();
-    // The next daemon looks where the last one did.
+    // The next daemon remembers the store.
     home.run(["up", manifest, "--plan"]).expect_code(0);
 }
 
@@ -52,7 +52,7 @@ fn unreachable_store_is_not_saved() {
     let home = TestHome::new();
     let manifest = home.manifest("guest.toml", APP);
     let manifest = manifest.to_str().expect("text");
-    // Nobody listens on port 1.
+    // Port 1 is closed.
     let output = home.run(["up", manifest, "--detach", "--store", "etcd://127.0.0.1:1"]);
     output.expect_code(5);
     output.expect_stderr("the store etcd://127.0.0.1:1 cannot be used");
@@ -74,7 +74,7 @@ async fn uses_etcd_store_with_auth() {
     unauthorized.expect_stderr("permission denied");
     let store = format!("{tls_url}&user=root&password-file={password}");
     home.run(["up", manifest, "--detach", "--store", &store]).expect_code(0);
-    // The next daemon knows how to get in.
+    // The next daemon remembers the credentials.
     home.run(["daemon", "stop"]).expect_code(0);
     home.run(["down", "guest"]).expect_code(0);
     home.expect_nothing_running();
@@ -85,7 +85,7 @@ fn remote_password_requires_tls() {
     let home = TestHome::new();
     let manifest = home.manifest("guest.toml", APP);
     std::fs::write(home.path("password"), "secret").expect("written");
-    // Nothing would leave it here, but this address does not say so.
+    // 0.0.0.0 is local in practice, but does not count as loopback.
     let store = "etcd://0.0.0.0:1?user=me&password-file=password";
     let up = ["up", manifest.to_str().expect("text"), "--detach", "--store", store];
     let user = ["--source-user", "me", "--source-password-file", "password"];
@@ -104,11 +104,11 @@ fn uses_store_with_client_certificates() {
     let (address, file) = (cluster.address("n1"), cluster.path("pem"));
     let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
     issue_certificate(&authority, 1, std::slice::from_ref(&address), &file);
-    let file = file.to_str().expect("temporary paths are text");
+    let file = file.to_str().expect("UTF-8 path");
     cluster.start("n1", &["--client-cert", file, "--client-key", file, "--client-ca", file]);
     let home = TestHome::new();
     let manifest = home.manifest("guest.toml", APP);
-    // The choice is kept with the whole path, which may hold anything.
+    // The store URL is saved with absolute paths, which may contain special characters.
     std::fs::create_dir(home.path("r&d")).expect("created");
     std::fs::copy(file, home.path("r&d/ca.pem")).expect("copied");
     let store = format!("synod://{address}:7979?cacert=r%26d/ca.pem&cert={file}&key={file}");

@@ -1,4 +1,4 @@
-//! Full disks.
+//! Tests the daemon on a full disk.
 
 use crate::advice::assert_advice;
 use crate::home::TestHome;
@@ -8,7 +8,7 @@ fn reports_full_disk_and_recovers() {
     let home = TestHome::new();
     let text = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
     let manifest = home.manifest("one.toml", text);
-    // No file may pass 16 KiB: the log cannot be laid out.
+    // The file size limit makes preallocating the log fail.
     let binary = env!("CARGO_BIN_EXE_synod");
     let output = std::process::Command::new("sh")
         .args(["-c", "ulimit -f 16; exec \"$0\" up \"$1\" --detach"])

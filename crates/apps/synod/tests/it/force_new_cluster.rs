@@ -1,4 +1,4 @@
-//! Most members are lost for good, and one directory begins a new cluster.
+//! Tests `--force-new-cluster`, which recovers from the permanent loss of a quorum.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::stale_copies::copy_dir;
 const FORCE: &str = "--force-new-cluster";
 
 pub(crate) fn path_str(path: &Path) -> &str {
-    path.to_str().expect("temporary paths are text")
+    path.to_str().expect("UTF-8 path")
 }
 
 pub(crate) async fn put_keys(
@@ -46,7 +46,7 @@ fn lose_all_but(cluster: &mut ProcessCluster, survivor: &str) {
     for name in cluster.names() {
         cluster.kill(&name);
         if name != survivor {
-            fs::remove_dir_all(cluster.data_dir(&name)).expect("it is lost");
+            fs::remove_dir_all(cluster.data_dir(&name)).expect("remove data dir");
         }
     }
 }
@@ -61,27 +61,30 @@ pub(crate) fn member_names(cluster: &ProcessCluster, name: &str) -> Vec<String> 
     names
 }
 
-/// Starts `name` with a token of the member `at`, and waits until it votes.
+/// Joins `name` with a token from `inviter`, and waits until it is a voter.
 pub(crate) fn join_with_token(cluster: &mut ProcessCluster, name: &str, inviter: &str) {
     let invited = cluster.synod(inviter, &["member", "invite"]);
     invited.expect_code(0);
     cluster
         .start(name, &["--join", &cluster.peer_url(inviter), "--token", invited.stdout().trim()]);
     cluster.wait_until_ready(name);
-    cluster.eventually(name, "it votes", || {
+    cluster.eventually(name, "the member is a voter", || {
         cluster.status(name).filter(|status| status["is_learner"] == false).map(drop)
     });
 }
 
 fn cluster_id(cluster: &ProcessCluster, name: &str) -> String {
-    cluster.status(name).expect("it answers")["cluster_id"].as_str().expect("an id").to_owned()
+    cluster.status(name).expect("the member responds")["cluster_id"]
+        .as_str()
+        .expect("an id")
+        .to_owned()
 }
 
 fn old_store_dir(cluster: &ProcessCluster, name: &str) -> PathBuf {
     cluster.data_dir(name).join(format!("before-{}", cluster_id(cluster, name)))
 }
 
-/// As the doctor prints it: `(term 2, index 51)`.
+/// Returns the last log position as `synod doctor` prints it: `(term 2, index 51)`.
 fn last_position(cluster: &ProcessCluster, directory: &Path) -> String {
     let found = cluster.synod("n1", &["doctor", path_str(directory)]).stdout();
     let (_, rest) = found.split_once("the last entry is ").expect(&found);
@@ -117,7 +120,7 @@ async fn forces_new_cluster_only_once() {
     let status: Value = serde_json::from_str(&status.stdout()).expect("JSON");
     assert!(status["keyspaces"][0]["revision"].as_u64() > Some(1 << 40), "{status}");
 
-    // The flag stays in a unit file, and the cluster grows.
+    // The flag may be left in a unit file while the cluster grows.
     let forced = cluster_id(&cluster, "n1");
     cluster.start("n2", &["--join", &cluster.peer_url("n1")]);
     cluster.wait_until_ready("n2");
@@ -128,16 +131,16 @@ async fn forces_new_cluster_only_once() {
     assert_eq!(member_names(&cluster, "n1"), ["n1", "n2"]);
     assert!(cluster.logs("n1").contains("has acted here before"));
 
-    // The log says how to force it again.
+    // Force a new cluster again, as the log advises.
     lose_all_but(&mut cluster, "n1");
-    fs::remove_file(cluster.data_dir("n1").join("store/forced.txt")).expect("the report is there");
+    fs::remove_file(cluster.data_dir("n1").join("store/forced.txt")).expect("remove report");
     cluster.start("n1", &[FORCE]);
     cluster.wait_until_ready("n1");
     assert_ne!(cluster_id(&cluster, "n1"), forced);
     assert_eq!(count_keys(&cluster, "n1").await, 40);
 }
 
-/// E17, etcd #20071: the old members stayed.
+/// E17, etcd #20071: the old members remained in the membership.
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_mode_leaves_one_member() {
     let mut cluster = with_one_survivor().await;
@@ -192,13 +195,13 @@ fn both_clusters_warn_when_old_member_returns() {
         refused.expect_stderr("move the directory aside");
         assert!(last_position(&cluster, &cluster.data_dir("n2")).starts_with("(term "));
         assert!(cluster.data_dir("n1").join("store/forced.txt").exists());
-        fs::rename(cluster.data_dir("n2"), cluster.path("aside")).expect("it is moved");
+        fs::rename(cluster.data_dir("n2"), cluster.path("aside")).expect("rename path");
         join(&mut cluster, "n2");
         assert_eq!(member_names(&cluster, "n2"), ["n1", "n2"]);
     }
 }
 
-/// n1 has missed five writes when it begins the new cluster.
+/// n1 has missed five writes when it bootstraps the new cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn recovers_lost_writes_from_old_directory() {
     assert_advice("SYN-0019", &["copy the directory", "--force-new-cluster", "mod_revision"]);
@@ -213,7 +216,7 @@ async fn recovers_lost_writes_from_old_directory() {
     cluster.wait_until_ready("n1");
     assert_eq!(count_keys(&cluster, "n1").await, 20);
     let report =
-        fs::read_to_string(cluster.data_dir("n1").join("store/forced.txt")).expect("it is there");
+        fs::read_to_string(cluster.data_dir("n1").join("store/forced.txt")).expect("read report");
     let (before, _) = report.split_once(" of etcd").expect(&report);
     let revision = before.rsplit(' ').next().and_then(|word| word.parse().ok()).expect(&report);
 
@@ -245,7 +248,7 @@ async fn applies_log_up_to_corruption() {
     let mut cluster = ProcessCluster::new(1);
     put_keys(&cluster, "n1", 0..20).await;
     cluster.stop("n1");
-    for file in fs::read_dir(cluster.data_dir("n1").join("store")).expect("it is there") {
+    for file in fs::read_dir(cluster.data_dir("n1").join("store")).expect("list store") {
         let path = file.expect("an entry").path();
         let mut bytes = fs::read(&path).expect("a file");
         let head = &bytes[..bytes.len().min(1 << 20)];
@@ -271,7 +274,7 @@ async fn keeps_or_recreates_ca() {
     join_with_token(&mut cluster, "n2", "n1");
     put_keys(&cluster, "n1", 0..5).await;
     let authority = |cluster: &ProcessCluster, name| {
-        fs::read_to_string(cluster.data_dir(name).join("authority.pem")).expect("it is there")
+        fs::read_to_string(cluster.data_dir(name).join("authority.pem")).expect("read CA")
     };
     let first = authority(&cluster, "n1");
     cluster.kill("n1");
@@ -290,7 +293,7 @@ async fn keeps_or_recreates_ca() {
     }
 }
 
-/// The directory is put back into the state after each rename, and started without the flag.
+/// Recreates the state after each rename, and starts the member without the flag.
 #[tokio::test(flavor = "multi_thread")]
 async fn completes_after_crash() {
     let mut cluster = ProcessCluster::empty();
@@ -310,9 +313,9 @@ async fn completes_after_crash() {
     let renames = renames.as_flattened();
     for done in 0..=renames.len() {
         cluster.kill("n1");
-        fs::create_dir(&stage).expect("the last start has removed it");
+        fs::create_dir(&stage).expect("recreate staging dir");
         for (from, to) in renames[done..].iter().rev() {
-            fs::rename(to, from).expect("it is undone");
+            fs::rename(to, from).expect("undo rename");
         }
         cluster.start("n1", &[]);
         cluster.wait_until_ready("n1");

@@ -1,5 +1,5 @@
-//! A daemon of its own for one test: temporary directories, the real binary, and a check at the
-//! end that nothing stays running.
+//! The test harness: runs the real binary against a private daemon, and checks at the end that no
+//! process is left.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// The longest that any awaited event may take on a busy machine.
+/// The timeout for any wait, generous enough for a busy machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One test's world.
+/// One test's temporary working directory and data directory. Dropping it stops the apps and the
+/// daemon.
 pub(crate) struct TestHome {
     dir: tempfile::TempDir,
 }
@@ -28,27 +29,27 @@ impl TestHome {
         self.dir.path().join("state")
     }
 
-    /// A path in the test's working directory.
+    /// Returns a path in the test's working directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// Writes a manifest whose `$OBEDIENT` is the test service.
+    /// Writes a manifest, replacing `$OBEDIENT` with the path of the test service.
     pub(crate) fn manifest(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path(name);
         let text = text.replace("$OBEDIENT", &test_service_path().display().to_string());
-        fs::write(&path, text).expect("the manifest can be written");
+        fs::write(&path, text).expect("write manifest");
         path
     }
 
-    /// The command line with this test's data directory.
+    /// Returns a `synod` command that uses this test's data directory.
     pub(crate) fn command<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Command {
         let mut command = self.program(env!("CARGO_BIN_EXE_synod"));
         command.args(args);
         command
     }
 
-    /// Runs a script that finds the binary in `PATH`, until its end or its first failure.
+    /// Runs `script` with `bash -e` and `synod` in `PATH`.
     pub(crate) fn shell(&self, script: &str) -> CliOutput {
         let binary = Path::new(env!("CARGO_BIN_EXE_synod"));
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -76,13 +77,13 @@ impl TestHome {
         command
     }
 
-    /// Runs a command to its end.
+    /// Runs a `synod` command to completion.
     pub(crate) fn run<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> CliOutput {
-        CliOutput(self.command(args).output().expect("the binary runs"))
+        CliOutput(self.command(args).output().expect("run synod"))
     }
 
-    /// Repeats a command until one run says all `parts` on stderr. On a busy machine, a short `--wait` may be
-    /// over before there is anything to say.
+    /// Repeats a command until its stderr contains all `needles`. On a busy machine, a short
+    /// `--wait` may expire before they are printed.
     #[track_caller]
     pub(crate) fn run_until_stderr(&self, args: &[&str], needles: &[&str]) -> CliOutput {
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -98,20 +99,20 @@ impl TestHome {
 
     /// Brings an app up and waits until it is ready.
     pub(crate) fn up(&self, manifest: &Path) -> CliOutput {
-        let manifest = manifest.to_str().expect("temporary paths are text");
+        let manifest = manifest.to_str().expect("UTF-8 path");
         let output = self.run(["up", manifest, "--detach"]);
         output.expect_code(0);
         output
     }
 
-    /// `ps --output json`.
+    /// Returns the output of `ps --output json`.
     pub(crate) fn ps(&self) -> Value {
         let output = self.run(["ps", "--output", "json"]);
         output.expect_code(0);
         serde_json::from_slice(&output.0.stdout).expect("ps prints JSON")
     }
 
-    /// The instances of all apps, or of one service.
+    /// Returns the instances of all apps, or of one service.
     pub(crate) fn instances(&self, service: Option<&str>) -> Vec<Value> {
         let ps = self.ps();
         let instances = ps["instances"].as_array().expect("ps lists instances");
@@ -119,7 +120,7 @@ impl TestHome {
         instances.iter().filter(wanted).cloned().collect()
     }
 
-    /// The one running instance of a service: its id and process id.
+    /// Returns the id and pid of a ready instance of `service`.
     pub(crate) fn instance(&self, service: &str) -> (String, u32) {
         let rows = self.instances(Some(service));
         let row = rows.iter().find(|row| row["ready"] == true).expect("one instance is ready");
@@ -127,7 +128,7 @@ impl TestHome {
         (row["id"].as_str().expect("an id is text").into(), u32::try_from(pid).expect("a pid"))
     }
 
-    /// Waits until `condition` holds of the instances of a service.
+    /// Waits until `condition` holds for the instances of a service.
     pub(crate) fn wait_for(
         &self,
         service: &str,
@@ -140,19 +141,21 @@ impl TestHome {
             if condition(&rows) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{service}: {description} did not come: {rows:#?}");
+            assert!(
+                Instant::now() < deadline,
+                "{service}: timed out waiting for {description}: {rows:#?}"
+            );
         }
     }
 
-    /// The process id of the daemon.
     pub(crate) fn daemon_pid(&self) -> u32 {
-        let pid = self.health()["pid"].as_u64().expect("the daemon tells its pid");
+        let pid = self.health()["pid"].as_u64().expect("status has a pid");
         u32::try_from(pid).expect("a pid")
     }
 
-    /// The gateway's port, also while no app runs.
+    /// Returns the gateway's port, even if no app is running.
     pub(crate) fn daemon_gateway_port(&self) -> u64 {
-        self.health()["gateway_port"].as_u64().expect("the daemon tells the gateway's port")
+        self.health()["gateway_port"].as_u64().expect("status has the gateway's port")
     }
 
     fn health(&self) -> Value {
@@ -164,16 +167,16 @@ impl TestHome {
 
     pub(crate) fn gateway_port(&self) -> u16 {
         let ps = self.ps();
-        let port = ps["gateway_port"].as_u64().expect("ps tells the gateway's port");
+        let port = ps["gateway_port"].as_u64().expect("ps prints the gateway's port");
         u16::try_from(port).expect("a port")
     }
 
-    /// `GET` through the gateway.
+    /// Sends a `GET` request through the gateway.
     pub(crate) fn get(&self, host: &str, path: &str) -> (u16, String) {
-        get(self.gateway_port(), host, path).expect("the gateway answers")
+        get(self.gateway_port(), host, path).expect("the gateway responds")
     }
 
-    /// Processes whose command line or environment names this test's data directory.
+    /// Returns the processes whose command line or environment contains this test's data directory.
     pub(crate) fn processes(&self) -> Vec<u32> {
         let needle = self.data_dir().display().to_string();
         let mut found = Vec::new();
@@ -193,7 +196,7 @@ impl TestHome {
         found
     }
 
-    /// A process of this test with these words next to each other in its command line.
+    /// Finds a process of this test whose command line has `args` in sequence.
     pub(crate) fn process_with(&self, args: &[&str]) -> Option<u32> {
         let args = format!("\0{}\0", args.join("\0"));
         let has_args = |pid: &u32| {
@@ -228,6 +231,7 @@ impl Drop for TestHome {
     }
 }
 
+/// The output of a finished command, with assertion helpers.
 pub(crate) struct CliOutput(pub(crate) Output);
 
 impl CliOutput {
@@ -251,7 +255,7 @@ impl CliOutput {
     }
 }
 
-/// The service that does as it is told.
+/// Returns the path of the scriptable test service, `examples/obedient.rs`.
 fn test_service_path() -> PathBuf {
     let binary = Path::new(env!("CARGO_BIN_EXE_synod"));
     let dir = binary.parent().expect("a binary is in a directory");
@@ -266,12 +270,12 @@ pub(crate) fn kill(pid: u32, signal: &str) {
     assert!(status.expect("kill runs").success() || signal == "KILL");
 }
 
-/// `GET` from a loopback port.
+/// Sends a `GET` request to a loopback port.
 pub(crate) fn get(port: u16, host: &str, path: &str) -> std::io::Result<(u16, String)> {
     http_request("GET", port, host, path)
 }
 
-/// A request without a body to a loopback port.
+/// Sends a request without a body to a loopback port.
 pub(crate) fn http_request(
     method: &str,
     port: u16,
@@ -281,7 +285,7 @@ pub(crate) fn http_request(
     http_request_to(method, &format!("127.0.0.1:{port}"), host, path)
 }
 
-/// The same to any address.
+/// Sends a request without a body to `address`, and returns the response's status and body.
 pub(crate) fn http_request_to(
     method: &str,
     address: &str,

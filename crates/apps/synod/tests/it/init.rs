@@ -1,4 +1,4 @@
-//! From an empty directory to a running app.
+//! Tests the tutorial, `synod init`, shell completions and manual pages.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Tests whose command line ends early.
+//! Tests cleanup when `synod test` is cancelled or killed.
 
 use std::fs;
 use std::process::Child;
@@ -6,15 +6,15 @@ use std::time::Instant;
 
 use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
-/// Goes on for ever, and ends in its own way.
+/// Loops forever, and cleans up on SIGTERM.
 const RUNNER: &str = "trap 'sleep 0.1; echo cleaned > cleaned; exit 3' TERM; \
                       echo > begun; while :; do sleep 0.05; done";
 
-/// Starts a test of this script, and waits until that runs.
+/// Spawns `synod test` with `script`, and waits until the script runs.
 fn spawn_test(home: &TestHome, script: &str) -> Child {
     let manifest = home.manifest("app.toml", "app = \"tst\"\n[service.db]\nrun = \"sleep 1000\"\n");
     let args = ["test", manifest.to_str().expect("text"), "--", "sh", "-c", script];
-    let test = home.command(args).spawn().expect("it runs");
+    let test = home.command(args).spawn().expect("run command");
     wait_for_file(home, "begun");
     test
 }
@@ -31,7 +31,7 @@ fn cancelled_test_lets_command_clean_up() {
     let home = TestHome::new();
     let mut test = spawn_test(&home, RUNNER);
     kill(test.id(), "TERM");
-    assert_eq!(test.wait().expect("it ends").code(), Some(130));
+    assert_eq!(test.wait().expect("wait for exit").code(), Some(130));
     assert!(home.path("cleaned").exists());
     home.expect_nothing_running();
 }
@@ -41,19 +41,19 @@ fn killed_test_leaves_nothing_running() {
     let home = TestHome::new();
     let mut test = spawn_test(&home, RUNNER);
     kill(test.id(), "KILL");
-    test.wait().expect("it ends");
+    test.wait().expect("wait for exit");
     wait_for_file(&home, "cleaned");
     home.expect_nothing_running();
-    fs::remove_file(home.path("begun")).expect("it is there");
+    fs::remove_file(home.path("begun")).expect("remove file");
     home.run(["test", "--", "true"]).expect_code(0);
 }
 
 #[test]
 fn cancelled_test_lets_nested_command_clean_up() {
     let home = TestHome::new();
-    fs::write(home.path("runner"), RUNNER).expect("it can be written");
+    fs::write(home.path("runner"), RUNNER).expect("write file");
     let mut test = spawn_test(&home, "sh runner; echo passed");
     kill(test.id(), "TERM");
-    assert_eq!(test.wait().expect("it ends").code(), Some(130));
+    assert_eq!(test.wait().expect("wait for exit").code(), Some(130));
     assert!(home.path("cleaned").exists());
 }

@@ -1,4 +1,5 @@
-//! `synod rehearse` and `synod test` leave the real app alone, with and without namespaces.
+//! Tests that `synod rehearse` and `synod test` do not affect the real app, with and without
+//! namespaces.
 
 use std::fs;
 use std::net::TcpListener;
@@ -14,7 +15,7 @@ const LOAD: &str = "python3 ledger.py load";
 const SYNOD: &str = env!("CARGO_BIN_EXE_synod");
 const REHEARSE: [&str; 5] = ["rehearse", "--faults", "send-twice", "--seed", "2"];
 
-/// An app with real data, whose manifest continues with `rest`.
+/// Creates an app with real data, whose manifest continues with `rest`.
 fn shop(rest: &str) -> TestHome {
     let home = TestHome::new();
     home.manifest("app.toml", &format!("{DB}{rest}"));
@@ -35,7 +36,7 @@ fn expect_untouched(home: &TestHome, name: &str) {
     assert_eq!(fs::read_to_string(home.path(name)).expect("the file exists"), "real\n");
 }
 
-/// A command whose default data directory and temporary files are the test's own.
+/// Returns a command with a private `HOME` and `TMPDIR`.
 fn command(home: &TestHome, args: &[&str]) -> Command {
     let mut command = home.command(args);
     command.env("HOME", home.path("")).env("TMPDIR", home.path("tmp")).env_remove("XDG_STATE_HOME");
@@ -43,7 +44,7 @@ fn command(home: &TestHome, args: &[&str]) -> Command {
 }
 
 fn run(home: &TestHome, args: &[&str]) -> CliOutput {
-    CliOutput(command(home, args).output().expect("the binary runs"))
+    CliOutput(command(home, args).output().expect("run synod"))
 }
 
 /// Rehearses with the load, which then runs the shell script `check`.
@@ -147,7 +148,7 @@ fn second_data_dir_does_not_affect_real_app() {
     output.expect_stderr("uses the app's real data");
 }
 
-/// An app whose program writes to its `data` by a path that is not in the manifest.
+/// Creates an app whose program writes to its `data` by a path that is not in the manifest.
 fn shop_with_relative_path() -> TestHome {
     let home = shop("data = 'data'");
     write(&home, "ledger.py", &include_str!("isolation/ledger.py").replace("$SYNOD_DATA", "data"));
@@ -263,7 +264,7 @@ fn rejects_different_build_while_app_runs() {
     }
 }
 
-/// A server outside the app, and its port.
+/// Binds a listener outside the app, and returns it with its port.
 fn server() -> (TcpListener, u16) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     listener.set_nonblocking(true).expect("a socket");
@@ -308,13 +309,13 @@ fn killed_rehearsal_restarts_stopped_services() {
     home.up(&home.path("app.toml"));
     let (before, _) = home.instance("slow");
     let mut rehearsal = command(&home, &["rehearse", "--stop", "--", "true"]);
-    let mut rehearsal = rehearsal.stderr(Stdio::null()).spawn().expect("the binary runs");
+    let mut rehearsal = rehearsal.stderr(Stdio::null()).spawn().expect("run synod");
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !home.path("stopping").exists() && Instant::now() < deadline {
         std::thread::yield_now();
     }
     kill(rehearsal.id(), "KILL");
-    rehearsal.wait().expect("it exits");
+    rehearsal.wait().expect("wait for exit");
     write(&home, "go", "");
     home.wait_for("slow", "a new instance", |rows| {
         rows.iter().any(|row| row["ready"] == true && row["id"] != before)
@@ -334,7 +335,8 @@ fn other_users_cannot_read_the_copy() {
         rehearse(&shop("data = 'data'"), &[], &format!("{modes} .) = 700,600,700,")).expect_code(0);
         return skipped("only root can run a service as another user");
     }
-    // Services of other users can enter the copy, but not what is closed to them in the real app.
+    // Services of other users can enter the copy, but the real app's directory permissions still
+    // apply.
     let home = shop("data = 'data'");
     fs::set_permissions(home.path(""), fs::Permissions::from_mode(0o700)).expect("a directory");
     let check = format!("{modes} . data$OLDPWD) = 700,600,711,700,");

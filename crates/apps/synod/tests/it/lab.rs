@@ -1,4 +1,4 @@
-//! The simulator at the command line.
+//! Tests the `synod lab` commands.
 
 use std::fs;
 
@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use crate::home::{CliOutput, TestHome};
 
 fn json_of(output: &CliOutput) -> Value {
-    serde_json::from_slice(&output.0.stdout).expect("it prints JSON")
+    serde_json::from_slice(&output.0.stdout).expect("parse JSON output")
 }
 
 fn stdout(output: &CliOutput) -> String {
-    String::from_utf8(output.0.stdout.clone()).expect("it prints text")
+    String::from_utf8(output.0.stdout.clone()).expect("UTF-8 output")
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn replay_is_deterministic() {
     let first = verdict(home.run(replay.iter().chain(&json)));
     let second = verdict(home.run(replay.iter().chain(&json)));
     assert_eq!(first, second);
-    // The script alone says as much as the seed.
+    // The saved script reproduces the seed's run.
     home.run(replay.iter().chain(&["--save", "four.json"])).expect_code(0);
     let third = verdict(home.run(["lab", "replay", "four.json", "--output", "json"]));
     assert_eq!(first["hash"], third["hash"]);
@@ -63,12 +63,13 @@ fn replay_is_deterministic() {
     assert_ne!(first["hash"], other["hash"]);
 }
 
-/// A script in which members never hear of each other, even when all is healed: no leader can be.
+/// Writes a script that drops all messages between members, even after faults heal, so that no
+/// leader can be elected.
 fn write_partitioned_script(home: &TestHome) {
     let replay = ["lab", "replay", "1", "--members", "3", "--clients", "1", "--operations", "2"];
-    let save = ["--faults", "none", "--save", "deaf.json"];
+    let save = ["--faults", "none", "--save", "partitioned.json"];
     home.run(replay.iter().chain(&save)).expect_code(0);
-    let path = home.path("deaf.json");
+    let path = home.path("partitioned.json");
     let text = fs::read_to_string(&path).expect("the script was saved");
     let mut script: Value = serde_json::from_str(&text).expect("scripts are JSON");
     let mut message_faults = Vec::new();
@@ -88,16 +89,16 @@ fn violation_fails_and_writes_diagrams() {
     let home = TestHome::new();
     write_partitioned_script(&home);
     let files = ["--svg", "a.svg", "--html", "a.html", "--shiviz", "a.log"];
-    let output = home.run(["lab", "replay", "deaf.json"].iter().chain(&files));
+    let output = home.run(["lab", "replay", "partitioned.json"].iter().chain(&files));
     output.expect_code(1);
     let text = stdout(&output);
     assert!(text.contains("VIOLATION") && text.contains("liveness"), "{text}");
-    assert!(text.contains("again: synod lab replay deaf.json"), "{text}");
+    assert!(text.contains("again: synod lab replay partitioned.json"), "{text}");
     let file = |name: &str| fs::read_to_string(home.path(name)).expect("the diagram was written");
     assert!(file("a.svg").starts_with("<svg "));
     assert!(file("a.html").starts_with("<!doctype html>"));
     assert!(file("a.log").contains("\nn1 {\"n1\":1"), "{}", file("a.log"));
-    let ascii = stdout(&home.run(["lab", "replay", "deaf.json", "--ascii"]));
+    let ascii = stdout(&home.run(["lab", "replay", "partitioned.json", "--ascii"]));
     assert!(ascii.contains("= VIOLATION ="), "{ascii}");
 }
 
@@ -126,8 +127,8 @@ fn scenario_reports_isolated_zone() {
     assert!(share("big", "put") > share("far", "put"), "{rows:?}");
     assert!(share("far", "put") < 80, "a third of the time it was cut off: {rows:?}");
     let stale = report["stale-reads"]["stale"].as_u64().expect("a count");
-    assert!(stale > 0, "what is cut off still answers, from its own state: {report}");
-    // The same again, as people see it.
+    assert!(stale > 0, "the isolated zone serves stale reads: {report}");
+    // The same report as a table.
     let output = home.run(["lab", "scenario", "two.toml"]);
     output.expect_code(0);
     let table = stdout(&output);
@@ -144,16 +145,15 @@ fn reports_invalid_input_with_location() {
     let output = home.run(["lab", "scenario", "bad.toml"]);
     output.expect_code(2);
     output.expect_stderr("bad.toml:5:1: workload.rte: unknown key, did you mean \"rate\"?");
-    fs::write(home.path("bad.json"), "{ \"version\": 1,\n \"sead\": 3 }")
-        .expect("it can be written");
+    fs::write(home.path("bad.json"), "{ \"version\": 1,\n \"sead\": 3 }").expect("write file");
     let output = home.run(["lab", "replay", "bad.json"]);
     output.expect_code(2);
     output.expect_stderr("bad.json, line 2");
-    fs::write(home.path("picture.png"), b"\x89PNG").expect("it can be written");
+    fs::write(home.path("picture.png"), b"\x89PNG").expect("write file");
     let output = home.run(["lab", "replay", "picture.png"]);
     output.expect_code(2);
     output.expect_stderr("picture.png is no script");
-    fs::write(home.path("torn.recording"), b"SYNODFLT and no more").expect("it can be written");
+    fs::write(home.path("torn.recording"), b"SYNODFLT and no more").expect("write file");
     let output = home.run(["lab", "replay", "torn.recording"]);
     output.expect_code(2);
     output.expect_stderr("torn.recording is a flight recording that cannot be read");
@@ -172,7 +172,6 @@ fn reports_invalid_input_with_location() {
     output.expect_stderr("does not run Raft");
 }
 
-/// The example in the repository is one that works.
 #[test]
 fn example_scenario_runs() {
     let home = TestHome::new();

@@ -1,4 +1,5 @@
-//! From `up` to `down`, and what outlives what.
+//! Tests an app's lifecycle from `up` to `down`, including crashes of instances, shims and the
+//! daemon.
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,16 +40,16 @@ fn up_starts_in_order_and_is_idempotent() {
         assert!(good, "{row:#}");
     }
     let started_ms = |service: &str| {
-        first.iter().find(|row| row["service"] == service).expect("it is listed")["started_ms"]
+        first.iter().find(|row| row["service"] == service).expect("find instance")["started_ms"]
             .as_u64()
-            .expect("it was started")
+            .expect("start time")
     };
     assert!(started_ms("api") <= started_ms("seed") && started_ms("seed") <= started_ms("web"));
 
     let again = home.up(&manifest);
     again.expect_stderr("nothing to change");
     assert_eq!(home.instances(None), first, "a second up must touch nothing");
-    // As other tools call `ps`.
+    // `status` is an alias of `ps`.
     home.run(["status"]).expect_code(0);
 }
 
@@ -99,7 +100,7 @@ fn daemon_restart_keeps_routes() {
     thread::scope(|scope| {
         let send_requests = || {
             while !stop.load(Ordering::Relaxed) {
-                // While there is no gateway nobody answers.
+                // Connection errors are allowed while the gateway is down.
                 let status = get(port, "web.pair.localhost", "/pid").map(|(status, _)| status);
                 assert_ne!(status.unwrap_or_default(), 404, "the route is there");
             }
@@ -127,8 +128,9 @@ fn killed_shim_kills_and_replaces_instance() {
 }
 
 fn parent_of(pid: u32) -> u32 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
-    let line = status.lines().find(|line| line.starts_with("PPid:")).expect("it has a parent");
+    let status =
+        std::fs::read_to_string(format!("/proc/{pid}/status")).expect("read process status");
+    let line = status.lines().find(|line| line.starts_with("PPid:")).expect("PPid field");
     line.trim_start_matches("PPid:").trim().parse().expect("a pid")
 }
 
@@ -151,7 +153,8 @@ fn logs_are_kept_across_restarts_and_parsed() {
         let hellos = lines.iter().filter(|line| line["text"] == "hello").count();
         let is_parsed =
             |line: &&serde_json::Value| line["text"] == "listening" && line["level"] == "info";
-        // Two of each, one from each instance. A service may answer before its last line is kept.
+        // Expect each line once per instance. A service may become ready before its last line is
+        // stored.
         if (hellos, lines.iter().filter(is_parsed).count()) == (2, 2) {
             break;
         }
@@ -174,10 +177,13 @@ fn logs_work_without_app_or_daemon() {
     };
     assert_eq!(read(&["api"]), "");
     home.run(["daemon", "stop"]).expect_code(0);
-    assert_eq!(read(&["api"]), "", "the app runs on");
+    assert_eq!(read(&["api"]), "", "the app keeps running");
 
     home.run(["down"]).expect_code(0);
-    assert!(!home.run(["daemon", "status"]).0.status.success(), "it ends with its last app");
+    assert!(
+        !home.run(["daemon", "status"]).0.status.success(),
+        "the daemon exits with its last app"
+    );
     let (gone, other) = (
         "pair does not run",
         "app = \"other\"\n[service.a]\nrun = \"sh -c 'echo there; exec sleep 1000'\"\n",
@@ -200,7 +206,7 @@ fn test_runs_command_and_cleans_up() {
     let output = home.run(["test", manifest, "--", "sh", "-c", "test -n \"$API_URL\" && exit 7"]);
     output.expect_code(7);
     home.expect_nothing_running();
-    // It asks for events as the app's services do.
+    // The command can use the events API like a service.
     let script = "import os, urllib.request as r
 token = {'Authorization': 'Bearer ' + os.environ['SYNOD_TOKEN']}
 r.urlopen(r.Request(os.environ['SYNOD_URL'] + '/v1/events', headers=token))";
@@ -220,11 +226,11 @@ fn concurrent_commands_start_one_daemon() {
             let manifest = home.manifest(&format!("{name}.toml"), &text);
             home.command(["up", manifest.to_str().expect("text"), "--detach"])
                 .spawn()
-                .expect("the binary runs")
+                .expect("run synod")
         })
         .into();
     for mut up in ups {
-        assert_eq!(up.wait().expect("it ends").code(), Some(0));
+        assert_eq!(up.wait().expect("wait for exit").code(), Some(0));
     }
     assert_eq!(home.instances(None).len(), 3);
 }
@@ -249,11 +255,13 @@ fn test_rejects_running_app() {
         let output = home.run(["test", manifest.to_str().expect("text"), "--", "true"]);
         output.expect_code(4);
         output.expect_stderr("nothing was changed");
-        home.wait_for("api", "a ready one", |rows| rows.iter().any(|row| row["ready"] == true));
+        home.wait_for("api", "a ready instance", |rows| {
+            rows.iter().any(|row| row["ready"] == true)
+        });
         assert_eq!(home.instance("api"), before);
     };
     refused();
-    // Also where it has lost its daemon, and the test starts the next one.
+    // The same applies if the daemon has died and `synod test` starts a new one.
     kill(home.daemon_pid(), "KILL");
     refused();
 }
@@ -267,10 +275,10 @@ fn broken_pipe_exits_quietly() {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .expect("the binary runs");
-    // Closed before the first line: each write meets a broken pipe.
+        .expect("run synod");
+    // Close the pipe before the first line, so that every write fails.
     drop(logs.stdout.take());
-    let output = logs.wait_with_output().expect("it ends");
+    let output = logs.wait_with_output().expect("wait for exit");
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
 }

@@ -1,7 +1,7 @@
-//! Events reach services, whoever dies meanwhile.
+//! Tests event delivery while services, the daemon and members are killed.
 //!
-//! `cargo xtask torture-events` says in `SYNOD_TORTURE_EVENTS` for how many seconds processes are killed at random.
-//! Without it that test is skipped.
+//! `cargo xtask torture-events` sets `SYNOD_TORTURE_EVENTS` to the duration of the random-kill
+//! test, in seconds. Without it, that test is skipped.
 
 mod shop;
 
@@ -18,7 +18,7 @@ fn delivers_in_order_across_crashes() {
     for nth in 0..300 {
         match nth {
             50 | 200 => shop.kill(&["listener.py", "mail"]),
-            // The data plane starts the next one.
+            // The gateway restarts the daemon.
             100 => kill(shop.home.daemon_pid(), "KILL"),
             _ => {}
         }
@@ -31,7 +31,7 @@ fn delivers_in_order_across_crashes() {
 #[test]
 fn every_order_survives_kills_at_random() {
     let Some(seconds) = env::var("SYNOD_TORTURE_EVENTS").ok() else {
-        return skipped("no time to kill; see `cargo xtask torture-events`");
+        return skipped("SYNOD_TORTURE_EVENTS is not set; see `cargo xtask torture-events`");
     };
     let deadline = Instant::now() + Duration::from_secs(seconds.parse().expect("seconds"));
     let seed = env::var("SYNOD_TORTURE_SEED").ok().and_then(|seed| seed.parse().ok());
@@ -56,7 +56,7 @@ fn every_order_survives_kills_at_random() {
     println!("{} orders, {killed} kills", shop.count);
 }
 
-/// Xorshift, which repeats itself from a seed.
+/// A seeded generator, so that a run can be repeated.
 struct XorShiftRng(u64);
 
 impl XorShiftRng {

@@ -1,4 +1,4 @@
-//! `up --members`: a cluster on one machine, whose members are killed.
+//! Tests `synod up --members`, which runs a local cluster, while its members are killed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -17,7 +17,7 @@ fn app(mark: &str) -> String {
     )
 }
 
-/// A home whose apps are kept by three members.
+/// A running app whose store is a local three-member cluster.
 struct LocalClusterFixture {
     home: TestHome,
 }
@@ -31,7 +31,7 @@ impl LocalClusterFixture {
         Self { home }
     }
 
-    /// `member list`.
+    /// Returns the output of `member list` as JSON.
     fn members(&self) -> Value {
         let output = self.home.run(["member", "list", "--output", "json"]);
         output.expect_code(0);
@@ -42,26 +42,26 @@ impl LocalClusterFixture {
         let listing = self.members();
         let members = listing["members"].as_array().expect("a list").iter();
         let mut leaders = members.filter(|member| member["id"] == listing["leader"]);
-        leaders.next().expect("somebody leads")["name"].as_str().expect("text").to_owned()
+        leaders.next().expect("find leader")["name"].as_str().expect("text").to_owned()
     }
 
-    /// The member's process, if there is one.
+    /// Returns the member's pid, if it is running.
     fn member_pid(&self, name: &str) -> Option<u32> {
         self.home.process_with(&["server", "--name", name])
     }
 
     fn kill(&self, name: &str) {
-        kill(self.member_pid(name).expect("it runs"), "KILL");
+        kill(self.member_pid(name).expect("member is running"), "KILL");
     }
 
-    /// Changes the app, and expects that the change is there once `up` says so.
+    /// Updates the app, and asserts that the new version serves as soon as `up` returns.
     fn update_app(&self, mark: &str) {
         let manifest = self.home.manifest("guest.toml", &app(mark));
         self.home.up(&manifest);
         assert_eq!(self.home.get(HOST, "/env/MARK"), (200, mark.into()));
     }
 
-    /// Waits until the member has found the others again.
+    /// Waits until the member has rejoined the cluster.
     fn wait_for(&self, name: &str) {
         let member_dir = self.home.data_dir().join(format!("members-3/{name}/data"));
         let member_dir = member_dir.to_str().expect("text");
@@ -86,7 +86,7 @@ fn members_start_with_truncated_run_files() {
     cluster.update_app("second");
 }
 
-/// Ends the load also when the test fails, which would otherwise wait for it.
+/// Stops the load on drop, so that a failing test does not hang waiting for it.
 struct StopLoadGuard<'a>(&'a AtomicBool);
 
 impl Drop for StopLoadGuard<'_> {
@@ -105,7 +105,7 @@ fn app_serves_and_updates_while_members_are_killed() {
             let mut responses = 0;
             while !stop.load(Ordering::Relaxed) {
                 let (status, body) =
-                    http_request("POST", port, HOST, "/slow/5").expect("an answer");
+                    http_request("POST", port, HOST, "/slow/5").expect("read response");
                 assert_eq!(status, 200, "no request is lost: {body}");
                 responses += 1;
             }
@@ -129,14 +129,15 @@ fn app_serves_and_updates_while_members_are_killed() {
 fn members_require_client_certificate() {
     let cluster = LocalClusterFixture::new();
     for member in cluster.members()["members"].as_array().expect("a list") {
-        let url = member["client_urls"][0].as_str().expect("it is reached somewhere");
-        let address = url.strip_prefix("https://").expect("by TLS");
+        let url = member["client_urls"][0].as_str().expect("client URL");
+        let address = url.strip_prefix("https://").expect("https URL");
         let response = http_request_to("GET", address, address, "/v1/status");
         assert!(!matches!(response, Ok((200, _))), "{response:?}");
     }
 }
 
-/// To the members the data directory's owner is one of them. Others name files.
+/// The data directory's owner authenticates with a member's certificate. Other users must pass
+/// certificate files.
 #[test]
 fn doctor_authenticates_with_certificate() {
     let cluster = LocalClusterFixture::new();
@@ -173,11 +174,12 @@ fn doctor_authenticates_with_certificate() {
 fn members_survive_daemon_crash_but_not_shutdown() {
     let cluster = LocalClusterFixture::new();
     let home = &cluster.home;
-    let members = || ["n1", "n2", "n3"].map(|name| cluster.member_pid(name).expect("it runs"));
+    let members =
+        || ["n1", "n2", "n3"].map(|name| cluster.member_pid(name).expect("member is running"));
     let (before, instance) = (members(), home.instance("api"));
     kill(home.daemon_pid(), "KILL");
     cluster.update_app("second");
-    assert_eq!(members(), before, "the next daemon takes them up");
+    assert_eq!(members(), before, "the next daemon adopts them");
     assert_ne!(home.instance("api"), instance);
 
     let manifest = home.path("guest.toml");
@@ -188,7 +190,7 @@ fn members_survive_daemon_crash_but_not_shutdown() {
     home.run(["down", "guest"]).expect_code(0);
     home.expect_nothing_running();
 
-    // What they know is still there.
+    // The members' data is preserved.
     home.run(["up", manifest, "--detach"]).expect_code(0);
     assert_eq!(cluster.members()["members"].as_array().map(Vec::len), Some(3));
 }

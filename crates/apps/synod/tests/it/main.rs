@@ -1,4 +1,4 @@
-//! End to end: the real binary, real processes, a daemon per test.
+//! End-to-end tests, with the real binary, real processes and one daemon per test.
 
 mod advice;
 mod as_etcd;

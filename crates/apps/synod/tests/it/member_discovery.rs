@@ -1,4 +1,4 @@
-//! Daemons and commands follow the members of a cluster.
+//! Tests that daemons and commands track membership changes of their cluster.
 
 use std::fs;
 use std::path::Path;
@@ -22,7 +22,7 @@ ports = { http = "auto" }
 health.ready = "http:/healthz"
 "#;
 
-/// A protocol of `--store`, and the port at which a fleet speaks it.
+/// A `--store` scheme, with the server flag and port of its listener.
 #[derive(Clone, Copy)]
 struct StoreProtocol {
     scheme: &'static str,
@@ -53,14 +53,14 @@ fn wait_until_learned(
     name: &str,
 ) {
     let address = format!("{}:{}\"", cluster.address(name), protocol.port);
-    cluster.eventually(name, "the daemon writes it down", || {
+    cluster.eventually(name, "the daemon records the address", || {
         let text = fs::read_to_string(home.data_dir().join("store.members")).ok()?;
         text.contains(&address).then_some(())
     });
 }
 
 fn wait_until_ps_works(home: &TestHome, cluster: &ProcessCluster) {
-    cluster.eventually("daemon", "it has a store", || {
+    cluster.eventually("daemon", "the store is reachable", || {
         home.run(["ps"]).0.status.success().then_some(())
     });
 }
@@ -75,7 +75,7 @@ fn check_follows_replaced_members(protocol: StoreProtocol) {
     cluster.kill("n1");
     wait_until_ps_works(&home, &cluster);
 
-    // Commands and the next daemon know what this one has learned.
+    // Commands and the next daemon use the learned addresses.
     home.run(["daemon", "stop"]).expect_code(0);
     let listed = home.run(["member", "list"]);
     listed.expect_code(0);
@@ -99,7 +99,7 @@ fn follows_replaced_etcd_members() {
 #[test]
 fn follows_real_etcd_members() {
     let Some(etcd) = std::env::var_os("SYNOD_ETCD") else {
-        return skipped("no etcd to follow; name one in SYNOD_ETCD");
+        return skipped("SYNOD_ETCD is not set");
     };
     let etcd = Path::new(&etcd);
     let mut cluster = ProcessCluster::empty();
@@ -108,8 +108,8 @@ fn follows_real_etcd_members() {
         let mut command = Command::new(etcd.with_file_name("etcdctl"));
         command.args(["--endpoints", &cluster.client_url(name)]).args(args);
         cluster.eventually(name, &args.join(" "), || {
-            let output = CliOutput(command.output().expect("etcdctl lies beside etcd"));
-            // An attempt that timed out may have acted.
+            let output = CliOutput(command.output().expect("run etcdctl"));
+            // An attempt that timed out may have taken effect.
             let was_done = ["already exists", "member not found"]
                 .map(|needle| output.stderr().contains(needle));
             (output.0.status.success() || was_done.contains(&true)).then(|| output.stdout())
@@ -140,16 +140,17 @@ fn check_accepts_new_endpoints(protocol: StoreProtocol) {
     refused.expect_code(4);
     refused.expect_stderr("SYN-0015");
 
-    // The member moves where nobody can tell the daemon of it, and the instance dies meanwhile.
+    // The member moves to an address that the daemon cannot discover, and the instance dies in the
+    // meantime.
     cluster.stop("n1");
     kill(first, "KILL");
     cluster.start("n1", &[protocol.flag, &format!("{}:{}", cluster.address("n9"), protocol.port)]);
     let is_back = || (cluster.logs("n1").matches("ready to serve").count() == 2).then_some(());
-    cluster.eventually("n1", "it serves again", is_back);
+    cluster.eventually("n1", "the member serves again", is_back);
     let up = home.run(["up", "--detach", "--store", &protocol.url(&cluster, "n9")]);
     up.expect_code(0);
     assert_eq!(home.daemon_pid(), daemon, "{}", up.stderr());
-    assert_ne!(home.instance("api").1, first, "what `up` calls ready runs");
+    assert_ne!(home.instance("api").1, first, "`up` must not report the dead instance as ready");
 }
 
 #[test]
@@ -170,7 +171,7 @@ fn follows_cluster_restored_at_new_address() {
     home.run(["snapshot", "save", "backup"]).expect_code(0);
     cluster.kill("n1");
     let (dir, members) = (cluster.data_dir("n2"), format!("n2={}", cluster.peer_url("n2")));
-    let dir = dir.to_str().expect("temporary paths are text");
+    let dir = dir.to_str().expect("UTF-8 path");
     let restore = ["snapshot", "restore", "backup", "--name", "n2", "--initial-cluster", &members];
     home.run([&["--data-dir", dir][..], &restore].concat()).expect_code(0);
     cluster.start("n2", &[]);
@@ -178,10 +179,10 @@ fn follows_cluster_restored_at_new_address() {
     let up = home.run(["up", "--detach", "--store", &SYNOD.url(&cluster, "n2")]);
     up.expect_code(0);
     up.expect_stderr("the daemon is restarted");
-    assert_eq!(home.instance("api"), before, "it runs on");
+    assert_eq!(home.instance("api"), before, "the instance keeps running");
 }
 
-/// A daemon that believed the stranger would find no apps, and stop their instances.
+/// A daemon that trusted the other cluster would find no apps, and stop their instances.
 fn check_rejects_other_cluster(protocol: StoreProtocol) {
     let (mut cluster, mut other_cluster) = (ProcessCluster::new(2), ProcessCluster::empty());
     let home = start_app_with_store(&protocol.url(&cluster, "n1"));
@@ -194,7 +195,8 @@ fn check_rejects_other_cluster(protocol: StoreProtocol) {
         "n1",
         &["--listen-client", &client, "--listen-native", &cluster.native_address("n2")],
     );
-    other_cluster.eventually("n1", "it serves", || other_cluster.logs("n1").find("ready to serve"));
+    other_cluster
+        .eventually("n1", "the member serves", || other_cluster.logs("n1").find("ready to serve"));
     home.run(["daemon", "start"]).expect_code(5);
     let listed = home.run(["member", "list"]);
     listed.expect_code(5);
@@ -226,13 +228,13 @@ fn learned_member_needs_certificate_from_same_ca() {
     {
         let file = cluster.path(&format!("{name}.pem"));
         issue_certificate(authority, number, &[cluster.address(name)], &file);
-        let file = file.to_str().expect("temporary paths are text");
+        let file = file.to_str().expect("UTF-8 path");
         cluster.start(
             name,
             &["--initial-cluster", &initial_cluster, "--client-cert", file, "--client-key", file],
         );
     }
-    cluster.eventually("n1", "it serves", || cluster.logs("n1").find("ready to serve"));
+    cluster.eventually("n1", "the member serves", || cluster.logs("n1").find("ready to serve"));
     let (authority, password) = (cluster.path("n1.pem"), cluster.path("password"));
     fs::write(&password, PASSWORD).expect("written");
     let query =
@@ -265,15 +267,15 @@ fn never_sends_cleartext_password_to_learned_address() {
     assert!(!refused.stderr().contains(&cluster.address("n2")), "{}", refused.stderr());
 }
 
-/// The shim is held up, as the news of an end is while the store is away.
+/// Pausing the shim delays the exit report, as an unavailable store would.
 #[test]
 fn up_detects_exit_not_yet_in_store() {
     let home = start_app_with_store("own");
     let (_, pid) = home.instance("api");
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
-    let shim = status.lines().find_map(|line| line.strip_prefix("PPid:")).expect("it has a parent");
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("read /proc");
+    let shim = status.lines().find_map(|line| line.strip_prefix("PPid:")).expect("PPid field");
     let shim: u32 = shim.trim().parse().expect("a number");
-    let directory = fs::read_link(format!("/proc/{shim}/cwd")).expect("it runs");
+    let directory = fs::read_link(format!("/proc/{shim}/cwd")).expect("read /proc");
     assert!(directory.starts_with(home.data_dir()), "a shim works in its instance's directory");
     kill(shim, "STOP");
     kill(pid, "KILL");
@@ -307,9 +309,9 @@ async fn commands_accept_user_and_password() {
     let list = ["member", "list", "--endpoint", &plain_url, "--user", "root"];
     let with_password = |password: &str| {
         let output = home.command(list).env("SYNOD_PASSWORD", password).output();
-        CliOutput(output.expect("the binary runs"))
+        CliOutput(output.expect("run synod"))
     };
-    with_password("nobody asks for it yet").expect_code(0);
+    with_password("ignored while auth is off").expect_code(0);
     let password = secured.enable_auth().await;
     let anonymous = home.run(&list[..4]);
     anonymous.expect_code(6);
@@ -327,14 +329,14 @@ async fn commands_accept_user_and_password() {
     let missing = with_password("");
     missing.expect_code(2);
     missing.expect_stderr("SYNOD_PASSWORD");
-    // The member is on this machine, but this address does not say so.
+    // 0.0.0.0 is local in practice, but does not count as loopback.
     let cleartext =
         home.run([&["member", "list", "--endpoint", "http://0.0.0.0:1"][..], &user].concat());
     cleartext.expect_code(2);
     cleartext.expect_stderr("in clear");
 }
 
-/// A network of its own, in which what is sent to the first address of `two.test` gets lost.
+/// Sets up a network namespace that drops traffic to the first address of `two.test`.
 const BLACKHOLE_SETUP: &str = r#"
 ip link set lo up
 ip link add veth0 type veth peer name veth1
@@ -367,9 +369,9 @@ fn falls_back_to_second_resolved_address() {
         home.shell("unshare --mount --net --map-root-user bash -eu script")
     };
     if !run_in_namespace("").0.status.success() {
-        return skipped("no namespaces can be made here");
+        return skipped("cannot create namespaces");
     }
     run_in_namespace(CONNECT_BY_NAME).expect_code(0);
-    // The store was in that network.
-    fs::remove_file(home.data_dir().join("store.url")).expect("it is there");
+    // The store existed only in the namespace, so cleanup must not use it.
+    fs::remove_file(home.data_dir().join("store.url")).expect("remove store.url");
 }

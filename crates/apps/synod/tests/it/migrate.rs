@@ -1,7 +1,7 @@
-//! A cluster's content moves to another one while its clients write.
+//! Tests `synod migrate` while clients write to the source.
 //!
-//! Synod speaks etcd's API, so one Synod can be the source for another; `cargo xtask interop` does the
-//! same with a real etcd.
+//! Synod speaks etcd's API, so one Synod can be the source for another; `cargo xtask interop` does
+//! the same with a real etcd.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -29,7 +29,7 @@ use crate::slow_link::SlowLink;
 
 mod guards;
 
-/// One member's API.
+/// The etcd KV and lease clients for member n1.
 struct KvLeaseClient {
     kv: KvClient<Channel>,
     lease: LeaseClient<Channel>,
@@ -73,7 +73,7 @@ impl KvLeaseClient {
         RangeRequest { key, range_end, revision, ..Default::default() }
     }
 
-    /// All keys, as they were created, and the revision.
+    /// Returns all keys in creation order, and the current revision.
     async fn content(&mut self) -> (Vec<KeyValue>, i64) {
         let response = self.kv.range(Self::everything(0)).await.expect("read").into_inner();
         let mut kvs = response.kvs;
@@ -81,20 +81,21 @@ impl KvLeaseClient {
         (kvs, response.header.expect("a header").revision)
     }
 
-    /// The time that each lease was granted for.
+    /// Returns the granted TTL of each lease.
     async fn leases(&mut self) -> BTreeMap<i64, i64> {
         let listed = self.lease.lease_leases(LeaseLeasesRequest {}).await.expect("listed");
         let mut leases = BTreeMap::new();
         for lease in listed.into_inner().leases {
             let request = LeaseTimeToLiveRequest { id: lease.id, keys: false };
-            let status = self.lease.lease_time_to_live(request).await.expect("told").into_inner();
+            let status =
+                self.lease.lease_time_to_live(request).await.expect("read TTL").into_inner();
             leases.insert(lease.id, status.granted_ttl);
         }
         leases
     }
 }
 
-/// `synod migrate` from one fleet to the other.
+/// A running `synod migrate`, killed on drop.
 struct MigrateProcess {
     child: Child,
     stderr: mpsc::Receiver<String>,
@@ -109,15 +110,15 @@ impl MigrateProcess {
     fn with_args(args: &[&str]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
         command.arg("migrate").args(args);
-        let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary starts");
-        let lines = BufReader::new(child.stderr.take().expect("it is piped")).lines();
+        let mut child = command.stderr(Stdio::piped()).spawn().expect("spawn synod");
+        let lines = BufReader::new(child.stderr.take().expect("piped stderr")).lines();
         let (sender, stderr) = mpsc::channel();
-        // Ends with the child, or with the test.
+        // The thread exits when the child does, or when the receiver is dropped.
         thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Self { child, stderr }
     }
 
-    /// Reads on until it has said this; answers the line.
+    /// Reads stderr until a line contains `needle`, and returns that line.
     fn wait_for(&mut self, needle: &str) -> String {
         let mut all = String::new();
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -133,12 +134,12 @@ impl MigrateProcess {
 
     fn signal(&self, signal: &str) {
         let pid = self.child.id().to_string();
-        let status = Command::new("kill").args([signal, &pid]).status().expect("kill is there");
+        let status = Command::new("kill").args([signal, &pid]).status().expect("run kill");
         assert!(status.success());
     }
 
     fn wait_for_exit(&mut self) -> Option<i32> {
-        self.child.wait().expect("it ends").code()
+        self.child.wait().expect("wait for exit").code()
     }
 }
 
@@ -153,7 +154,7 @@ impl Drop for MigrateProcess {
 async fn migrates_under_write_load() {
     let (mut old, new) = (ProcessCluster::new(1), ProcessCluster::new(3));
     let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
-    // The first in the queue of a lock is not the first by name.
+    // The lock queue's creation order differs from its key order.
     for lease in [0x7c, 0x7b, 0x7a] {
         source.grant(lease).await;
         source.put(format!("lock/{lease:x}"), lease).await;
@@ -163,7 +164,7 @@ async fn migrates_under_write_load() {
     }
     let load = WriteLoad::start(&old);
 
-    // One that is interrupted on its way leaves something that the next one finishes.
+    // An interrupted migration leaves a partial copy, which the next one completes.
     let mut interrupted = MigrateProcess::start(&old, &new, &[]);
     interrupted.wait_for("copying");
     drop(interrupted);
@@ -179,7 +180,7 @@ async fn migrates_under_write_load() {
     source.put("after".into(), 0).await;
     load.check(&old).await;
 
-    // What it has not seen yet is gone when it asks again: the copy begins anew.
+    // Compact revisions that the migration has not seen, which forces a full copy.
     migration.signal("-STOP");
     old.kill("n1");
     old.start("n1", &[]);
@@ -207,7 +208,8 @@ async fn migrates_under_write_load() {
     assert_eq!(target.leases().await, source.leases().await);
     let queue = found.iter().filter(|kv| kv.key.starts_with(b"lock/")).map(|kv| &kv.key[5..]);
     assert_eq!(queue.collect::<Vec<_>>(), [b"7c", b"7b", b"7a", b"79"]);
-    // Who comes with a revision of the old cluster is told to read anew.
+    // A client that still uses a revision of the source gets a compaction error, and must read
+    // again.
     assert!(found.iter().all(|kv| kv.create_revision > newest));
     let past = target.kv.range(KvLeaseClient::everything(newest)).await.expect_err("compacted");
     assert_eq!(past.code(), Code::OutOfRange, "{past:?}");
@@ -263,14 +265,14 @@ async fn migrates_with_tls_and_auth() {
     let user = ["--source-user", "root", "--source-password-file", &password_file];
     let mut migration = MigrateProcess::with_args(&[&clusters[..], &user].concat());
     migration.wait_for("is in step");
-    // With the password every token ends, also when it is the same again.
+    // Setting the password revokes all tokens, even if the password is unchanged.
     let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
     let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
     let mut users = old.auth_client();
-    let token = users.authenticate(login.clone()).await.expect("it is right").into_inner().token;
+    let token = users.authenticate(login.clone()).await.expect("authenticate").into_inner().token;
     let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
     users.user_change_password(with_token(change, &token)).await.expect("changed");
-    let token = users.authenticate(login).await.expect("it is right").into_inner().token;
+    let token = users.authenticate(login).await.expect("authenticate").into_inner().token;
     let put = PutRequest { key: "after".into(), value: "v".into(), ..Default::default() };
     source.kv.put(with_token(put, &token)).await.expect("written");
     migration.signal("-INT");
@@ -297,7 +299,7 @@ async fn migrates_prefix_with_limited_permissions() {
     migration.wait_for("is in step");
     let login = AuthenticateRequest { name: "root".into(), password: PASSWORD.into() };
     let token =
-        old.auth_client().authenticate(login).await.expect("it is right").into_inner().token;
+        old.auth_client().authenticate(login).await.expect("authenticate").into_inner().token;
     for key in ["part/later", "secret"] {
         let put = PutRequest { key: key.into(), value: "v".into(), ..Default::default() };
         source.kv.put(with_token(put, &token)).await.expect("written");
@@ -312,7 +314,7 @@ async fn migrates_prefix_with_limited_permissions() {
     assert_eq!(keys, [&b"part/later"[..]]);
 }
 
-/// Over a link on which one question takes longer than the pause between two looks at the leases.
+/// One round trip on this link takes longer than the interval between lease polls.
 #[tokio::test(flavor = "multi_thread")]
 async fn follows_new_leases_over_slow_link() {
     let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
@@ -341,11 +343,11 @@ async fn follows_new_leases_over_slow_link() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(WAIT_TIMEOUT, followed).await.expect("it does not stand still");
-    // Also when they never stop.
+    tokio::time::timeout(WAIT_TIMEOUT, followed).await.expect("the migration stalled");
+    // The cutover finishes even though new leases keep arriving.
     migration.signal("-INT");
     migration.wait_for("is here");
     assert_eq!(migration.wait_for_exit(), Some(0));
     let _ = stop.send(());
-    writing.await.expect("it writes");
+    writing.await.expect("writer panicked");
 }

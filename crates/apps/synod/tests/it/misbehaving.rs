@@ -1,4 +1,4 @@
-//! Services that behave badly, and what their users see.
+//! Tests the output for services that crash or flood their logs.
 
 use crate::home::TestHome;
 

@@ -1,4 +1,4 @@
-//! What an operator does to running members: limits, certificates, the doctor, new addresses.
+//! Tests cluster operations: limits, certificate reloads, `synod doctor` and address changes.
 
 use std::fs;
 use std::path::Path;
@@ -19,17 +19,18 @@ use crate::process_cluster::{FailoverClient, ProcessCluster};
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
 
 fn path_string(path: &Path) -> String {
-    path.to_str().expect("temporary paths are text").to_owned()
+    path.to_str().expect("UTF-8 path").to_owned()
 }
 
-/// Runs a command on a member's machine, as the owner of its directory.
+/// Runs a command against the member's data directory, without an endpoint.
 fn run_on_member(cluster: &ProcessCluster, name: &str, args: &[&str]) -> CliOutput {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_synod"));
     command.arg("--data-dir").arg(cluster.data_dir(name)).args(args).env_remove("SYNOD_ENDPOINT");
-    CliOutput(command.output().expect("the binary runs"))
+    CliOutput(command.output().expect("run synod"))
 }
 
-/// Waits until the doctor on a member finds `state` in a check, with `part` in the detail. Returns all findings.
+/// Waits until `synod doctor` reports `state` for `check`, with `needle` in the detail. Returns all
+/// findings.
 pub(crate) fn wait_for_finding(
     cluster: &ProcessCluster,
     name: &str,
@@ -58,7 +59,7 @@ fn wait_until_serving(cluster: &ProcessCluster, name: &str) {
     cluster.wait_for_log(name, "ready to serve client requests");
 }
 
-/// Sends SIGHUP, and waits for one more line with `part`.
+/// Sends SIGHUP, and waits for one more log line that contains `needle`.
 fn reload(cluster: &ProcessCluster, name: &str, needle: &str) {
     let count = || cluster.logs(name).matches(needle).count();
     let before = count();
@@ -66,7 +67,8 @@ fn reload(cluster: &ProcessCluster, name: &str, needle: &str) {
     cluster.eventually(name, needle, || (count() > before).then_some(()));
 }
 
-/// A file with a new authority's certificate, and one of it for all of the fleet's first three hosts, with its key.
+/// Creates a CA and a certificate for n1 to n3, and writes both to `file` with the key. Returns the
+/// path.
 pub(crate) fn write_pem(cluster: &ProcessCluster, file: &str) -> String {
     let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
     issue_certificate(
@@ -78,16 +80,16 @@ pub(crate) fn write_pem(cluster: &ProcessCluster, file: &str) -> String {
     path_string(&cluster.path(file))
 }
 
-/// Writes a self-signed certificate that ends at this time, with its key.
+/// Writes a self-signed certificate that expires at `not_after`, with its key.
 fn write_expiring_cert(file: &Path, not_after: SystemTime) {
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::default();
     params.not_after = not_after.into();
-    let certificate = params.self_signed(&key).expect("it is signed");
-    fs::write(file, certificate.pem() + &key.serialize_pem()).expect("it is written");
+    let certificate = params.self_signed(&key).expect("sign certificate");
+    fs::write(file, certificate.pem() + &key.serialize_pem()).expect("write file");
 }
 
-/// n1 with the authority, and n2.
+/// Starts two members with peer TLS. Only n1 has the CA.
 fn two_with_certificates() -> ProcessCluster {
     let mut cluster = ProcessCluster::empty();
     cluster.start("n1", &["--init"]);
@@ -104,7 +106,8 @@ async fn applies_quota_retention_and_metrics_flags() {
     let metrics = format!("{}:2381", cluster.address("n1"));
     cluster.start("n1", &["--quota", "3MiB", "--retention", "5", "--listen-metrics", &metrics]);
     cluster.wait_for_log("n1", "quota and history are set");
-    let get = |path| http_request_to("GET", &metrics, &metrics, path).expect("it answers");
+    let get =
+        |path| http_request_to("GET", &metrics, &metrics, path).expect("metrics port responds");
     assert!(get("/metrics").1.contains("etcd_server_quota_backend_bytes 3145728\n"));
     assert_eq!(get("/v1/snapshot").0, 404, "the port serves no data");
 
@@ -122,7 +125,9 @@ async fn applies_quota_retention_and_metrics_flags() {
         }
         String::new()
     };
-    let error = tokio::time::timeout(WAIT_TIMEOUT, compacted).await.expect("in time");
+    let error = tokio::time::timeout(WAIT_TIMEOUT, compacted)
+        .await
+        .expect("timed out waiting for compaction");
     assert!(error.contains("compacted"), "{error}");
 }
 
@@ -137,7 +142,7 @@ fn sighup_does_not_stop_member() {
 fn sighup_reloads_client_ca_only_if_valid() {
     let mut cluster = ProcessCluster::empty();
     let [old, new, ca] = ["old", "new", "ca"].map(|file| write_pem(&cluster, file));
-    fs::copy(&old, &ca).expect("it is copied");
+    fs::copy(&old, &ca).expect("copy file");
     cluster.start("n1", &["--client-cert", &old, "--client-key", &old, "--client-ca", &ca]);
     wait_until_serving(&cluster, "n1");
     let url = format!("https://{}:2379", cluster.address("n1"));
@@ -151,16 +156,16 @@ fn sighup_reloads_client_ca_only_if_valid() {
     };
     assert_eq!((is_admitted(&old), is_admitted(&new)), (true, false));
 
-    fs::write(&ca, "half a certif").expect("it is written");
+    fs::write(&ca, "half a certif").expect("write file");
     reload(&cluster, "n1", "not reloaded; the old ones stay in force");
     assert_eq!((is_admitted(&old), is_admitted(&new)), (true, false));
 
-    fs::copy(&new, &ca).expect("it is copied");
+    fs::copy(&new, &ca).expect("copy file");
     reload(&cluster, "n1", "reloaded files=");
     assert_eq!((is_admitted(&old), is_admitted(&new)), (false, true));
 }
 
-/// Each member starts with a CA of its own, so only a reload can bring them together.
+/// Each member starts with a different CA, so they can connect only after a reload.
 #[test]
 fn sighup_reloads_peer_certificates() {
     let mut cluster = ProcessCluster::empty();
@@ -172,7 +177,7 @@ fn sighup_reloads_peer_certificates() {
         file
     });
     cluster.wait_for_log("n2", "invalid peer certificate");
-    fs::copy(first, second).expect("it is copied");
+    fs::copy(first, second).expect("copy file");
     reload(&cluster, "n2", "reloaded files=");
     cluster.wait_until_ready("n2");
     wait_for_finding(&cluster, "n1", ["quorum", "good", "2 of 2"]);
@@ -184,11 +189,11 @@ fn doctor_warns_until_second_member_has_ca() {
     wait_for_finding(&cluster, "n2", ["authority", "warning", "member share-authority n2` on n1"]);
     let file = |name| cluster.data_dir(name).join("authority.pem");
 
-    ClusterCa::create(ClusterId::new(1)).expect("a CA").save(&file("n2")).expect("it is written");
+    ClusterCa::create(ClusterId::new(1)).expect("a CA").save(&file("n2")).expect("write file");
     reload(&cluster, "n2", "not the authority of this cluster");
     assert!(!cluster.synod("n2", &["member", "invite"]).0.status.success());
 
-    fs::copy(file("n1"), file("n2")).expect("it is copied");
+    fs::copy(file("n1"), file("n2")).expect("copy file");
     crate::home::kill(cluster.pid("n2"), "HUP");
     wait_for_finding(&cluster, "n1", ["authority", "good", "have it"]);
     cluster.synod("n2", &["member", "invite"]).expect_code(0);
@@ -205,7 +210,8 @@ fn tls_peer_urls_use_https_and_stay_unique() {
     taken.expect_code(4);
 }
 
-/// As on three machines with `--listen-peer` alone: the client URLs of the others lead to the member that is asked.
+/// Simulates three machines with only `--listen-peer` set: every advertised client URL points to
+/// the local member.
 #[test]
 fn doctor_passes_without_reachable_client_urls() {
     let mut cluster = ProcessCluster::empty();
@@ -262,7 +268,7 @@ fn doctor_warns_of_expiring_certificate() {
 #[test]
 fn warns_of_loopback_client_url_with_remote_peers() {
     let mut cluster = ProcessCluster::empty();
-    // A lone member dials nobody.
+    // A single member never dials, so the address need not resolve.
     cluster.start("n1", &["--advertise-peer", "http://n1.invalid:2380"]);
     cluster.start("n2", &[]);
     ["n1", "n2"].iter().for_each(|name| wait_until_serving(&cluster, name));
@@ -288,18 +294,18 @@ fn moved_member_suggests_member_update() {
     wait_until_healthy(&cluster);
 }
 
-/// n3 comes late. Until then the store names its old address, which must not replace the new one.
+/// n3 starts late. Until then the store has its old address, which must not overwrite the new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn readdress_reconnects_moved_cluster() {
     let mut cluster = ProcessCluster::new(3);
     FailoverClient::new(&[cluster.client_url("n1")]).put("key", "value").await;
-    cluster.eventually("all", "they have noted each other's names", || {
+    cluster.eventually("all", "all peer names are saved", || {
         let peers = |name| fs::read_to_string(cluster.data_dir(name).join("store/peers.json"));
         let has_all = |name| peers(name).is_ok_and(|peers| peers.matches("\"name\"").count() == 3);
         MEMBERS.into_iter().all(has_all).then_some(())
     });
     let urls = ["n11", "n12", "n13"].map(|name| cluster.peer_url(name));
-    // A member may also be named by where it was.
+    // A member can also be identified by its old URL.
     let members = ["n1".to_owned(), "n2".to_owned(), cluster.peer_url("n3")];
     let moves = [0, 1, 2].map(|index| format!("{}={}", members[index], urls[index]));
     let readdress = ["member", "readdress", &moves[0], &moves[1], &moves[2]];
@@ -321,7 +327,7 @@ async fn readdress_reconnects_moved_cluster() {
     MEMBERS.iter().for_each(|name| run_on_member(&cluster, name, &readdress).expect_code(0));
     cluster.start("n1", &["--listen-peer", &urls[0]]);
     cluster.start("n2", &["--listen-peer", &urls[1]]);
-    cluster.eventually("n1", "two have told where they are", || {
+    cluster.eventually("n1", "two new addresses are listed", || {
         let listed = cluster.synod("n1", &["member", "list"]).stdout();
         (listed.contains(&urls[0]) && listed.contains(&urls[1])).then_some(())
     });

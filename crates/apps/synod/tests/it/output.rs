@@ -1,4 +1,4 @@
-//! What a person sees of services, and what programs read of it.
+//! Tests the output of `logs`, `ps` and `up`.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::home::{TestHome, WAIT_TIMEOUT};
 
-/// Prints the beginning of a line, a long line of JSON, and the rest once there is a file `go`.
+/// Prints a long JSON line and a partial line, and completes that line once the file `go` exists.
 const STEPS: &str = r#"
 app = "steps"
 
@@ -30,24 +30,24 @@ fn logs_show_partial_and_long_lines() {
     let home = TestHome::new();
     home.up(&home.manifest("app.toml", STEPS));
     let mut follow =
-        home.command(["logs", "-f"]).stdout(Stdio::piped()).spawn().expect("the binary runs");
-    let mut lines = BufReader::new(follow.stdout.take().expect("it is piped")).lines();
-    let mut next = || lines.next().expect("it goes on").expect("it is text");
-    assert!(next().len() > 200_000, "a long line is one");
+        home.command(["logs", "-f"]).stdout(Stdio::piped()).spawn().expect("run synod");
+    let mut lines = BufReader::new(follow.stdout.take().expect("piped stdio")).lines();
+    let mut next = || lines.next().expect("next line").expect("UTF-8 output");
+    assert!(next().len() > 200_000, "a long line is not split");
     assert!(next().ends_with("setup/0 Fetching the map... "));
-    std::fs::write(home.path("go"), "").expect("it can be written");
+    std::fs::write(home.path("go"), "").expect("write file");
     assert!(next().ends_with("setup/0 … done"));
-    // It ends although nothing more is printed.
+    // `logs -f` notices the closed pipe even without further output.
     drop(lines);
-    assert_eq!(follow.wait().expect("it ends").code(), Some(0));
+    assert_eq!(follow.wait().expect("wait for exit").code(), Some(0));
 
     let text = home.run(["logs", "setup", "--tail", "1"]).stdout();
     assert!(text.ends_with("Fetching the map... done\n") && text.lines().count() == 1, "{text}");
     let hour = |zone: &str| {
         let logs = home.command(["logs", "--tail", "1"]).env("TZ", zone).output();
-        let text = String::from_utf8(logs.expect("it runs").stdout).expect("it is text");
-        let time = text.split(' ').find(|word| word.contains(':')).expect("it has a time");
-        time[..2].parse::<u32>().expect("it begins with the hour")
+        let text = String::from_utf8(logs.expect("run synod").stdout).expect("UTF-8 output");
+        let time = text.split(' ').find(|word| word.contains(':')).expect("timestamp");
+        time[..2].parse::<u32>().expect("parse hour")
     };
     assert_eq!((hour("UTC0") + 5) % 24, hour("XYZ-5"));
 }
@@ -76,7 +76,7 @@ fn ps_agrees_with_and_without_daemon() {
     ps(&["setup", "nosuch"]).expect_code(3);
 }
 
-/// It listens once it was seen starting, and until then each probe is refused.
+/// The service listens only after the test has seen it starting, so earlier probes fail.
 #[test]
 fn up_prints_starting_once() {
     let home = TestHome::new();
@@ -93,18 +93,18 @@ ports.http = "auto"
         .command(["up", manifest.to_str().expect("text"), "--detach", "--logs"])
         .stderr(Stdio::piped())
         .spawn()
-        .expect("the binary runs");
+        .expect("run synod");
     let deadline = Instant::now() + WAIT_TIMEOUT;
     let starts = |row: &Value| row["state"] == "starting" && row["pid"].is_number();
     while !home.ps()["instances"].as_array().is_some_and(|rows| rows.iter().any(starts)) {
-        assert!(Instant::now() < deadline, "it was not started: {:#}", home.ps());
+        assert!(Instant::now() < deadline, "the service did not start: {:#}", home.ps());
     }
-    std::fs::write(home.path("go"), "").expect("it can be written");
-    let stderr = BufReader::new(up.stderr.take().expect("it is piped")).lines();
-    let stderr: Vec<String> = stderr.map(|line| line.expect("it is text")).collect();
-    assert_eq!(up.wait().expect("it ends").code(), Some(0));
+    std::fs::write(home.path("go"), "").expect("write file");
+    let stderr = BufReader::new(up.stderr.take().expect("piped stdio")).lines();
+    let stderr: Vec<String> = stderr.map(|line| line.expect("UTF-8 output")).collect();
+    assert_eq!(up.wait().expect("wait for exit").code(), Some(0));
     let web_lines = stderr.iter().filter(|line| line.starts_with("slow/web-0-"));
-    // A daemon that has just begun may know of no node yet.
+    // A new daemon may have no node registered yet.
     let states =
         web_lines.filter_map(|line| line.split(' ').nth(1)).filter(|state| *state != "waiting:");
     let states: Vec<&str> = states.collect();

@@ -1,4 +1,4 @@
-//! A PBFT store of four processes, as its operators and clients use it.
+//! Tests the client and operator commands against a four-member PBFT store.
 
 mod liar;
 mod roster_cluster;
@@ -100,7 +100,7 @@ fn wiped_member_warns_of_key_reuse() {
     let mut pbft = RosterCluster::start_pbft();
     let catch_up = |pbft: &RosterCluster, name| {
         let applied = |name| pbft.cluster.status(name)?["applied"].as_u64();
-        pbft.cluster.eventually(name, "it has caught up", || {
+        pbft.cluster.eventually(name, "the member has caught up", || {
             (applied(name)? >= applied("n1")?).then_some(())
         });
     };
@@ -205,7 +205,7 @@ fn rejects_commands_that_trust_one_member() {
     output.expect_stderr("each member needs its own --data-dir [SYN-0003]");
 }
 
-/// Gets a receipt, stops every member, and verifies it whole and after tampering.
+/// Gets a receipt, stops every member, and verifies the receipt both intact and tampered with.
 fn check_receipt(mut roster_cluster: RosterCluster) {
     let receipt = roster_cluster.run_ok("reader", "receipt get price").stdout();
     roster_cluster.cluster.names().iter().for_each(|name| roster_cluster.cluster.kill(name));
@@ -274,7 +274,7 @@ fn evidence_verifies_offline() {
 #[test]
 fn roster_changes_under_write_load() {
     let mut pbft = RosterCluster::start_pbft();
-    // The writer keeps the founders' file, and has to learn every change by itself.
+    // The writer keeps the initial roster, and must discover every change by itself.
     fs::copy(pbft.path("roster.toml"), pbft.path("founders.toml")).unwrap();
     let (mut put, stop) = (
         pbft.command("writer", "kv put counter up --roster founders.toml"),
@@ -330,7 +330,7 @@ fn change_members(pbft: &mut RosterCluster) {
 fn doctor_reports_shared_hosts_and_keys() {
     let pbft = RosterCluster::start_pbft();
     pbft.run_ok("writer", "kv put ready yes");
-    let findings = pbft.cluster.eventually("all", "all keep up", || {
+    let findings = pbft.cluster.eventually("all", "all members have caught up", || {
         Some(pbft.findings())
             .filter(|all| all["members"].starts_with("good") && all["view"].starts_with("good"))
     });

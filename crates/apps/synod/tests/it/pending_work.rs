@@ -1,4 +1,4 @@
-//! Commands name the work that they affect, and the work that is stuck.
+//! Tests that commands report the pending work that they affect, and work that is stuck.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! Members of one cluster as processes on loopback, each test on addresses of its own.
+//! Runs a cluster of `synod server` processes. Each test gets its own loopback addresses.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -15,16 +15,16 @@ use tonic::{Code, Status};
 
 use crate::home::{CliOutput, WAIT_TIMEOUT, http_request_to};
 
-/// Processes by name. Dropping it kills them.
+/// Member processes by name. Dropping the cluster kills them.
 pub(crate) struct ProcessCluster {
     dir: tempfile::TempDir,
-    /// All of 127.0.0.0/8 is this machine, so tests need not share its ports.
+    /// The middle octets of a random /24 within 127.0.0.0/8, so that tests can use the same ports.
     network: [u8; 2],
     members: BTreeMap<String, Child>,
 }
 
 impl ProcessCluster {
-    /// Nobody yet.
+    /// Creates a cluster with no members.
     pub(crate) fn empty() -> Self {
         let [high, low] = synod_sys::random::bytes::<2>().expect("randomness");
         Self {
@@ -34,12 +34,12 @@ impl ProcessCluster {
         }
     }
 
-    /// A cluster of n1, n2 and so on, each of which is up and has found the others.
+    /// Starts members n1, n2 and so on, and waits until all are ready.
     pub(crate) fn new(size: usize) -> Self {
         Self::with_args(size, &[])
     }
 
-    /// The same, of members with these arguments.
+    /// Like [`new`](Self::new), but passes `extra_args` to each member.
     pub(crate) fn with_args(size: usize, extra_args: &[&str]) -> Self {
         let mut cluster = Self::empty();
         let initial_cluster = cluster.initial_cluster(size);
@@ -51,7 +51,7 @@ impl ProcessCluster {
         cluster
     }
 
-    /// Names and peer URLs, as each member of a new cluster is told them.
+    /// Returns the value of `--initial-cluster` for `size` members.
     pub(crate) fn initial_cluster(&self, size: usize) -> String {
         let names = (1..=size).map(|number| format!("n{number}"));
         let pairs: Vec<String> =
@@ -59,21 +59,22 @@ impl ProcessCluster {
         pairs.join(",")
     }
 
-    /// Starts a member; one that was there before needs no further arguments.
+    /// Starts a member. A restart needs no extra arguments.
     pub(crate) fn start(&mut self, name: &str, extra_args: &[&str]) {
         self.start_with_binary(Path::new(env!("CARGO_BIN_EXE_synod")), name, extra_args);
     }
 
-    /// Starts a member of another build.
+    /// Starts a member from another binary.
     pub(crate) fn start_with_binary(&mut self, program: &Path, name: &str, extra_args: &[&str]) {
         let log =
             File::options().create(true).append(true).open(self.log_path(name)).expect("a log");
         let mut command = self.server_command(program, name, extra_args);
-        let child = command.stdout(Stdio::null()).stderr(log).spawn().expect("the binary starts");
+        let child = command.stdout(Stdio::null()).stderr(log).spawn().expect("spawn synod");
         self.members.insert(name.to_owned(), child);
     }
 
-    /// Starts a member by the name of etcd, with etcd's flags, as one of a cluster of these.
+    /// Starts a member under the program name `etcd`, with etcd's flags and `members` as the
+    /// initial cluster.
     pub(crate) fn start_as_etcd(&mut self, name: &str, members: &[&str], extra_args: &[&str]) {
         let etcd = self.path("etcd");
         if !etcd.exists() {
@@ -93,27 +94,26 @@ impl ProcessCluster {
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         }
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
-        self.members.insert(name.to_owned(), child.expect("the binary starts"));
+        self.members.insert(name.to_owned(), child.expect("spawn synod"));
     }
 
-    /// Has [`start_as_etcd`](Self::start_as_etcd) start a real etcd.
+    /// Makes [`start_as_etcd`](Self::start_as_etcd) start a real etcd.
     pub(crate) fn use_etcd(&self, program: &Path) {
         std::os::unix::fs::symlink(program, self.path("etcd")).expect("a link");
     }
 
-    /// Starts a member that will not come up, and returns what it said.
+    /// Runs a member that is expected to fail at startup, and returns its output.
     pub(crate) fn fail_to_start(&self, name: &str, extra_args: &[&str]) -> CliOutput {
         let program = Path::new(env!("CARGO_BIN_EXE_synod"));
-        CliOutput(
-            self.server_command(program, name, extra_args).output().expect("the binary starts"),
-        )
+        CliOutput(self.server_command(program, name, extra_args).output().expect("spawn synod"))
     }
 
     fn server_command(&self, program: &Path, name: &str, extra_args: &[&str]) -> Command {
         let address = self.address(name);
         let mut command = Command::new(program);
         command.arg("--data-dir").arg(self.data_dir(name)).arg("server");
-        // After its first start the directory remembers what it is called. A roster says it too.
+        // After the first start, the name is stored in the data directory. A roster also provides
+        // it.
         if !self.data_dir(name).join("member-name").exists() && !extra_args.contains(&"--roster") {
             command.args(["--name", name]);
         }
@@ -128,25 +128,25 @@ impl ProcessCluster {
         command
     }
 
-    /// Ends a member as a power cut of its machine would, but for what the kernel has.
+    /// Kills a member with SIGKILL. Unlike a power loss, this preserves the page cache.
     pub(crate) fn kill(&mut self, name: &str) {
-        let mut child = self.members.remove(name).expect("it runs");
-        child.kill().expect("it can be killed");
-        child.wait().expect("it ends");
+        let mut child = self.members.remove(name).expect("member is running");
+        child.kill().expect("kill member");
+        child.wait().expect("wait for exit");
     }
 
-    /// Asks a member to end, and waits until it has.
+    /// Sends SIGTERM to a member, and waits for a clean exit.
     pub(crate) fn stop(&mut self, name: &str) {
-        let mut child = self.members.remove(name).expect("it runs");
+        let mut child = self.members.remove(name).expect("member is running");
         let pid = child.id().to_string();
-        let signalled = Command::new("kill").args(["-TERM", &pid]).status().expect("kill is there");
+        let signalled = Command::new("kill").args(["-TERM", &pid]).status().expect("run kill");
         assert!(signalled.success());
-        let exit_status = child.wait().expect("it ends");
+        let exit_status = child.wait().expect("wait for exit");
         assert!(exit_status.success(), "{name}: {exit_status}\n{}", self.logs(name));
     }
 
     pub(crate) fn wait_until_ready(&self, name: &str) {
-        self.eventually(name, "it serves clients", || {
+        self.eventually(name, "the member serves clients", || {
             let output = self.synod(name, &["member", "list", "--output", "json"]);
             (output.0.status.code() == Some(0)).then_some(())?;
             let listing: Value = serde_json::from_slice(&output.0.stdout).ok()?;
@@ -161,14 +161,14 @@ impl ProcessCluster {
         self.start(name, &["--join", &self.peer_url(through)]);
         self.wait_until_ready(name);
         let votes = || self.status(name).filter(|status| status["is_learner"] == false);
-        self.eventually(name, "it votes", votes);
+        self.eventually(name, "the member is a voter", votes);
     }
 
     /// Runs a command against a member.
     pub(crate) fn synod(&self, name: &str, args: &[&str]) -> CliOutput {
         let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
         command.args(args).env("SYNOD_ENDPOINT", self.client_url(name)).env("NO_COLOR", "1");
-        CliOutput(command.output().expect("the binary runs"))
+        CliOutput(command.output().expect("run synod"))
     }
 
     pub(crate) fn pid(&self, name: &str) -> u32 {
@@ -195,36 +195,37 @@ impl ProcessCluster {
         format!("http://{}:2380", self.address(name))
     }
 
-    /// Where a member speaks with native clients.
+    /// Returns the member's address for the native protocol.
     pub(crate) fn native_address(&self, name: &str) -> String {
         format!("{}:7979", self.address(name))
     }
 
-    /// All members as a store for a daemon.
+    /// Returns a `--store` URL that lists all members.
     pub(crate) fn store_url(&self) -> String {
         let members = self.members.keys().map(|name| self.native_address(name));
         format!("synod://{}", members.collect::<Vec<_>>().join(","))
     }
 
-    /// `GET /v1/status` of a member.
+    /// Fetches the member's `/v1/status`.
     pub(crate) fn status(&self, name: &str) -> Option<Value> {
         let address = format!("{}:2379", self.address(name));
         let (status, body) = http_request_to("GET", &address, &address, "/v1/status").ok()?;
         (status == 200).then(|| serde_json::from_str(&body).expect("JSON"))
     }
 
-    /// The name of the member that leads.
+    /// Waits for a leader and returns its name.
     pub(crate) fn leader(&self) -> String {
-        self.eventually("all", "someone leads", || {
+        self.eventually("all", "a leader is elected", || {
             self.names().into_iter().find(|name| {
                 self.status(name).is_some_and(|status| status["leader"] == status["id"])
             })
         })
     }
 
-    /// Waits until all members that run have applied the same, and compares what they hold.
+    /// Waits until all running members have the same applied index, and asserts that their digests
+    /// match.
     pub(crate) fn converge(&self) {
-        self.eventually("all", "the members are level", || {
+        self.eventually("all", "the applied indexes match", || {
             let statuses: Option<Vec<Value>> =
                 self.names().iter().map(|name| self.status(name)).collect();
             let statuses = statuses?;
@@ -238,7 +239,7 @@ impl ProcessCluster {
         });
     }
 
-    /// Asks again until there is an answer.
+    /// Calls `poll` until it returns a value. Panics with all members' logs on timeout.
     pub(crate) fn eventually<T>(
         &self,
         name: &str,
@@ -252,7 +253,7 @@ impl ProcessCluster {
             }
             if Instant::now() > deadline {
                 let logs: Vec<String> = self.names().iter().map(|name| self.logs(name)).collect();
-                panic!("{name}: never: {description}\n{}", logs.join("\n"));
+                panic!("{name}: timed out waiting for: {description}\n{}", logs.join("\n"));
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -271,7 +272,7 @@ impl ProcessCluster {
         self.dir.path().join(format!("{name}.log"))
     }
 
-    /// What a member has said.
+    /// Returns the member's stderr from all of its runs.
     pub(crate) fn logs(&self, name: &str) -> String {
         std::fs::read_to_string(self.log_path(name)).unwrap_or_default()
     }
@@ -286,7 +287,7 @@ impl Drop for ProcessCluster {
     }
 }
 
-/// An etcd client that goes to the next member when one is away, as those people use do.
+/// An etcd client that fails over to the next member, as real clients do.
 #[derive(Clone)]
 pub(crate) struct FailoverClient {
     members: Vec<KvClient<Channel>>,
@@ -294,7 +295,6 @@ pub(crate) struct FailoverClient {
 }
 
 impl FailoverClient {
-    /// A client of these URLs.
     pub(crate) fn new(urls: &[String]) -> Self {
         let connect = |url: &String| {
             let endpoint = Endpoint::from_shared(url.clone()).expect("a URL");
@@ -303,8 +303,7 @@ impl FailoverClient {
         Self { members: urls.iter().map(connect).collect(), next: 0 }
     }
 
-    /// Puts a key. What is refused because a member is away is tried at the next; anything else is a
-    /// failed request.
+    /// Puts a key, failing over while members are unavailable. Panics on any other error.
     pub(crate) async fn put(&mut self, key: &str, value: &str) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
@@ -322,12 +321,12 @@ impl FailoverClient {
         }
     }
 
-    /// The values of all keys with this prefix.
+    /// Returns all keys with `prefix`, and their values.
     pub(crate) async fn values(&mut self, prefix: &str) -> BTreeMap<String, String> {
         self.values_after(prefix, 0).await
     }
 
-    /// The same of those that were written after a revision.
+    /// Like [`values`](Self::values), but only for keys modified after `revision`.
     pub(crate) async fn values_after(
         &mut self,
         prefix: &str,
@@ -339,15 +338,15 @@ impl FailoverClient {
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         let index = self.next % self.members.len();
         let response =
-            self.members[index].range(request).await.expect("it can be read").into_inner();
+            self.members[index].range(request).await.expect("range request").into_inner();
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
         let later = response.kvs.iter().filter(|kv| kv.mod_revision > revision);
         later.map(|kv| (text(&kv.key), text(&kv.value))).collect()
     }
 }
 
-/// Whether the member is away, or went while it was asked: then the error has a source here, and is
-/// nothing that the member has said.
+/// Returns whether the member is unavailable or the connection broke. Only local transport errors
+/// have a source.
 fn is_unavailable(status: &Status) -> bool {
     status.code() == Code::Unavailable || status.source().is_some()
 }

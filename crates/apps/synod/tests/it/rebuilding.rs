@@ -1,4 +1,4 @@
-//! A read model is rebuilt while events come and people read.
+//! Tests rebuilding a read model under concurrent publishes and reads.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -11,7 +11,8 @@ use std::time::Instant;
 
 use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
 
-/// Keeps the events in SQLite, each with its position, and says which there are.
+/// Stores events in SQLite by position. `GET` returns the row count and the name of the data
+/// directory.
 const LIST: &str = r#"
 import http.server, os, sqlite3, threading
 
@@ -72,27 +73,27 @@ fn publish(home: &TestHome, id: u64) {
          content-type: application/cloudevents+json\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
-    stream.write_all(format!("{head}{body}").as_bytes()).expect("it takes the event");
+    stream.write_all(format!("{head}{body}").as_bytes()).expect("send request");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("it answers");
+    stream.read_to_string(&mut response).expect("read response");
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }
 
-/// How many rows there are, and in which directory.
+/// Returns the read model's row count and directory name.
 fn read(port: u16) -> (u64, String) {
-    let (status, response) = get(port, "list.shop.localhost", "/").expect("the gateway answers");
+    let (status, response) = get(port, "list.shop.localhost", "/").expect("the gateway responds");
     assert_eq!(status, 200, "{response}");
     let (count, directory) = response.split_once(' ').expect("two words");
     (count.parse().expect("a number"), directory.to_owned())
 }
 
-/// The rows of a directory as text.
+/// Returns the rows of the database in `directory`.
 fn rows(directory: &Path) -> Vec<String> {
     let read = "import sqlite3, sys\n\
         for row in sqlite3.connect(sys.argv[1]).execute('SELECT * FROM rows'): print(*row)";
     let mut python = Command::new("python3");
     let output =
-        python.args(["-c", read]).arg(directory.join("rows.db")).output().expect("it runs");
+        python.args(["-c", read]).arg(directory.join("rows.db")).output().expect("run python3");
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
@@ -112,7 +113,8 @@ fn rebuild_preserves_rows_and_keeps_serving() {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     thread::scope(|scope| {
         scope.spawn(|| {
-            // The next one comes when the last one can be read, so that nobody falls behind for good.
+            // Publish each event only once the previous one is readable, so that the rebuild can
+            // catch up.
             while !stop.load(Ordering::Relaxed) {
                 publish(&home, sent.load(Ordering::Relaxed));
                 let count = sent.fetch_add(1, Ordering::Relaxed) + 1;
@@ -122,7 +124,7 @@ fn rebuild_preserves_rows_and_keeps_serving() {
             }
         });
         scope.spawn(|| {
-            // For a moment both answer. The new one is never behind the old one.
+            // Both instances serve for a moment. The new one must never lag behind the old one.
             let (mut old, mut new) = (0, 0);
             while !stop.load(Ordering::Relaxed) {
                 let (count, directory) = read(port);
@@ -145,7 +147,7 @@ fn rebuild_preserves_rows_and_keeps_serving() {
     assert!(old.len() as u64 >= BEFORE && new.len() as u64 == sent);
     assert_eq!(old, new[..old.len()], "each event once, in the same order");
 
-    // Every later start finds it, and the old one goes when nobody wants it.
+    // Later starts use the new directory, and pruning removes the old one.
     kill(home.instance("list").1, "KILL");
     home.run(["projection", "prune", "list"]).expect_code(0);
     while home.path("rows").exists() {

@@ -1,4 +1,4 @@
-//! A rehearsal finds what an app does twice, and lets one pass that works.
+//! Tests that `synod rehearse` detects duplicated effects, and passes a correct app.
 
 use std::fs;
 
@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use crate::home::{CliOutput, TestHome};
 
-/// Orders are paid for; whether `payment` heeds idempotency keys is a variable.
+/// An app that charges for orders. The variable `heeds` controls whether `payment` honours
+/// idempotency keys.
 const MANIFEST: &str = include_str!("rehearse/app.toml");
 const PROGRAMS: &str = include_str!("rehearse/bank.py");
 
@@ -36,7 +37,7 @@ fn detects_double_charge_reproducibly() {
         let output = rehearse(&home, &[&DOUBLE_CHARGE_ARGS[..], &["--seed", "2"], &LOAD].concat());
         output.expect_code(1);
         let report = report(&output);
-        // The gateway has a span of each time that it was sent.
+        // The gateway records one span per attempt.
         let spans = report["trace"]["spans"].as_array().expect("a trace");
         let paid = spans.iter().filter(|span| span["service"] == "payment").count();
         assert_eq!(paid, 2, "{spans:#?}");
@@ -47,7 +48,7 @@ fn detects_double_charge_reproducibly() {
     assert_eq!((&finding["kind"], &finding["service"]), (&"doubled".into(), &"payment".into()));
     let load =
         case["findings"].as_array().expect("a list").iter().find(|one| one["kind"] == "load");
-    let output = load.expect("the load counts, too")["output"].to_string();
+    let output = load.expect("load finding")["output"].to_string();
     assert!(output.contains("20 orders were charged"), "{output}");
     assert_eq!(run_case(), case);
 }
@@ -60,7 +61,7 @@ fn detects_non_idempotent_saga_step() {
     let finding = &case["findings"][0];
     assert_eq!(finding["service"], "payment", "{case}");
     let call = finding["call"].as_u64().expect("a number");
-    let call = &case["calls"][usize::try_from(call).expect("it has a place")];
+    let call = &case["calls"][usize::try_from(call).expect("index fits in usize")];
     assert_eq!(call["from"], "step pay of saga sale", "{call}");
 }
 
@@ -74,7 +75,8 @@ fn correct_app_passes_on_copied_data() {
     output.expect_code(0);
     let report = report(&output);
     assert!(report["faults"].as_u64().is_some_and(|faults| faults > 0), "{report}");
-    let left: Vec<_> = fs::read_dir(home.path("charges")).expect("it is there").flatten().collect();
+    let left: Vec<_> =
+        fs::read_dir(home.path("charges")).expect("list directory").flatten().collect();
     assert_eq!(left.len(), 1, "the app worked on a copy: {left:?}");
 }
 
@@ -102,12 +104,13 @@ fn rejects_app_that_opens_real_files() {
     let output = rehearse(&home, &[&["--faults", "cut", "--seed", "1"], &LOAD[..]].concat());
     output.expect_code(6);
     output.expect_stderr("own.db, which is no copy");
-    assert_eq!(fs::metadata(home.path("own.db")).expect("it is there").len(), 0);
+    assert_eq!(fs::metadata(home.path("own.db")).expect("file metadata").len(), 0);
     let allowed = ["--faults", "cut", "--seed", "1", "--allow", "own.db"];
     rehearse(&home, &[&allowed, &LOAD[..]].concat()).expect_code(0);
 }
 
-/// `sale` pays and can't ship, and `mail` is told of each sale that ends. The service answers a path by its last part.
+/// The saga `sale` pays and then fails to ship, and `mail` subscribes to undone sagas. The service
+/// responds with the status in the last path segment.
 const SALE_APP: &str = r#"
 app = "answers"
 [vars]
@@ -127,7 +130,8 @@ on = "synod.saga.undone"
 to = "desk:/mail/${vars.mail}"
 "#;
 
-/// As the load it begins sagas and waits for none.
+/// The service. With an argument it acts as the load instead, and starts sagas without waiting for
+/// them.
 const SALE_SCRIPT: &str = r#"
 import os, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -166,7 +170,7 @@ fn rehearse_sales(home: &TestHome, args: &[&str]) -> CliOutput {
 fn injects_faults_into_sagas_that_outlast_load() {
     let output = rehearse_sales(&sale_app(SALE_SCRIPT), &[]);
     output.expect_code(0);
-    // Three calls of each saga, and its mail.
+    // Each saga makes three calls, plus one delivery to `mail`.
     output.expect_stderr("seed 2: 48 calls");
     assert_ne!(report(&output)["faults"], 0);
 }

@@ -52,7 +52,8 @@ pub(crate) fn copy_golden(from: &Path, to: &Path) {
     }
 }
 
-/// Whether `actual` has every field of `golden` with the same type, and with `exact` the same value.
+/// Returns whether `actual` has every field of `golden` with the same type, and with `exact` the
+/// same value.
 fn is_compatible(golden: &Value, actual: &Value, exact: bool) -> bool {
     match (golden, actual) {
         (Value::Object(golden), Value::Object(actual)) => golden.iter().all(|(name, value)| {
@@ -168,7 +169,7 @@ fn pbft_member_recovers_same_state() {
         serde_json::from_slice(&fs::read(golden("pbft/status.json")).unwrap()).unwrap();
     let recovered =
         || cluster.status("n2").filter(|status| status["applied"] == expected["applied"]);
-    let status = cluster.eventually("n2", "it has replayed its journal", recovered);
+    let status = cluster.eventually("n2", "the journal is replayed", recovered);
     for field in ["cluster_id", "id", "digest"] {
         assert_eq!(status[field], expected[field], "{field}");
     }

@@ -1,4 +1,4 @@
-//! Clusters that come back as they were, and the authority that lets them grow again.
+//! Tests backups, restores of clusters with certificates, and sharing the cluster's CA.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
@@ -29,7 +29,7 @@ fn restore(cluster: &ProcessCluster, name: &str, members: &str, extra: &[&str]) 
     cluster.synod(name, &[&args[..], &["--initial-cluster", members], extra].concat())
 }
 
-/// Restores the fleet's backup as a cluster of n9 alone, and counts its keys.
+/// Restores the backup as the single-member cluster n9, and counts its keys.
 async fn keys_in_backup(cluster: &mut ProcessCluster) -> usize {
     restore(cluster, "n9", &format!("n9={}", cluster.peer_url("n9")), &[]).expect_code(0);
     cluster.start("n9", &[]);
@@ -54,7 +54,7 @@ async fn restores_tls_cluster_at_new_addresses() {
     home.run(["up", path_str(&manifest), "--detach", "--store", &old.store_url()]).expect_code(0);
     old.synod("n1", &["snapshot", "save", path_str(&new.path("backup"))]).expect_code(0);
     let authority = new.path("authority.pem");
-    fs::copy(old.data_dir("n1").join("authority.pem"), &authority).expect("it is copied");
+    fs::copy(old.data_dir("n1").join("authority.pem"), &authority).expect("copy CA");
     drop((home, old));
 
     // Only a member with certificates may listen beyond loopback, as n2 does.
@@ -121,7 +121,7 @@ fn shared_ca_works_without_restart() {
     cluster.synod("n1", &["member", "share-authority", "n2"]).expect_code(0);
     let authority = |name| fs::read_to_string(cluster.data_dir(name).join("authority.pem")).ok();
     assert_eq!((authority("n2"), authority("n3")), (authority("n1"), None));
-    let pem = authority("n1").expect("it is there");
+    let pem = authority("n1").expect("n1 has the CA");
     let key = pem.lines().skip_while(|line| !line.contains("PRIVATE")).nth(2).expect("a key");
     let backup = cluster.synod("n2", &["snapshot", "save", "-"]);
     assert!(!String::from_utf8_lossy(&backup.0.stdout).contains(key));
@@ -141,7 +141,7 @@ fn ca_is_never_sent_without_tls() {
     let stray = with_certificates();
     let authority = |cluster: &ProcessCluster, name| cluster.data_dir(name).join("authority.pem");
     cluster.stop("n1");
-    fs::copy(authority(&stray, "n1"), authority(&cluster, "n1")).expect("it is copied");
+    fs::copy(authority(&stray, "n1"), authority(&cluster, "n1")).expect("copy CA");
     cluster.start("n1", &[]);
     cluster.wait_until_ready("n1");
     cluster.synod("n1", &["member", "share-authority", "n2"]).expect_stderr("not made with --init");
@@ -154,15 +154,16 @@ fn failed_first_start_can_reuse_token() {
     let (peer, token) =
         (cluster.peer_url("n1"), cluster.synod("n1", &["member", "invite"]).stdout());
     let join = ["--join", &peer, "--token", token.trim()];
-    let taken = TcpListener::bind(format!("{}:2380", cluster.address("n2"))).expect("it is free");
+    let taken =
+        TcpListener::bind(format!("{}:2380", cluster.address("n2"))).expect("bind peer port");
     cluster.fail_to_start("n2", &join).expect_stderr("can't listen for peers");
     assert_eq!(member_names(&cluster, "n1"), ["n1"], "no learner stays");
     drop(taken);
 
-    // This start ends after it has joined.
+    // This start fails after the member has joined.
     let store = cluster.data_dir("n2").join("store");
     fs::create_dir_all(&store).expect("a directory");
-    let held = LockFile::acquire(&store.join("lock")).expect("nobody has it");
+    let held = LockFile::acquire(&store.join("lock")).expect("acquire lock");
     cluster.fail_to_start("n2", &join).expect_stderr("SYN-0003");
     assert_eq!(member_names(&cluster, "n1"), ["", "n1"]);
     drop(held);
@@ -177,7 +178,7 @@ async fn saves_backup_to_stdout() {
     put_keys(&cluster, "n1", 0..5).await;
     let mut save = Command::new(env!("CARGO_BIN_EXE_synod"));
     save.args(["snapshot", "save", "-", "--endpoint", &cluster.client_url("n1")]);
-    let saved = CliOutput(save.current_dir(cluster.path("")).output().expect("it runs"));
+    let saved = CliOutput(save.current_dir(cluster.path("")).output().expect("run synod"));
     saved.expect_code(0);
     assert!(!cluster.path("-").exists() && !saved.stderr().contains("WARNING"));
     fs::write(cluster.path("backup"), &saved.0.stdout).expect("written");
@@ -185,18 +186,18 @@ async fn saves_backup_to_stdout() {
 
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
-    CliOutput(save.stdout(writer).output().expect("it runs")).expect_code(1);
+    CliOutput(save.stdout(writer).output().expect("run synod")).expect_code(1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_after_restart_without_quorum_includes_log() {
     let mut cluster = with_one_survivor().await;
     cluster.start("n1", &[]);
-    cluster.eventually("n1", "it answers", || cluster.status("n1"));
+    cluster.eventually("n1", "the member responds", || cluster.status("n1"));
     let file = cluster.path("backup");
     let mut save = Command::new(env!("CARGO_BIN_EXE_synod"));
     save.arg("--data-dir").arg(cluster.data_dir("n1")).args(["snapshot", "save", path_str(&file)]);
-    let saved = CliOutput(save.output().expect("it runs"));
+    let saved = CliOutput(save.output().expect("run synod"));
     saved.expect_code(0);
     assert_eq!(keys_in_backup(&mut cluster).await, 40);
     saved.expect_stderr("WARNING: no quorum answered");

@@ -1,4 +1,4 @@
-//! Finding and reaching services.
+//! Tests service addresses, routes and the registry.
 
 use serde_json::Value;
 
@@ -54,7 +54,7 @@ to = "new"
     home.up(&manifest);
     let port = home.gateway_port();
     let responses: Vec<String> = (0..300)
-        .map(|_| get(port, "split.localhost", "/shop/x").expect("the gateway answers").1)
+        .map(|_| get(port, "split.localhost", "/shop/x").expect("the gateway responds").1)
         .collect();
     let new = responses.iter().filter(|body| body.ends_with("of new")).count();
     assert!((5..=80).contains(&new), "about 10 % of 300 go to new: {new}");
@@ -98,7 +98,7 @@ fn registry_lists_ready_instances() {
     assert_eq!(rows[0]["health"], "passing");
     let port = rows[0]["ports"]["http"]["number"].as_u64().expect("a port");
     let (status, _) =
-        get(u16::try_from(port).expect("a port"), "x", "/healthz").expect("it answers");
+        get(u16::try_from(port).expect("a port"), "x", "/healthz").expect("read response");
     assert_eq!(status, 200);
     let reached = rows[0]["reached_at"].as_object().expect("an address for each port");
     assert_eq!(reached.keys().collect::<Vec<_>>(), ["admin", "http"]);

@@ -27,7 +27,7 @@ fn undoes_all_restored_sagas() {
         home.run(["saga", "start", "refund", "--key", key, "--wait", "0s"]).expect_code(5);
     }
     let backup = home.path("backup");
-    let backup = backup.to_str().expect("temporary paths are text");
+    let backup = backup.to_str().expect("UTF-8 path");
     home.run(["snapshot", "save", backup]).expect_code(0);
 
     let restored = TestHome::new();
@@ -40,7 +40,7 @@ fn undoes_all_restored_sagas() {
     restored.run(["saga", "undo", "refund.1", "--restored"]).expect_code(2);
     let undone = restored.run(["saga", "undo", "--restored", "--output", "json"]);
     undone.expect_code(0);
-    let report: Value = serde_json::from_str(&undone.stdout()).expect("it prints JSON");
+    let report: Value = serde_json::from_str(&undone.stdout()).expect("parse JSON output");
     assert_eq!(report, json!({ "decided": ["refund.1", "refund.2"], "rejected": [] }));
     restored.run(["saga", "start", "refund", "--key", "1"]).expect_code(1);
     restored.run(["saga", "retry", "--restored"]).expect_stderr("no saga of shop waits");
@@ -58,7 +58,7 @@ fn lists_history_across_restores() {
         home.run(["saga", "start", "refund", "--key", key]).expect_code(0);
         home.run(["event", "publish", &format!("before-restore-{key}")]).expect_code(0);
         let backup = home.path("backup");
-        let backup = backup.to_str().expect("temporary paths are text");
+        let backup = backup.to_str().expect("UTF-8 path");
         home.run(["snapshot", "save", backup]).expect_code(0);
         let restored = TestHome::new();
         restored.run(["snapshot", "restore", backup]).expect_code(0);
@@ -88,7 +88,7 @@ fn lag_excludes_restore_gap() {
         socket.read_to_end(&mut Vec::new()).unwrap();
     }
     let backup = home.path("backup");
-    let backup = backup.to_str().expect("temporary paths are text");
+    let backup = backup.to_str().expect("UTF-8 path");
     home.run(["snapshot", "save", backup]).expect_code(0);
     restored.run(["snapshot", "restore", backup]).expect_code(0);
     restored.up(&manifest);

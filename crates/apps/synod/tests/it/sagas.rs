@@ -1,4 +1,4 @@
-//! `synod saga`, and sagas that programs begin.
+//! Tests the `synod saga` commands and `synod test --saga`.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::home::{CliOutput, TestHome};
 
-/// Keeps accounts, and knows a request again. Refuses what costs more than 100.
+/// An idempotent service that rejects payments over 100.
 const BANK: &str = r#"
 import http.server, json, os, threading
 
@@ -75,11 +75,11 @@ fn shop() -> TestHome {
     home
 }
 
-/// Asks the service of the manual in each order in which a step and its undo can come.
+/// Calls the docs' example service with each possible ordering of a step and its undo.
 const ANY_ORDER: &str = r#"
 import json, os, sqlite3, urllib.request
 
-def ask(path, saga):
+def post(path, saga):
     body = json.dumps({"input": {"account": "ann", "cents": 500}, "steps": {}}).encode()
     headers = {"Synod-Saga": saga, "Synod-Step": "pay"}
     urllib.request.urlopen(urllib.request.Request(os.environ["PAYMENT_URL"] + path, body, headers))
@@ -92,7 +92,7 @@ for saga, paths in {
     "late": ["/charges", "/refunds", "/charges"],
 }.items():
     for path in paths:
-        ask(path, saga)
+        post(path, saga)
 print(sqlite3.connect(os.environ["SYNOD_DATA"] + "/payment.db").execute("SELECT sum(cents) FROM charges").fetchone()[0])
 "#;
 
@@ -100,7 +100,7 @@ print(sqlite3.connect(os.environ["SYNOD_DATA"] + "/payment.db").execute("SELECT 
 fn documented_service_handles_any_order() {
     let manual = include_str!("../../../../../docs/sagas.md");
     let (_, program) = manual.split_once("```python\n").expect("a service in Python");
-    let (program, _) = program.split_once("```").expect("its end");
+    let (program, _) = program.split_once("```").expect("end of code block");
     let home = TestHome::new();
     fs::write(home.path("payment.py"), program).expect("a script");
     fs::write(home.path("any_order.py"), ANY_ORDER).expect("a script");
@@ -110,13 +110,13 @@ fn documented_service_handles_any_order() {
     assert_eq!(refused["steps"][0]["state"], "refused");
     let output = home.run(["exec", "payment", "python3", "any_order.py"]);
     output.expect_code(0);
-    assert_eq!(output.stdout().trim(), "1000", "two were charged, and stay so");
+    assert_eq!(output.stdout().trim(), "1000", "exactly two charges remain");
 }
 
 fn run_json(home: &TestHome, args: &[&str], code: i32) -> Value {
     let output = home.run(args.iter().chain(&["--output", "json"]));
     output.expect_code(code);
-    serde_json::from_str(&output.stdout()).expect("it prints JSON")
+    serde_json::from_str(&output.stdout()).expect("parse JSON output")
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn starts_shows_and_undoes_saga() {
     output.expect_code(1);
     let out = output.stdout();
     assert!(out.contains("undone: pay was refused: answered 402"), "{out}");
-    assert!(out.contains("/undo for checkout.8"), "what services printed is shown: {out}");
+    assert!(out.contains("/undo for checkout.8"), "service logs are shown: {out}");
 
     home.run(["saga", "undo", "checkout.7"]).expect_code(0);
     let show = ["saga", "start", "checkout", "--key", "7", "--input", r#"{"total":9}"#];
@@ -204,10 +204,10 @@ fn numbers_keep_all_their_digits() {
     let home = shop();
     let start = ["saga", "start", "refund", "--key", "1", "--input", "0.1234567890123456789012"];
     home.run(start.iter().chain(&["--wait", "0s"])).expect_code(5);
-    // It is refused until the step has begun.
+    // Approval is rejected until the step has started.
     let approve = ["saga", "approve", "refund.1", "--answer", LONG, "--output", "json"];
     let approved = (0..100).map(|_| home.run(approve).stdout()).find(|out| !out.is_empty());
-    assert!(approved.expect("it is approved").contains(LONG));
+    assert!(approved.expect("approval succeeds").contains(LONG));
     for args in [&start[..], &["saga", "show", "refund.1"], &["saga", "ls", "--output", "json"]] {
         let out = home.run(args).stdout();
         assert!(out.contains(LONG) && out.contains(start[6]), "{args:?}: {out}");

@@ -1,4 +1,4 @@
-//! A cluster that asks who comes.
+//! A test cluster with TLS and optional authentication.
 
 use synod_base::ClusterId;
 use synod_crypto::ClusterCa;
@@ -14,13 +14,13 @@ use tonic::transport::{Channel, Endpoint};
 use crate::as_etcd::issue_certificate;
 use crate::process_cluster::ProcessCluster;
 
-/// That of root.
+/// The password of `root`.
 pub(crate) const PASSWORD: &str = "secret";
 
-/// One member that listens twice: for whoever is on this machine, and by TLS for those with a certificate.
+/// One member with two client listeners: plain HTTP, and TLS with client certificates.
 pub(crate) struct SecuredCluster {
     pub(crate) cluster: ProcessCluster,
-    /// Authority, certificate and key in one.
+    /// Holds the CA certificate, the member's certificate and its key.
     pub(crate) pem_file: String,
 }
 
@@ -30,7 +30,7 @@ impl SecuredCluster {
         let (plain_url, pem_file) = (cluster.client_url("n1"), cluster.path("pem"));
         let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
         issue_certificate(&authority, 1, &[cluster.address("n1")], &pem_file);
-        let pem_file = pem_file.to_str().expect("temporary paths are text").to_owned();
+        let pem_file = pem_file.to_str().expect("UTF-8 path").to_owned();
         let both = format!("{plain_url},https://{}:2378", cluster.address("n1"));
         let urls = ["--listen-client-urls", &both, "--advertise-client-urls", &plain_url];
         let files =
@@ -49,7 +49,7 @@ impl SecuredCluster {
         AuthClient::new(endpoint.connect_lazy())
     }
 
-    /// A user `reader` with root's password, who may read these keys and do nothing else.
+    /// Adds the user `reader`, with root's password and read-only access to `start..end`.
     pub(crate) async fn add_reader(&self, start: &'static str, end: &'static str) {
         let (name, password) = ("reader".to_owned(), PASSWORD.to_owned());
         let mut users = self.auth_client();
@@ -64,7 +64,7 @@ impl SecuredCluster {
         users.user_grant_role(role).await.expect("granted");
     }
 
-    /// From now on only root is let in. Answers with a file that holds the password.
+    /// Adds `root` and enables authentication. Returns the path of a password file.
     pub(crate) async fn enable_auth(&self) -> String {
         let (name, mut users) = ("root".to_owned(), self.auth_client());
         let password = PASSWORD.to_owned();
@@ -75,13 +75,13 @@ impl SecuredCluster {
         users.auth_enable(AuthEnableRequest {}).await.expect("enabled");
         let file = self.cluster.path("password");
         std::fs::write(&file, format!("{PASSWORD}\n")).expect("written");
-        file.to_str().expect("temporary paths are text").to_owned()
+        file.to_str().expect("UTF-8 path").to_owned()
     }
 }
 
-/// Makes a request in the name of whoever has the token.
+/// Wraps `message` in a request that carries the auth token.
 pub(crate) fn with_token<T>(message: T, token: &str) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.metadata_mut().insert("token", token.parse().expect("it can be sent"));
+    request.metadata_mut().insert("token", token.parse().expect("valid metadata value"));
     request
 }

@@ -1,8 +1,9 @@
-//! Tests that this machine cannot run.
+//! Reports tests that cannot run on this machine.
 
 use std::io::{self, Write};
 
-/// Says why a test is skipped. Not by a macro, whose words are kept back when a test passes.
+/// Prints the reason for skipping a test. Avoids `eprintln!`, whose output the harness captures for
+/// passing tests.
 pub(crate) fn skipped(reason: &str) {
-    write!(io::stderr(), "\nSKIPPED: {reason}\n\n").expect("stderr is there");
+    write!(io::stderr(), "\nSKIPPED: {reason}\n\n").expect("write to stderr");
 }

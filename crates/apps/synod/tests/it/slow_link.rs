@@ -1,4 +1,4 @@
-//! A way to a server that takes time, as between two sites.
+//! A TCP proxy that adds latency, like a link between two sites.
 
 use std::time::Duration;
 
@@ -8,25 +8,24 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// Pieces that may be on their way at once.
 const MAX_CHUNKS_IN_FLIGHT: usize = 4096;
 
-/// Listens on loopback and hands on what comes, later. Dropping it cuts everything.
+/// Listens on loopback and forwards data after a delay. Dropping it closes all connections.
 pub(crate) struct SlowLink {
     pub(crate) address: String,
     task: JoinHandle<()>,
 }
 
 impl SlowLink {
-    /// A link to `host:port` on which every byte travels for so long.
+    /// Starts a proxy to the `host:port` in `to`, with `delay` in each direction.
     pub(crate) async fn new(to: &str, delay: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("it is bound").to_string();
+        let address = listener.local_addr().expect("local address").to_string();
         let to = to.to_owned();
         let task = tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                let server = TcpStream::connect(&to).await.expect("the server is there");
+                let server = TcpStream::connect(&to).await.expect("connect to server");
                 let (client_reader, client_writer) = client.into_split();
                 let (server_reader, server_writer) = server.into_split();
                 connections.spawn(forward(client_reader, server_writer, delay));

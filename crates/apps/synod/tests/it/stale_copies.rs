@@ -1,4 +1,4 @@
-//! Members whose directories are old copies, moved, cloned or damaged.
+//! Tests members whose data directories are stale copies, moved, cloned or corrupt.
 
 use std::fs;
 use std::path::Path;
@@ -12,30 +12,31 @@ const WAITING_CODE: &str = "[SYN-0018]";
 const ROLLBACK_MESSAGE: &str = "has gone back in time";
 
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp is there");
+    let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("run cp");
     assert!(copied.success());
 }
 
-/// Puts a copy in the place of a stopped member's directory.
+/// Replaces a stopped member's data directory with a copy of `source`.
 fn restore_dir(cluster: &ProcessCluster, name: &str, source: &Path) {
     let before = cluster.path(&format!("{name}-before"));
-    fs::rename(cluster.data_dir(name), before).expect("it is moved away");
+    fs::rename(cluster.data_dir(name), before).expect("move data dir aside");
     copy_dir(source, &cluster.data_dir(name));
 }
 
-/// Makes a disk image of what was put back: the file that tells a copy is as it was.
+/// Makes a restored directory look like a disk image, by keeping the original fingerprint file that
+/// would reveal a copy.
 fn keep_fingerprint(cluster: &ProcessCluster, name: &str) {
     let fingerprint = |name: &str| cluster.path(name).join("store/birthmark");
-    fs::rename(fingerprint(&format!("{name}-before")), fingerprint(name)).expect("it is moved");
+    fs::rename(fingerprint(&format!("{name}-before")), fingerprint(name)).expect("rename path");
 }
 
-/// Moves a stopped member's directory as to another disk.
+/// Simulates moving a stopped member's directory to another disk.
 fn move_directory(cluster: &ProcessCluster, name: &str) {
     restore_dir(cluster, name, &cluster.path(&format!("{name}-before")));
 }
 
 fn id(cluster: &ProcessCluster, name: &str) -> String {
-    let status = cluster.eventually(name, "it answers", || cluster.status(name));
+    let status = cluster.eventually(name, "the member responds", || cluster.status(name));
     status["id"].as_str().expect("an id").to_owned()
 }
 
@@ -66,24 +67,24 @@ async fn fleet_with_an_old_copy() -> ProcessCluster {
 
 fn replace_member(cluster: &mut ProcessCluster, name: &str) {
     assert_advice("SYN-0017", &["synod member remove NAME", "--join"]);
-    cluster.eventually("n1", "the removal is taken", || {
+    cluster.eventually("n1", "the removal succeeds", || {
         cluster.synod("n1", &["member", "remove", name]).0.status.success().then_some(())
     });
-    fs::remove_dir_all(cluster.data_dir(name)).expect("it is emptied");
+    fs::remove_dir_all(cluster.data_dir(name)).expect("remove data dir");
     cluster.start(name, &["--join", &cluster.peer_url("n1")]);
     cluster.wait_until_ready(name);
 }
 
-/// Writes until `name` has written notes down that are newer than all writes before.
+/// Writes until `name` has saved peer progress (the `notes` file) that covers all earlier writes.
 async fn write_until_progress_saved(cluster: &ProcessCluster, name: &str) {
     let notes = cluster.data_dir(name).join("store/notes");
-    // Notes are written in turns, so only the second change from here on is certain to be newer.
+    // Progress is saved periodically, so only the second change from now is certain to be newer.
     for _ in 0..2 {
         let before = fs::read(&notes).ok();
         FailoverClient::new(&[cluster.client_url(name)]).put("other", "value").await;
-        // Without notes the test goes on, and fails at what is lost.
+        // If the file is missing, continue, so that the test fails on the lost data instead.
         let has_changed = || (before.is_none() || fs::read(&notes).ok() != before).then_some(());
-        cluster.eventually(name, "it takes notes", has_changed);
+        cluster.eventually(name, "peer progress is saved", has_changed);
     }
 }
 
@@ -97,10 +98,10 @@ async fn stale_copy_waits_for_all_voters_and_is_rejected() {
     restore_dir(&cluster, "n2", &cluster.path("old"));
     cluster.start("n2", &[]);
     cluster.start("n3", &[]);
-    // By the second reminder n3 has told, and the two would have elected a leader.
+    // By the second warning n3 has reported, and the two would otherwise have elected a leader.
     cluster.wait_for_log("n2", &format!("{WAITING_CODE} waits_for=\"{first}\""));
     for name in ["n2", "n3"] {
-        assert!(cluster.status(name).expect("it answers")["leader"].is_null(), "{name}");
+        assert!(cluster.status(name).expect("the member responds")["leader"].is_null(), "{name}");
     }
     wait_for_finding(&cluster, "n3", ["copies", "warning", "until it has heard from n1"]);
     cluster.start("n1", &[]);
@@ -140,7 +141,7 @@ async fn stale_image_is_rejected_by_relayed_progress() {
     assert!(!cluster.logs("n2").contains(WAITING_CODE));
 }
 
-/// The notes of the last second may be missing. Here all are.
+/// The last second of peer progress can be lost in a crash. Here all of it is.
 #[tokio::test(flavor = "multi_thread")]
 async fn undetected_stale_copy_elects_only_up_to_date_member() {
     let mut cluster = fleet_with_an_old_copy().await;
@@ -150,7 +151,7 @@ async fn undetected_stale_copy_elects_only_up_to_date_member() {
     restore_dir(&cluster, "n2", &cluster.path("old"));
     cluster.start("n2", &[]);
     cluster.start("n3", &[]);
-    // It tells what it has, and is in no hurry to campaign.
+    // n1 reports its log position, but its long election timeout keeps it from campaigning first.
     cluster.start_as_etcd("n1", &["n1", "n2", "n3"], &["--election-timeout", "4000"]);
     assert_eq!(count_keys(&cluster, "n3").await, 20);
 }
@@ -195,10 +196,11 @@ async fn sole_voter_runs_from_copy() {
     assert_eq!(count_keys(&cluster, "n1").await, 5);
 }
 
-/// The copy leads at once, in a later term than the others remember.
+/// The copy becomes leader immediately, in a later term than the others have recorded.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_copy_from_before_others_joined() {
-    // Whether it is an image, and how much it writes while the others are away.
+    // Each case: whether the copy is a disk image, and the number of writes while the others are
+    // down.
     for (is_image, written) in [(true, 0), (false, 60)] {
         let mut cluster = ProcessCluster::new(1);
         cluster.stop("n1");
@@ -273,7 +275,7 @@ async fn detects_swapped_directories() {
             cluster.stop(name);
         }
         for (from, to) in [("n2", "aside"), ("n3", "n2"), ("aside", "n3")] {
-            fs::rename(cluster.path(from), cluster.path(to)).expect("it is moved");
+            fs::rename(cluster.path(from), cluster.path(to)).expect("rename path");
         }
         for name in ["n2", "n3"] {
             cluster.start(name, &[]);
@@ -286,13 +288,16 @@ async fn detects_swapped_directories() {
     assert_eq!(count_keys(&cluster, "n2").await, 5);
 }
 
-/// n2 and n3 get old images back while n1 is away, and write more than they have lost. No batch of n1's log tells that
-/// its last write is committed.
+/// n2 and n3 are restored from old images while n1 is down, and then write more than they lost. No
+/// batch in n1's log marks its last write as committed.
 #[tokio::test(flavor = "multi_thread")]
 async fn keeps_and_reports_write_lost_by_majority() {
     let mut cluster = ProcessCluster::new(3);
-    let term = |cluster: &ProcessCluster| cluster.status("n1").expect("it answers")["term"].clone();
-    // The images must be of the write's term. Otherwise they may use that term again, and no position tells.
+    let term = |cluster: &ProcessCluster| {
+        cluster.status("n1").expect("the member responds")["term"].clone()
+    };
+    // The images must be from the write's term. Otherwise they may reuse that term, and log
+    // positions would not reveal the loss.
     for round in 0.. {
         cluster.synod("n1", &["member", "transfer", "n1"]);
         write(&cluster, "n1", 1).await;
@@ -303,8 +308,8 @@ async fn keeps_and_reports_write_lost_by_majority() {
             cluster.stop(name);
             fs::remove_dir_all(&image).unwrap_or_default();
             copy_dir(&cluster.data_dir(name), &image);
-            // The later image would remember more of the earlier one.
-            fs::remove_file(image.join("store/notes")).expect("it has notes");
+            // Otherwise the later image's peer progress would expose the earlier image as stale.
+            fs::remove_file(image.join("store/notes")).expect("remove peer progress");
             cluster.start(name, &[]);
             cluster.converge();
         }
@@ -312,10 +317,10 @@ async fn keeps_and_reports_write_lost_by_majority() {
         if term(&cluster) == before {
             break;
         }
-        assert!(round < 5, "the leader does not stay");
+        assert!(round < 5, "the leader keeps changing");
     }
     cluster.kill("n3");
-    // Without a quorum no leader is elected, which would append.
+    // Break the quorum first, so that no new leader appends an entry.
     cluster.kill("n2");
     cluster.stop("n1");
     for name in ["n2", "n3"] {
@@ -324,11 +329,11 @@ async fn keeps_and_reports_write_lost_by_majority() {
         cluster.start(name, &[]);
     }
     write(&cluster, "n2", 20).await;
-    // It stops as often as it is started, and is never taken for the one that went back.
+    // n1 stops on every start, and is never mistaken for the member that was rolled back.
     for start in 1..=2 {
         cluster.start("n1", &[]);
         let stops = || cluster.logs("n1").matches("This member keeps them").count();
-        cluster.eventually("n1", "it stops", || (stops() >= start).then_some(()));
+        cluster.eventually("n1", "the member stops", || (stops() >= start).then_some(()));
         cluster.kill("n1");
     }
     assert!(!cluster.logs("n1").contains(ROLLBACK_MESSAGE), "{}", cluster.logs("n1"));
@@ -346,11 +351,11 @@ async fn moved_directory_does_not_wait_for_removed_voter() {
     write(&cluster, "n1", 5).await;
     cluster.stop("n2");
     move_directory(&cluster, "n2");
-    cluster.eventually("n1", "the removal is taken", || {
+    cluster.eventually("n1", "the removal succeeds", || {
         cluster.synod("n1", &["member", "remove", "n5"]).0.status.success().then_some(())
     });
     cluster.wait_for_log("n5", "was removed from the cluster");
-    // No leader tells anybody of the removal again.
+    // Move all directories, so that no leader exists to replicate the removal to n2.
     write_until_progress_saved(&cluster, "n1").await;
     for name in ["n1", "n3", "n4"] {
         cluster.stop(name);
@@ -362,7 +367,7 @@ async fn moved_directory_does_not_wait_for_removed_voter() {
     assert_eq!(count_keys(&cluster, "n2").await, 5);
 }
 
-/// No leader is up, so neither twin gets ahead of the other.
+/// There is no leader, so neither the clone nor the original gets ahead.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_cloned_member() {
     let mut cluster = ProcessCluster::new(5);
@@ -376,7 +381,10 @@ async fn rejects_cloned_member() {
     cluster.start("n2", &[]);
     cluster.wait_for_log("n6", &format!("the store has stopped: member {second} runs twice"));
     cluster.wait_for_log("n1", &format!("member {second} runs twice"));
-    assert_eq!(cluster.status("n1").expect("it answers")["twice"], serde_json::json!([second]));
+    assert_eq!(
+        cluster.status("n1").expect("the member responds")["twice"],
+        serde_json::json!([second])
+    );
     let doctor = cluster.synod("n1", &["doctor"]).stdout();
     assert!(doctor.contains("is there twice"), "{doctor}");
     cluster.kill("n6");
@@ -416,7 +424,7 @@ async fn replaces_corrupt_member() {
     write(&cluster, "n1", 5).await;
     cluster.stop("n2");
     let format = cluster.data_dir("n2").join("store").join(synod_wal::FileName::Format.to_string());
-    fs::write(format, "rot").expect("it is damaged");
+    fs::write(format, "rot").expect("corrupt store");
     let refused = cluster.fail_to_start("n2", &[]);
     for needle in ["[SYN-0004]", "`synod member remove`", "never put an old copy"] {
         refused.expect_stderr(needle);

@@ -1,4 +1,5 @@
-//! What a unit of `Type=notify` is told. `packaging/try-systemd.sh` tries the units themselves.
+//! Tests the notifications for units of `Type=notify`. `packaging/try-systemd.sh` tests the units
+//! themselves.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::{Child, Stdio};
@@ -6,7 +7,7 @@ use std::process::{Child, Stdio};
 use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 use crate::process_cluster::ProcessCluster;
 
-/// A process that was started as systemd starts one, and the socket that it reports to.
+/// A process started with `NOTIFY_SOCKET`, and that socket.
 struct NotifyUnit {
     process: Child,
     socket: UnixDatagram,
@@ -26,7 +27,7 @@ impl NotifyUnit {
 
     fn next(&self) -> String {
         let mut message = [0; 512];
-        let len = self.socket.recv(&mut message).expect("a notification comes");
+        let len = self.socket.recv(&mut message).expect("receive notification");
         String::from_utf8_lossy(&message[..len]).into_owned()
     }
 

@@ -19,7 +19,7 @@ use crate::process_cluster::ProcessCluster;
 use crate::released::copy_golden;
 use crate::skipped::skipped;
 
-/// Everything that can run: with and without ports, in several instances, to completion.
+/// Returns a manifest with every kind of service: with and without ports, replicated, and a task.
 fn app(mark: &str) -> String {
     format!(
         "app = \"old\"\n\
@@ -34,7 +34,7 @@ fn app(mark: &str) -> String {
     )
 }
 
-/// Writes the app's manifest, and what it builds.
+/// Writes the app's manifest and its build input.
 fn write_app(home: &TestHome, mark: &str) -> PathBuf {
     let script = home.path("src/worker");
     if !script.exists() {
@@ -44,7 +44,7 @@ fn write_app(home: &TestHome, mark: &str) -> PathBuf {
     home.manifest("old.toml", &app(mark))
 }
 
-/// The first release's program.
+/// Returns the released binary, or reports the test as skipped.
 fn released() -> Option<PathBuf> {
     let program = env::var_os("SYNOD_RELEASED").map(PathBuf::from);
     if program.is_none() {
@@ -53,24 +53,24 @@ fn released() -> Option<PathBuf> {
     program
 }
 
-/// Runs the first release's command line in a test's home.
+/// Runs the released binary in the test's environment.
 fn run_old(home: &TestHome, released: &Path, args: &[&str]) -> CliOutput {
     let template = home.command(args);
     let mut command = Command::new(released);
     command.args(args).stdin(std::process::Stdio::null());
     command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.current_dir(template.get_current_dir().expect("it has one"));
+    command.current_dir(template.get_current_dir().expect("working directory is set"));
     CliOutput(command.output().expect("the released program runs"))
 }
 
-/// All instances, as far as only a restart would change them.
+/// Returns all instances, without the fields that can change without a restart.
 fn instances(home: &TestHome) -> Vec<Value> {
     let mut rows = home.instances(None);
     for row in &mut rows {
         let row = row.as_object_mut().expect("a row is an object");
-        // The gateway may answer elsewhere.
+        // The gateway's port may change.
         row.remove("url");
-        // The first release's daemon does not tell them.
+        // The 0.1.0 daemon does not report addresses.
         row.remove("addresses");
     }
     rows
@@ -86,7 +86,7 @@ fn takes_over_running_app() {
     write_app(&home, "two");
     run_old(&home, &released, &["up", manifest, "--detach"]).expect_code(0);
     home.wait_for("api", "the old instances to go", |rows| rows.len() == 2);
-    // This command line, and the first release's daemon.
+    // New CLI, old daemon.
     let before = instances(&home);
     assert_eq!(before.len(), 5, "{before:#?}");
     let environment = home.get("old.localhost", "/env/WORKER").1;
@@ -100,11 +100,11 @@ fn takes_over_running_app() {
     assert!(plan.stdout().contains("nothing to change"), "{}", plan.stdout());
     home.up(Path::new(manifest));
     assert_eq!(instances(&home), before, "an unchanged manifest changes nothing");
-    let builds = fs::read_to_string(home.path("builds.txt")).expect("it was built");
-    assert_eq!(builds, "built\n", "what did not change is not built again");
+    let builds = fs::read_to_string(home.path("builds.txt")).expect("read build log");
+    assert_eq!(builds, "built\n", "unchanged sources are not rebuilt");
     assert!(home.run(["logs", "seed"]).stdout().contains("seeded"));
 
-    // The first release's command line, and this daemon.
+    // Old CLI, new daemon.
     let ps = run_old(&home, &released, &["ps", "--output", "json"]);
     ps.expect_code(0);
     let ps: Value = serde_json::from_slice(&ps.0.stdout).expect("JSON");
@@ -135,7 +135,7 @@ fn finishes_update_started_by_old_release() {
     run_old(&home, &released, &["up", manifest, "--detach"]).expect_code(0);
     let (id, _) = home.instance("api");
     home.manifest("slow.toml", &text(3000));
-    // It does not wait until the new instance is ready.
+    // Return before the new instance is ready.
     run_old(&home, &released, &["up", manifest, "--detach", "--wait", "1ms"]);
     home.wait_for("api", "the new instance", |rows| {
         rows.iter().any(|row| row["id"] != id.as_str())
@@ -162,8 +162,8 @@ fn upgrades_local_members_one_by_one() {
             let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             String::from_utf8_lossy(&line).contains(&format!("\0server\0--name\0{name}\0"))
         };
-        let old = home.processes().into_iter().find(is_member).expect("it runs");
-        // Its successor is of this build.
+        let old = home.processes().into_iter().find(is_member).expect("member is running");
+        // The replacement runs the new build.
         kill(old, "KILL");
         let deadline = std::time::Instant::now() + crate::home::WAIT_TIMEOUT;
         loop {
@@ -195,7 +195,7 @@ fn opens_first_release_data_dir() {
     let state = |service: &str| {
         let services = ps["services"].as_array().expect("a list").iter();
         let mut found = services.filter(|row| row["service"] == service);
-        found.next().expect("it is there")["state"].clone()
+        found.next().expect("find service")["state"].clone()
     };
     assert_eq!((state("seed"), state("idle")), ("done".into(), "stopped".into()));
     assert_eq!(ps["instances"][0]["id"], "seed-0-5", "the task did not run again");
@@ -210,7 +210,7 @@ async fn append(cluster: &ProcessCluster, name: &str) -> Result<(), Error> {
     let append = Append::new(SYNOD, "talk", vec![record]);
     loop {
         match store.txn(Txn::new(vec![Op::Append(append.clone())])).await {
-            // It was started a moment ago.
+            // The member has only just started.
             Err(Error::Busy) => tokio::task::yield_now().await,
             result => return result.map(drop),
         }
@@ -228,10 +228,11 @@ async fn streams_can_be_used_once_the_last_member_is_upgraded() {
     cluster.start("n3", &initial_cluster);
     cluster.names().iter().for_each(|name| cluster.wait_until_ready(name));
     let load = WriteLoad::start(&cluster);
-    // First two members are of the first release, then one is.
+    // First two members run the old release, then one does.
     for upgraded in ["n1", "n2"] {
         for (name, remedy) in [("n2", "upgrade every member"), ("n3", "once every voter runs")] {
-            let refused = append(&cluster, name).await.expect_err("not all could read it");
+            let refused =
+                append(&cluster, name).await.expect_err("old members do not support streams");
             assert!(refused.to_string().contains(remedy), "{name}: {refused}");
         }
         cluster.stop(upgraded);

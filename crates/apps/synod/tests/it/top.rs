@@ -1,4 +1,4 @@
-//! What services do, as the platform sees it by itself.
+//! Tests `synod top`.
 
 use std::time::Instant;
 
@@ -24,10 +24,10 @@ to = "web"
     let port = home.gateway_port();
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        // Some requests in each of its two seconds.
+        // Send requests throughout the two seconds that `top` samples.
         let mut top = home.command(["top", "--output", "json"]);
-        let top = top.stdout(std::process::Stdio::piped()).spawn().expect("the binary runs");
-        let top = std::thread::spawn(move || top.wait_with_output().expect("it ends"));
+        let top = top.stdout(std::process::Stdio::piped()).spawn().expect("run synod");
+        let top = std::thread::spawn(move || top.wait_with_output().expect("wait for exit"));
         while !top.is_finished() {
             let _ = crate::home::get(port, "seen.localhost", "/pid");
         }

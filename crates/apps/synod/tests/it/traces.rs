@@ -1,4 +1,4 @@
-//! `synod trace`, and the timeline.
+//! Tests `synod trace`, trace logs and the timeline.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -18,7 +18,7 @@ ports.http = "auto"
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-/// What an earlier daemon has kept: a slow request that failed in another service.
+/// Stores a trace as an earlier daemon would have: a slow request that failed in another service.
 fn store_trace(home: &TestHome) {
     let directory = home.data_dir().join("telemetry");
     let telemetry = Telemetry::open(&directory, TelemetryOptions::default()).expect("a directory");
@@ -53,7 +53,7 @@ fn timeline(home: &TestHome) -> Vec<Value> {
         "GET /v1/timeline?app=shop HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).expect("written");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("an answer");
+    stream.read_to_string(&mut response).expect("read response");
     let (_, body) = response.split_once("\r\n\r\n").expect("a body");
     let response: Value = serde_json::from_str(body).expect("JSON");
     response["events"].as_array().expect("a list").clone()

@@ -1,4 +1,4 @@
-//! Members that can't be used yet, or not so: they or the commands say why.
+//! Tests the errors for members that have no quorum yet, or are addressed incorrectly.
 
 use synod_base::ClusterId;
 use synod_crypto::ClusterCa;
@@ -29,10 +29,10 @@ async fn member_without_quorum_lists_missing_peers() {
     let initial_cluster = cluster.initial_cluster(3);
     cluster.start("n1", &["--initial-cluster", &initial_cluster]);
     let missing = format!("{}, {}", cluster.peer_url("n2"), cluster.peer_url("n3"));
-    // Ids say which comes first.
+    // The order depends on the member ids.
     let reversed = format!("{}, {}", cluster.peer_url("n3"), cluster.peer_url("n2"));
     let lists_missing = |text: &str| text.contains(&missing) || text.contains(&reversed);
-    cluster.eventually("n1", "it says how it stands", || cluster.status("n1"));
+    cluster.eventually("n1", "the member reports its status", || cluster.status("n1"));
 
     let doctor = cluster.synod("n1", &["doctor"]);
     doctor.expect_code(1);
@@ -42,40 +42,44 @@ async fn member_without_quorum_lists_missing_peers() {
     assert!(lists_missing(&list.stderr()), "{}", list.stderr());
     assert!(list.stdout().contains(&cluster.peer_url("n3")), "{}", list.stdout());
     cluster.synod("n1", &["member", "list", "--local"]).expect_code(0);
-    cluster.eventually("n1", "its log names them", || {
+    cluster.eventually("n1", "the log lists the missing peers", || {
         let logs = cluster.logs("n1");
         logs.lines().any(|line| line.contains("waiting for") && lists_missing(line)).then_some(())
     });
 
-    // Both come too early, and are served in the end.
+    // Both requests arrive before there is a quorum, and are served once there is one.
     let url = Endpoint::from_shared(cluster.client_url("n1")).expect("a URL");
-    let mut early = KvClient::new(url.connect().await.expect("it listens"));
+    let mut early = KvClient::new(url.connect().await.expect("connect to member"));
     let put = PutRequest { key: b"key".to_vec().into(), ..PutRequest::default() };
     let put = tokio::spawn(async move { early.put(put).await.map(drop) });
     let address = format!("{}:2379", cluster.address("n1"));
-    // Only the front knows that it lacks a body. On a busy machine it takes longer than a request waits.
+    // Only the front rejects the missing body, so a 415 proves that the request reached it. Retry
+    // on 503: on a busy machine, the quorum can take longer than a request waits.
     let addition = std::thread::spawn(move || {
         let mut send = || http_request_to("POST", &address, &address, "/v1/members");
         std::iter::repeat_with(&mut send).find(|response| !matches!(response, Ok((503, _))))
     });
     cluster.start("n2", &["--initial-cluster", &initial_cluster]);
-    put.await.expect("no panic").expect("it was kept waiting");
-    let (status, problem) =
-        addition.join().expect("no panic").expect("one of them").expect("an answer");
+    put.await.expect("no panic").expect("the queued put succeeds");
+    let (status, problem) = addition
+        .join()
+        .expect("no panic")
+        .expect("a result other than 503")
+        .expect("read response");
     assert!(status == 415 && problem.contains("unsupported-media-type"), "{status} {problem}");
     cluster.wait_until_ready("n1");
     cluster.synod("n1", &["doctor"]).expect_code(0);
 }
 
-/// Those of gRPC speak nothing but HTTP/2, and have to wait.
+/// gRPC clients offer only HTTP/2, and must wait for a quorum.
 #[tokio::test(flavor = "multi_thread")]
 async fn alpn_separates_probes_from_grpc_clients() {
     let mut cluster = ProcessCluster::empty();
     let (address, file) = (cluster.address("n1"), cluster.path("server.pem"));
     let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
     issue_certificate(&authority, 1, std::slice::from_ref(&address), &file);
-    let trusted = std::fs::read(&file).expect("it is there");
-    let path = file.to_str().expect("temporary paths are text");
+    let trusted = std::fs::read(&file).expect("read certificate");
+    let path = file.to_str().expect("UTF-8 path");
     let url = format!("https://{address}:2379");
     let tls = ["--cert-file", path, "--key-file", path];
     let urls = ["--listen-client-urls", &url, "--advertise-client-urls", &url];
@@ -89,7 +93,7 @@ async fn alpn_separates_probes_from_grpc_clients() {
         stream.get_ref().1.alpn_protocol().map(<[u8]>::to_vec)
     };
     let list = ["member", "list", "--endpoint", &url, "--cacert", path];
-    cluster.eventually("n1", "it says how it stands", || {
+    cluster.eventually("n1", "the member reports its status", || {
         (cluster.synod("n1", &list).0.status.code() == Some(1)).then_some(())
     });
     let plain = format!("http://{address}:2379");

@@ -1,4 +1,4 @@
-//! Changing what runs.
+//! Tests updates of a running app.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,9 +28,10 @@ fn rolling_update_is_minimal_and_loses_no_request() {
         let load = scope.spawn(|| {
             let mut responses = 0;
             while !stop.load(Ordering::Relaxed) {
-                // The gateway may not send this one again, so that no instance may break it off.
+                // The gateway does not retry a POST, so a request that an instance aborts fails the
+                // test.
                 let result = http_request("POST", port, "a.roll.localhost", "/slow/50");
-                let (status, body) = result.expect("an answer");
+                let (status, body) = result.expect("read response");
                 assert_eq!(status, 200, "no request is lost in a rolling update: {body}");
                 responses += 1;
             }
@@ -41,7 +42,8 @@ fn rolling_update_is_minimal_and_loses_no_request() {
         plan.expect_code(0);
         assert!(plan.stdout().contains('a') && plan.stdout().contains("env"), "{}", plan.stdout());
         home.up(&manifest);
-        // The last of them ends after the new ones are ready, and must lose nothing either.
+        // The last old instance exits after the new ones are ready, and must not drop requests
+        // either.
         home.wait_for("a", "the old instances to go", |rows| rows.len() == 2);
         stop.store(true, Ordering::Relaxed);
         assert!(load.join().expect("the load ran") > 0);
@@ -64,7 +66,7 @@ fn old_version_serves_if_new_one_crashes_after_ready() {
     home.up(&manifest);
     let (old, _) = home.instance("a");
     write("exit-after=300", "two");
-    // Whether it sees that end or not.
+    // `up` may or may not observe the crash, so ignore its exit code.
     home.run(["up", manifest.to_str().expect("text"), "--detach", "--wait", "1s"]);
     home.wait_for("a", "the failure", |rows| {
         let is_back = |row: &Value| row["id"] == *old && row["state"] == "ready";
@@ -72,7 +74,7 @@ fn old_version_serves_if_new_one_crashes_after_ready() {
     });
     assert_eq!(home.get("a.brief.localhost", "/env/MARK"), (200, "one".into()));
 
-    // What the old one has printed is no reason.
+    // The failure report must not include the old instance's output.
     write("exit=4", "three");
     let args = ["up", manifest.to_str().expect("text"), "--detach", "--wait", "1s"];
     let output = home.run_until_stderr(&args, &["exited with code 4"]);
@@ -120,7 +122,7 @@ fn changed_task_stops_service_sharing_its_data() {
     let before = home.instance("db");
     home.manifest("notes.toml", &app("two"));
     home.up(&manifest);
-    assert_ne!(home.instance("db"), before, "it ended for the task");
+    assert_ne!(home.instance("db"), before, "db was stopped for the task");
     let marks = fs::read_to_string(home.path("db/marks")).expect("the task wrote there");
     assert_eq!(marks, "one\ntwo\n");
 }
@@ -144,7 +146,7 @@ fn stopped_service_stays_stopped_until_up() {
     let manifest = home.manifest("roll.toml", &app("one"));
     home.up(&manifest);
     home.run(["stop", "b"]).expect_code(0);
-    home.wait_for("b", "nothing", <[_]>::is_empty);
+    home.wait_for("b", "all instances to exit", <[_]>::is_empty);
     assert_eq!(home.get("b.roll.localhost", "/").0, 503);
     let ps = home.run(["ps", "roll"]).stdout();
     assert!(ps.contains("roll/b is stopped"), "{ps}");

@@ -1,4 +1,4 @@
-//! `synod why`: from what a person sees to what is to blame.
+//! Tests that `synod why` traces symptoms to their causes.
 
 use std::time::Instant;
 
@@ -8,7 +8,8 @@ use crate::home::{TestHome, WAIT_TIMEOUT};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-/// A service that lacks a file, one that waits for it, and one that answers in several bad ways.
+/// A service that lacks a file, one that depends on it, and one that fails requests in several
+/// ways.
 const SHOP: &str = r#"
 app = "shop"
 
@@ -34,9 +35,9 @@ class Site(http.server.BaseHTTPRequestHandler):
         if self.path == "/paid":
             for level, text in ("info", "asked"), ("error", "no such card"):
                 print(json.dumps({"level": level, "msg": text, "trace_id": "4bf92f3577b34da6a3ce929d0e0e4736"}), flush=True)
-        circle = {"/a": "/b", "/b": "/a"}.get(self.path)
-        self.send_response(302 if circle else 200)
-        if circle: self.send_header("location", circle)
+        redirect = {"/a": "/b", "/b": "/a"}.get(self.path)
+        self.send_response(302 if redirect else 200)
+        if redirect: self.send_header("location", redirect)
         self.send_header("content-length", "0")
         self.end_headers()
 http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Site).serve_forever()
@@ -45,7 +46,7 @@ ports.http = "auto"
 health.ready = "http:/"
 "#;
 
-/// What `why` says, as JSON.
+/// Runs `synod why` and returns its JSON output.
 fn why(home: &TestHome, args: &[&str]) -> Vec<Value> {
     let output = home.run([&["why", "--output", "json"], args].concat());
     output.expect_code(0);
@@ -104,7 +105,7 @@ fn diagnoses_services_urls_and_traces() {
     assert!(offline.iter().any(|cause| cause["rule"] == "file-missing"), "{offline:#?}");
 }
 
-/// Two services without an SDK, of which `web` passes requests on to `stock`.
+/// Two services without an SDK. `web` forwards requests to `stock`.
 const PAIR: &str = r#"
 app = "pair"
 
@@ -136,10 +137,10 @@ class Site(http.server.BaseHTTPRequestHandler):
             print("IndexError: list index out of range", flush=True)
             status = 500
         elif self.path == "/logged":
-            said = {"exception.type": "FileNotFoundError", "exception.message": "No such file or directory: 'prices.csv'"}
+            attributes = {"exception.type": "FileNotFoundError", "exception.message": "No such file or directory: 'prices.csv'"}
             record = {"timeUnixNano": str(time.time_ns()), "severityNumber": 17, "body": {"stringValue": "Exception"},
                       "traceId": self.headers["traceparent"].split("-")[1],
-                      "attributes": [{"key": key, "value": {"stringValue": text}} for key, text in said.items()]}
+                      "attributes": [{"key": key, "value": {"stringValue": text}} for key, text in attributes.items()]}
             logs = json.dumps({"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]}).encode()
             headers = {"content-type": "application/json", "authorization": "Bearer " + os.environ["SYNOD_TOKEN"]}
             call(urllib.request.Request(os.environ["SYNOD_URL"] + "/v1/logs", logs, headers))
@@ -160,7 +161,8 @@ fn pair() -> TestHome {
     home
 }
 
-/// The first cause in which these words stand. Spans and counts reach the daemon a second late.
+/// Waits for a cause of `target` that contains `needle`. Spans and counters reach the daemon a
+/// second late.
 fn wait_for_cause(home: &TestHome, target: &str, needle: &str) -> Value {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
@@ -168,7 +170,7 @@ fn wait_for_cause(home: &TestHome, target: &str, needle: &str) -> Value {
         if let Some(cause) = found.iter().find(|cause| cause.to_string().contains(needle)) {
             return cause.clone();
         }
-        assert!(Instant::now() < deadline, "{needle} is not told of {target}: {found:#?}");
+        assert!(Instant::now() < deadline, "{needle} was not reported for {target}: {found:#?}");
     }
 }
 
@@ -179,8 +181,8 @@ fn reports_ready_service_that_fails_requests() {
     let cause = wait_for_cause(&home, "stock", "has failed 1 of 1 requests");
     let error = "IndexError: list index out of range";
     assert_eq!(cause["wrong"], format!("pair/stock runs, and has trouble: {error}"));
-    let command = cause["why"][0]["command"].as_str().expect("it names the trace");
-    let trace = command.strip_prefix("synod why ").expect("by the command that asks for it");
+    let command = cause["why"][0]["command"].as_str().expect("suggested command");
+    let trace = command.strip_prefix("synod why ").expect("a `synod why` command");
     assert_eq!(why(&home, &[trace])[0]["wrong"], format!("{trace} failed in pair/stock: {error}"));
     assert_eq!(why(&home, &["web"]), Vec::<Value>::new());
 }

@@ -1,4 +1,4 @@
-//! An app that is told of orders, and whoever places them.
+//! A test app whose services subscribe to orders, and the client that places them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,8 @@ use serde_json::Value;
 
 use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
-/// Stores the position of each subject with its own writes, and passes over what comes again.
+/// An idempotent subscriber: it stores each subject's position with its data, and skips
+/// redeliveries.
 const LISTENER: &str = r#"
 import http.server, os, threading
 
@@ -40,7 +41,8 @@ class Listener(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Listener).serve_forever()
 "#;
 
-/// A read model of orders. Its argument only names the process.
+/// Returns the manifest section for a read model of orders. The program's argument only identifies
+/// the process.
 fn listener(name: &str) -> String {
     format!(
         "[service.{name}]\nrun = \"python3 listener.py {name}\"\nports.http = \"auto\"\ndata = \"{name}\"\n\
@@ -54,7 +56,7 @@ fn listener(name: &str) -> String {
 pub(super) struct OrderShop {
     pub(super) home: TestHome,
     listeners: &'static [&'static str],
-    /// The id of each order that was acknowledged, by subject, in their order.
+    /// The ids of acknowledged orders, by subject, in publish order.
     placed: BTreeMap<String, Vec<String>>,
     pub(super) count: usize,
 }
@@ -70,7 +72,7 @@ impl OrderShop {
         Self { home, listeners, placed: BTreeMap::new(), count: 0 }
     }
 
-    /// Places an order, however often it takes.
+    /// Publishes an order, retrying until it is acknowledged.
     pub(super) fn place_order(&mut self) {
         let (id, subject) = (self.count.to_string(), (self.count % 3).to_string());
         self.count += 1;
@@ -79,12 +81,12 @@ impl OrderShop {
         );
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while self.request("POST", "/events", &event).is_none() {
-            assert!(Instant::now() < deadline, "order {id} can't be placed");
+            assert!(Instant::now() < deadline, "timed out placing order {id}");
         }
         self.placed.entry(subject).or_default().push(id);
     }
 
-    /// Asks for something of the app's events. `None` when the answer does not come, or is that it can't now.
+    /// Calls the app's events API. Returns `None` on a connection error or a server error.
     fn request(&self, method: &str, path: &str, body: &str) -> Option<Value> {
         let mut stream = UnixStream::connect(self.home.data_dir().join("api.sock")).ok()?;
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
@@ -101,28 +103,28 @@ impl OrderShop {
         serde_json::from_str(body).ok().filter(|_| head.starts_with("HTTP/1.1 200"))
     }
 
-    /// Kills the process with these words in its command line, if there is one.
+    /// Kills the process with `args` in its command line, if any.
     pub(super) fn kill(&self, args: &[&str]) {
         self.home.process_with(args).into_iter().for_each(|pid| kill(pid, "KILL"));
     }
 
-    /// Waits until every listener has seen every order, and checks that each came once, in its order, and stands
-    /// once in the app's events.
+    /// Waits until every listener has every order. Asserts that each order was applied once and in
+    /// order, and is stored once.
     pub(super) fn check(&self) {
         self.listeners.iter().for_each(|name| self.check_directory(name));
         let deadline = Instant::now() + WAIT_TIMEOUT;
-        // Positions are gapless: there is no event beside them.
+        // Positions have no gaps, so the last position is the number of events.
         let end = loop {
-            // Whoever answers may have been killed last.
+            // Retry, because the daemon or the leader may just have been killed.
             match self.request("GET", "/events?after=end", "") {
                 Some(end) => break end,
-                None => assert!(Instant::now() < deadline, "nobody says where the events end"),
+                None => assert!(Instant::now() < deadline, "timed out reading the last position"),
             }
         };
         assert_eq!(end["position"], self.count, "each order is there once: {end}");
     }
 
-    /// Checks that a listener knows the same when it is told of all orders anew.
+    /// Rebuilds a listener's read model, and asserts that it has the same orders.
     pub(super) fn check_rebuilt(&self, name: &str) {
         self.home.run(["projection", "rebuild", name, "--wait"]).expect_code(0);
         self.check_directory(&format!("{name}.1"));
@@ -135,7 +137,7 @@ impl OrderShop {
             let seen = fs::read_to_string(&file).unwrap_or_default();
             let received = seen.lines().count();
             if received >= self.count {
-                return assert_eq!(by_subject(&seen), self.placed, "what is in {directory}");
+                return assert_eq!(by_subject(&seen), self.placed, "orders in {directory}");
             }
             assert!(
                 Instant::now() < deadline,
@@ -146,7 +148,7 @@ impl OrderShop {
     }
 }
 
-/// The ids of lines `SUBJECT POSITION ID`.
+/// Parses `SUBJECT POSITION ID` lines, and groups the ids by subject.
 fn by_subject(seen: &str) -> BTreeMap<String, Vec<String>> {
     let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for line in seen.lines() {

@@ -1,4 +1,4 @@
-//! Neither side loses what it had, unless somebody said exactly that.
+//! Tests that a migration destroys no data on either side, unless the user explicitly requests it.
 
 use std::time::Duration;
 
@@ -8,14 +8,13 @@ use super::{KvLeaseClient, MigrateProcess};
 use crate::process_cluster::ProcessCluster;
 use crate::slow_link::SlowLink;
 
-/// The keys and their values.
 async fn sorted_key_values(api: &mut KvLeaseClient) -> Vec<(Vec<u8>, Vec<u8>)> {
     let (mut kvs, _) = api.content().await;
     kvs.sort_by(|one, other| one.key.cmp(&other.key));
     kvs.into_iter().map(|kv| (kv.key.to_vec(), kv.value.to_vec())).collect()
 }
 
-/// Tries to move, is refused with these words, and finds both sides as they were.
+/// Asserts that a migration fails with `code` and `message`, and changes neither cluster.
 async fn expect_rejected(
     old: &ProcessCluster,
     new: &ProcessCluster,
@@ -62,7 +61,7 @@ async fn rejected_migration_keeps_target_data() {
     KvLeaseClient::connect(&old).put("theirs".into(), 0).await;
     KvLeaseClient::connect(&new).put("own".into(), 0).await;
     expect_rejected(&old, &new, &["--replace"], 2, "its keys are as they were").await;
-    // The wrong way round, when the new cluster is still empty.
+    // Source and target are swapped by mistake, while the new cluster is still empty.
     let empty = ProcessCluster::new(1);
     expect_rejected(&empty, &old, &["--replace"], 4, "holds no keys there").await;
 }
@@ -100,7 +99,7 @@ async fn keeps_foreign_writes_to_target() {
     let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
     migration.wait_for("is in step");
     target.put("other".into(), 0).await;
-    // A lease that the target has lost makes it copy again, and find the key.
+    // Revoking a lease on the target forces a full copy, which finds the foreign key.
     source.grant(0x77).await;
     source.put("leased".into(), 0x77).await;
     while target.content().await.0.len() < 3 {
@@ -143,7 +142,7 @@ async fn reports_conflicting_writes() {
     assert_eq!(target.value("shared").await.as_deref(), Some("last"));
 }
 
-/// After the cut-over the owner of a lease renews it at the new cluster, so it runs out at the old one.
+/// After the cutover, a lease is renewed only on the target, so it expires on the source.
 #[tokio::test(flavor = "multi_thread")]
 async fn superseded_migration_stops_without_releasing_locks() {
     let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
@@ -159,7 +158,7 @@ async fn superseded_migration_stops_without_releasing_locks() {
     migration.signal("-INT");
     migration.wait_for("is here");
     assert_eq!(migration.wait_for_exit(), Some(0));
-    assert_eq!(target.leases().await, source.leases().await, "it leaves nothing behind");
+    assert_eq!(target.leases().await, source.leases().await, "no extra lease remains");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,7 +177,7 @@ async fn prefix_migration_keeps_locks_of_other_prefix() {
     while target.value("b/later").await.is_none() {
         tokio::task::yield_now().await;
     }
-    // It compares the leases once more.
+    // The cutover compares the leases once more.
     other.signal("-INT");
     other.wait_for("is here");
     assert_eq!(other.wait_for_exit(), Some(0));

@@ -1,4 +1,5 @@
-//! A build that lies, among three honest ones. `cargo xtask liar` makes it and names it in `SYNOD_LIAR`.
+//! Tests one Byzantine member among three honest ones. `cargo xtask liar` builds its binary and
+//! sets `SYNOD_LIAR`.
 
 use std::path::Path;
 use std::{env, fs};
@@ -11,18 +12,18 @@ use crate::skipped::skipped;
 #[test]
 fn tolerates_and_identifies_byzantine_member() {
     let Some(liar) = env::var_os("SYNOD_LIAR") else {
-        return skipped("no build that lies; see `cargo xtask liar`");
+        return skipped("SYNOD_LIAR is not set; see `cargo xtask liar`");
     };
     let mut pbft = RosterCluster::start_with_primary(Path::new(&liar));
     pbft.run_ok("writer", "kv put price 42");
-    pbft.cluster.eventually("all", "the liar is named", || {
+    pbft.cluster.eventually("all", "n1 is reported as a dissenter", || {
         let got = pbft.json("reader", "kv get price");
         assert_eq!(got["keys"][0]["value"], "42");
         assert!(!got["vouchers"].as_array().unwrap().contains(&json!("n1")), "{got}");
         (got["dissenters"] == json!(["n1"])).then_some(())
     });
 
-    // It has proposed two batches for one place, and is the primary no more.
+    // n1 has proposed two batches for one sequence number, and is replaced as primary.
     let evidence = pbft.cluster.eventually("all", "there is evidence", || {
         let output = pbft.run("nobody", "evidence get n1");
         output.0.status.success().then(|| output.stdout())

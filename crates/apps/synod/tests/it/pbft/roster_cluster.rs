@@ -1,4 +1,6 @@
-//! A fleet with keys and a roster. Its clients are `writer` and `reader`.
+//! A test cluster with signing keys and a roster, whose clients are `writer` and `reader`.
+//!
+//! Commands that need no signature use the key name `nobody`, which has no key file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,11 +16,11 @@ pub(super) struct RosterCluster {
     pub(super) cluster: ProcessCluster,
 }
 
-/// A command that runs until it is dropped.
+/// A child process that is killed on drop.
 pub(super) struct ChildKillGuard(pub(super) Child);
 
 impl RosterCluster {
-    /// Keys and `roster.toml` for so many members, none of which runs.
+    /// Creates keys and `roster.toml` for `size` members, without starting them.
     pub(super) fn new(size: usize) -> Self {
         let this = Self { cluster: ProcessCluster::empty() };
         let mut roster = "cluster = 'test'\n".to_owned();
@@ -37,7 +39,7 @@ impl RosterCluster {
         this
     }
 
-    /// Four members under PBFT.
+    /// Starts four PBFT members.
     pub(super) fn start_pbft() -> Self {
         let mut this = Self::new(4);
         ["n1", "n2", "n3", "n4"].into_iter().for_each(|name| this.start(name, name));
@@ -45,7 +47,7 @@ impl RosterCluster {
         this
     }
 
-    /// Four members, of which the first primary runs another build.
+    /// Starts four PBFT members. The initial primary runs `program`.
     pub(super) fn start_with_primary(program: &Path) -> Self {
         let mut this = Self::new(4);
         this.start_with_binary(program, "n1", "n1");
@@ -53,7 +55,7 @@ impl RosterCluster {
         this
     }
 
-    /// Three members under Raft, which sign receipts.
+    /// Starts three Raft members that sign receipts.
     pub(super) fn start_raft() -> Self {
         let mut this = Self::new(3);
         let (initial_cluster, names) = (this.cluster.initial_cluster(3), ["n1", "n2", "n3"]);
@@ -66,20 +68,20 @@ impl RosterCluster {
         this
     }
 
-    /// Starts a member with the newest roster, and waits until it keeps up.
+    /// Starts a member with the latest roster, and waits until it has caught up.
     pub(super) fn start_with_latest_roster(&mut self, name: &str, key: &str) {
         self.run_ok("nobody", "roster export roster.toml");
         self.start(name, key);
         self.await_members();
     }
 
-    /// Writes `NAME.key`, and answers the public key.
+    /// Writes `NAME.key`, and returns the public key.
     pub(super) fn keygen(&self, name: &str) -> String {
         self.run_ok("nobody", &format!("keygen {name}.key")).stdout().trim().to_owned()
     }
 
-    /// Has these keys endorse a change. The last one brings it into force. On a busy machine a member
-    /// may seem silent, which is no reason to refuse here.
+    /// Endorses `change` with each key, and asserts that only the last endorsement applies it.
+    /// Passes `--force`, because a member may seem unresponsive on a busy machine.
     pub(super) fn endorse(&self, keys: &[&str], change: &str) {
         let change = &format!("{change} --force");
         for (index, key) in keys.iter().enumerate() {
@@ -91,7 +93,7 @@ impl RosterCluster {
         }
     }
 
-    /// `state: detail` of each check of the doctor.
+    /// Runs `synod doctor`, and returns `state: detail` for each check.
     pub(super) fn findings(&self) -> BTreeMap<String, String> {
         let output = self.run("nobody", "doctor --output json");
         let all: Vec<BTreeMap<String, String>> = serde_json::from_slice(&output.0.stdout)
@@ -101,7 +103,7 @@ impl RosterCluster {
             .collect()
     }
 
-    /// The command with these words, which signs with `KEY.key`.
+    /// Returns a `synod` command that signs with `<key>.key`. `args` is split on spaces.
     pub(super) fn command(&self, key: &str, args: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
         command.args(args.split(' ')).current_dir(self.path("")).stdin(Stdio::null());
@@ -154,7 +156,7 @@ impl RosterCluster {
     }
 
     fn await_members(&self) {
-        self.cluster.eventually("all", "all answer and vote", || {
+        self.cluster.eventually("all", "all members respond and vote", || {
             self.findings()["members"].starts_with("good").then_some(())
         });
     }
