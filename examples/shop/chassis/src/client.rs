@@ -1,4 +1,4 @@
-//! Calling another service: JSON over HTTP/1.1.
+//! A client for other services, using JSON over HTTP/1.1.
 
 use std::io;
 use std::time::Duration;
@@ -16,59 +16,52 @@ use tokio::time::timeout;
 
 use crate::trace;
 
-/// How long a whole call may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Another service, by its URL.
+/// A client for one other service.
 #[derive(Clone, Debug)]
 pub struct JsonClient {
     authority: String,
-    /// What precedes every path, without a slash at its end.
+    /// The prefix of every path, without a trailing slash.
     base_path: String,
-    /// What shows the peer who asks.
+    /// The bearer token.
     token: Option<String>,
-    /// What tells a request from all others.
     idempotency_key: Option<HeaderValue>,
 }
 
-/// Why a call brought no result.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The peer understood and said no. It did nothing.
+    /// The peer returned 4xx, so the request had no effect.
     #[error("{reason}")]
-    Refused {
-        /// Its status, 400 to 499.
-        status: StatusCode,
-        reason: String,
-    },
-    /// The peer failed or could not be asked. It may have done it or not.
+    Refused { status: StatusCode, reason: String },
+    /// The peer failed or was unreachable. The request may have taken effect.
     #[error("{0}")]
     Unknown(String),
 }
 
 impl JsonClient {
-    /// The peer whose URL is in the environment.
+    /// Creates a client for the URL in an environment variable.
     ///
     /// # Errors
-    /// When the variable is missing or no `http://` URL.
+    /// Fails if the variable is missing or is not an `http://` URL.
     pub fn from_env(variable: &str) -> io::Result<Self> {
         let url = std::env::var(variable)
             .map_err(|_| io::Error::other(format!("set {variable} to the URL of the peer")))?;
         Self::new(&url)
     }
 
-    /// Synod itself, which keeps the events of the app.
+    /// Creates a client for Synod, which stores the app's events.
     ///
     /// # Errors
-    /// When this program was not started by Synod, or by hand without its variables.
+    /// Fails if `SYNOD_URL` is missing or invalid. Synod sets it for the services that it starts.
     pub fn synod() -> io::Result<Self> {
         Ok(Self { token: std::env::var("SYNOD_TOKEN").ok(), ..Self::from_env("SYNOD_URL")? })
     }
 
-    /// The peer at a URL.
+    /// Creates a client for `url`.
     ///
     /// # Errors
-    /// When it is no `http://` URL.
+    /// Fails if `url` is not an `http://` URL.
     pub fn new(url: &str) -> io::Result<Self> {
         let bad = || io::Error::other(format!("{url:?} is not the http:// URL of a peer"));
         let uri: Uri = url.parse().map_err(|_| bad())?;
@@ -82,16 +75,17 @@ impl JsonClient {
         })
     }
 
-    /// The same peer, asked with an `Idempotency-Key`: it does once what it is asked twice.
+    /// Returns a client that sends an `Idempotency-Key`, so that a repeated request takes effect
+    /// once.
     #[must_use]
     pub fn with_idempotency_key(&self, key: Option<&HeaderValue>) -> Self {
         Self { idempotency_key: key.cloned(), ..self.clone() }
     }
 
-    /// Sends `body` and reads the answer; `()` is what a `204 No Content` answers.
+    /// Sends `body` and decodes the response. An empty response decodes as `()`.
     ///
     /// # Errors
-    /// When the peer refuses, fails, or gives no answer in time.
+    /// Fails if the peer rejects the request, fails or times out.
     pub async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -102,9 +96,9 @@ impl JsonClient {
         let body = serde_json::to_vec(&body).map_err(|error| unknown(&error))?;
         let exchanged = timeout(CALL_TIMEOUT, self.exchange(method, path, body)).await;
         let (status, response) = exchanged
-            .map_err(|_| unknown(&format_args!("no answer within {CALL_TIMEOUT:?}")))?
+            .map_err(|_| unknown(&format_args!("no response within {CALL_TIMEOUT:?}")))?
             .map_err(|error| {
-                unknown(&format_args!("{} can't be asked: {error}", self.authority))
+                unknown(&format_args!("request to {} failed: {error}", self.authority))
             })?;
         if status.is_success() {
             let response: &[u8] = if response.is_empty() { b"null" } else { &response };
@@ -117,7 +111,7 @@ impl JsonClient {
         Err(CallError::Unknown(reason))
     }
 
-    /// One request over a connection of its own.
+    /// Sends one request over a new connection.
     async fn exchange(
         &self,
         method: Method,
@@ -146,17 +140,17 @@ impl JsonClient {
             let status = response.status();
             Ok::<_, hyper::Error>((status, response.into_body().collect().await?.to_bytes()))
         };
-        // The connection makes the exchange happen; both end together, here.
+        // The connection future drives the I/O, and ends with the exchange.
         let (response, _) = tokio::join!(response, connection);
         Ok(response?)
     }
 }
 
-/// What went wrong, in the peer's words if it has some.
+/// Returns the error message in a response body, or else describes the status.
 fn error_message(status: StatusCode, body: &[u8]) -> String {
     let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
     let message = ["error", "detail", "title"].iter().find_map(|key| json.get(key)?.as_str());
-    message.map_or_else(|| format!("it answered {status}"), str::to_owned)
+    message.map_or_else(|| format!("the peer returned {status}"), str::to_owned)
 }
 
 #[cfg(test)]
@@ -181,6 +175,6 @@ mod tests {
             error_message(status, br#"{"title":"no","detail":"no ready instance"}"#),
             "no ready instance"
         );
-        assert_eq!(error_message(status, b"<html>"), "it answered 409 Conflict");
+        assert_eq!(error_message(status, b"<html>"), "the peer returned 409 Conflict");
     }
 }

@@ -1,8 +1,8 @@
-//! What every Rust service of the shop does the same way: listen where it is told to, say that it
-//! is well, log lines of JSON, end politely, and talk to its peers.
+//! Code shared by the shop's Rust services: serving HTTP with a health check and graceful shutdown,
+//! JSON logging, and calls to other services.
 //!
-//! A service finds its port in `PORT`, its peers in `STOCK_URL` and the like, and Synod, which keeps its events, in
-//! `SYNOD_URL`; whoever starts it decides what they are.
+//! A service reads its port from `PORT`, its peers' URLs from variables such as `STOCK_URL`, and
+//! the URL of Synod, which stores its events, from `SYNOD_URL`.
 
 mod client;
 pub mod log;

@@ -1,4 +1,4 @@
-//! One line of JSON per thing that happened, on standard output. `fields` is always an object.
+//! Logs JSON lines to standard output. `fields` must be an object.
 
 use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,22 +8,22 @@ use serde_json::Value;
 
 use crate::trace;
 
-/// Something happened as it should.
+/// Logs a normal event.
 pub fn info(message: &str, fields: Value) {
     write_line("info", message, fields);
 }
 
-/// Something went wrong, and the service deals with it.
+/// Logs a problem that the service handles itself.
 pub fn warn(message: &str, fields: Value) {
     write_line("warn", message, fields);
 }
 
-/// Something went wrong, and a person has to deal with it.
+/// Logs a problem that needs an operator.
 pub fn error(message: &str, fields: Value) {
     write_line("error", message, fields);
 }
 
-/// Milliseconds since the Unix epoch.
+/// Returns milliseconds since the Unix epoch.
 pub fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -49,6 +49,6 @@ fn write_line(level: &str, msg: &str, fields: Value) {
         fields,
     });
     let line = line.expect("the fields of a line are an object");
-    // Nobody is left to tell when standard output is gone, and serving matters more than logging.
+    // A closed standard output cannot be reported anywhere, and must not stop the service.
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -1,4 +1,4 @@
-//! The answer to a request that cannot be met.
+//! Error responses.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::{CallError, log};
 
-/// An error as its caller sees it: a status, and a sentence under `detail`, as in RFC 9457.
+/// An error response with a status and a `detail` message, as in RFC 9457.
 #[derive(Debug)]
 pub struct ProblemResponse {
     status: StatusCode,
@@ -20,7 +20,7 @@ impl ProblemResponse {
     }
 }
 
-/// A peer that said no said it to whoever asks here, too. One that could not be asked may be there the next time.
+/// Forwards a peer's 4xx status. Other failures become 502, which the client can retry.
 impl From<CallError> for ProblemResponse {
     fn from(error: CallError) -> Self {
         let status = match error {

@@ -1,4 +1,4 @@
-//! For whom a service does its step.
+//! Extracts the saga's id from a step request.
 
 use axum::extract::FromRequestParts;
 use http::StatusCode;
@@ -6,7 +6,7 @@ use http::request::Parts;
 
 use crate::ProblemResponse;
 
-/// The saga that asks for a step. It is the same however often it asks.
+/// The id of the saga that sent a request. It is the same on every attempt.
 #[derive(Debug)]
 pub struct SagaId(pub String);
 

@@ -1,4 +1,4 @@
-//! Listening, and ending politely.
+//! The HTTP server, with request logging and graceful shutdown.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -16,16 +16,16 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{log, trace};
 
-/// Serves `router` and `GET /healthz` on the port in `PORT` until SIGTERM or SIGINT, then takes no
-/// new connections, finishes the requests it has, and returns.
+/// Serves `router` and `GET /healthz` on the port in `PORT`. On SIGTERM or SIGINT, stops accepting
+/// connections, finishes the requests in flight, and returns.
 ///
 /// # Errors
-/// When `PORT` is missing or no number, or the port is taken.
+/// Fails if `PORT` is missing or invalid, or the port is already in use.
 pub async fn serve(router: Router) -> io::Result<()> {
     let port = std::env::var("PORT").map_err(|_| io::Error::other("set PORT to listen on"))?;
     let port: u16 =
         port.parse().map_err(|_| io::Error::other(format!("PORT is {port:?}, not a port")))?;
-    // Before the first request can come, so that no signal is missed.
+    // Install the handlers before listening, so that no signal is missed.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let stop = async move {
@@ -47,10 +47,10 @@ pub async fn serve(router: Router) -> io::Result<()> {
     Ok(())
 }
 
-/// How a service's `main` ends: its error, if it has one, as the last line of its log.
+/// Converts the result of a service's `main` to an exit code, and logs the error.
 pub fn exit(result: io::Result<()>) -> ExitCode {
     let Err(error) = result else { return ExitCode::SUCCESS };
-    log::error("cannot go on", json!({ "error": error.to_string() }));
+    log::error("fatal error", json!({ "error": error.to_string() }));
     ExitCode::FAILURE
 }
 

@@ -1,4 +1,4 @@
-//! What services keep in Synod: streams of events.
+//! A client for Synod's event streams.
 
 use http::Method;
 use serde::de::DeserializeOwned;
@@ -7,14 +7,12 @@ use serde_json::Value;
 
 use crate::{CallError, JsonClient};
 
-/// The most events that are read at once.
 const PAGE_SIZE: usize = 1000;
 
-/// The streams of the app.
+/// Reads and appends to the app's streams.
 #[derive(Clone, Debug)]
 pub struct StreamClient(pub JsonClient);
 
-/// An event as it is stored: a CloudEvent.
 #[derive(Serialize)]
 struct CloudEvent<'a, E> {
     specversion: &'static str,
@@ -25,12 +23,12 @@ struct CloudEvent<'a, E> {
 }
 
 impl StreamClient {
-    /// Adds events, each with its id, to a stream: all or none. Those that are there already are passed over, so that
-    /// asking twice adds them once. With a `revision` the stream must have as many events until then. Returns the
-    /// position of the last one.
+    /// Appends events with their ids atomically, and returns the position of the last one. Events
+    /// that already exist are skipped, so the call is idempotent. With `revision`, the stream must
+    /// have exactly that many earlier events.
     ///
     /// # Errors
-    /// `409 Conflict` when the stream has other events than it should.
+    /// Fails with `409 Conflict` if the stream is at another revision.
     pub async fn append<E: Serialize>(
         &self,
         stream: &str,
@@ -55,10 +53,10 @@ impl StreamClient {
         Ok(positions.last().copied().unwrap_or_default())
     }
 
-    /// The events of a stream after a revision.
+    /// Reads the events of a stream after `revision`.
     ///
     /// # Errors
-    /// When Synod can't be asked.
+    /// Fails if the request to Synod fails.
     pub async fn read<E: DeserializeOwned>(
         &self,
         stream: &str,

@@ -1,12 +1,13 @@
-//! Follows a request through the shop without an SDK: its `traceparent` goes on to peers, and its trace into the log.
+//! Propagates traces without an SDK: forwards a request's `traceparent` to peers, and adds its
+//! trace id to log lines.
 
 use http::HeaderValue;
 
-/// The header by which the gateway and services tell each other which trace a request is of.
+/// The W3C Trace Context header.
 pub(crate) const HEADER: &str = "traceparent";
 
 tokio::task_local! {
-    /// That of the request which the task serves.
+    /// The `traceparent` of the request that the task serves.
     pub(crate) static PARENT: Option<HeaderValue>;
 }
 

@@ -1,5 +1,5 @@
-//! The course of an order is the saga `checkout` of the manifest: reserve, pay, ship. What it did becomes events of the
-//! order's stream.
+//! Runs an order through the manifest's `checkout` saga (reserve, pay, ship), and records the
+//! outcome in the order's stream.
 
 use http::{HeaderValue, Method};
 use serde::{Deserialize, Serialize};
@@ -8,11 +8,11 @@ use shop_chassis::{CallError, JsonClient, StreamClient};
 
 use crate::order::{Order, OrderEvent, OrderRequest};
 
-/// Synod, which has the sagas and the streams of all orders.
+/// A client for the checkout sagas and order streams in Synod.
 #[derive(Clone)]
 pub(crate) struct CheckoutClient(pub(crate) JsonClient);
 
-/// What the saga is given. Each service finds in it what it needs.
+/// The saga's input. Each service reads the fields that it needs.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct CheckoutInput {
     pub(crate) total_cents: u64,
@@ -20,7 +20,7 @@ pub(crate) struct CheckoutInput {
     pub(crate) request: OrderRequest,
 }
 
-/// A saga as Synod shows it.
+/// A saga as Synod's API returns it.
 #[derive(Deserialize)]
 pub(crate) struct CheckoutSaga {
     id: String,
@@ -41,7 +41,8 @@ struct CheckoutStep {
 }
 
 impl CheckoutClient {
-    /// Has an order go its course, and waits a while for its end. The same key is the same order.
+    /// Starts the saga, and waits up to 10 seconds for it to end. The same key yields the same
+    /// order.
     pub(crate) async fn place(
         &self,
         key: Option<&HeaderValue>,
@@ -52,7 +53,7 @@ impl CheckoutClient {
         self.record(saga).await
     }
 
-    /// Keeps what a saga did in the order's stream, once however often it is told.
+    /// Appends the saga's outcome to the order's stream. Idempotent.
     pub(crate) async fn record(&self, saga: CheckoutSaga) -> Result<Order, CallError> {
         let id = saga.id.strip_prefix("checkout.").unwrap_or(&saga.id).to_owned();
         let events = saga.events().into_iter().zip(1..);
@@ -61,7 +62,7 @@ impl CheckoutClient {
         Ok(Order::new(&id, events.into_iter().map(|(_, event)| event)))
     }
 
-    /// The order that the events of a stream add up to. `None` when there are none.
+    /// Rebuilds an order from its stream. Returns `None` if the stream is empty.
     pub(crate) async fn load(&self, id: &str) -> Result<Option<Order>, CallError> {
         let events: Vec<OrderEvent> = StreamClient(self.0.clone()).read(id, 0).await?;
         Ok((!events.is_empty()).then(|| Order::new(id, events)))
@@ -69,14 +70,15 @@ impl CheckoutClient {
 }
 
 impl CheckoutSaga {
-    /// What became of the order. While it is under way nothing but that it was placed is certain.
+    /// Converts the saga to order events. A running saga only yields `Placed`, because its steps
+    /// may still be undone.
     fn events(self) -> Vec<OrderEvent> {
         let CheckoutInput { total_cents, request: OrderRequest { lines, .. } } = self.input;
         let mut events = vec![OrderEvent::Placed { placed_ms: self.begun_ms, lines, total_cents }];
         let text =
             |response: &Value, key: &str| response[key].as_str().unwrap_or_default().to_owned();
         match &*self.state {
-            // Somebody may have had a step skipped.
+            // An operator may have skipped a step.
             "done" => {
                 let done = self.steps.iter().filter(|step| step.state == "done");
                 events.extend(done.filter_map(|step| match &*step.name {
@@ -87,12 +89,13 @@ impl CheckoutSaga {
                 }));
             }
             "undone" => {
-                // One that was undone has a reason only if it was refused after an attempt without an answer.
+                // An undone step has a reason only if it was refused after an attempt with an
+                // unknown outcome.
                 let is_refused = |step: &CheckoutStep| matches!(&*step.state, "refused" | "undone");
                 let refused =
                     self.steps.into_iter().find(|step| is_refused(step) && step.reason.is_some());
                 events.push(match refused.and_then(|step| step.reason) {
-                    // `answered 402: the card was declined`
+                    // The reason looks like `answered 402: the card was declined`.
                     Some(reason) => OrderEvent::Declined {
                         reason: reason
                             .split_once(": ")

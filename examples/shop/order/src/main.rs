@@ -1,12 +1,12 @@
-//! The shop's public face: its page and its API. An order's course is a saga, and the order a stream of events, both in
-//! Synod; nothing is kept here.
+//! The shop's web page and public API. The service is stateless: Synod runs each checkout as a
+//! saga, and stores each order as a stream of events.
 //!
 //! - `GET /`: the page
-//! - `GET /api/goods`: what can be ordered
-//! - `POST /api/orders`: places an order and answers with how it went; once for each `Idempotency-Key`
+//! - `GET /api/goods`: the catalog
+//! - `POST /api/orders`: places an order, once per `Idempotency-Key`, and returns it
 //! - `GET /api/orders`: the latest orders, newest first
 //! - `GET /api/orders/{id}`: one order
-//! - `POST /sagas`: Synod says how a saga ended
+//! - `POST /sagas`: receives the end of a saga from Synod
 
 mod checkout;
 mod order;
@@ -39,7 +39,7 @@ async fn run() -> io::Result<()> {
         stock: JsonClient::from_env("STOCK_URL")?,
     };
     let version = std::env::var("VERSION").unwrap_or_else(|_| "stable".into());
-    // Each answer names the version, so that a split between two can be seen.
+    // Each response carries the version, which makes a traffic split visible.
     let with_version = map_response(move |response: Response| {
         let with_version = ([("shop-version", version.clone())], response);
         async move { with_version }
@@ -49,7 +49,7 @@ async fn run() -> io::Result<()> {
 
 #[derive(Clone)]
 struct ShopState {
-    /// Where buyers find the shop.
+    /// The shop's public URL.
     url: String,
     checkout: CheckoutClient,
     /// The read model of all orders.
@@ -102,7 +102,7 @@ async fn get_order(
         .ok_or_else(|| ProblemResponse::new(StatusCode::NOT_FOUND, format!("no order {id}")))
 }
 
-/// Whatever became of the buyer's request, or of the instance that took it, the order is kept.
+/// Stores the order, even if the buyer's request or the instance that handled it has failed.
 async fn on_saga_end(
     State(shop): State<ShopState>,
     Json(saga): Json<CheckoutSaga>,

@@ -1,54 +1,49 @@
-//! An order, what can happen to it, and what a buyer sends to place one.
+//! Orders, their events, and the request that places one.
 
 use serde::{Deserialize, Serialize};
 
-/// The most of one good, and the most lines, in an order.
+/// The maximum quantity of one order line.
 const QUANTITY_MAX: u64 = 1000;
 const LINES_MAX: usize = 100;
 
-/// What can happen to an order.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(tag = "type", content = "data")]
 pub(crate) enum OrderEvent {
-    /// A buyer wants it.
     #[serde(rename = "order.placed")]
     Placed { placed_ms: u64, lines: Vec<OrderLine>, total_cents: u64 },
-    /// The goods are set aside.
     #[serde(rename = "order.reserved")]
     Reserved,
-    /// The money is there.
     #[serde(rename = "order.paid")]
     Paid {
         #[serde(default)]
         payment: String,
     },
-    /// The parcel is on its way. The good end.
     #[serde(rename = "order.shipped")]
     Shipped { tracking: String },
-    /// The shop or the card said no, and everything is as before.
+    /// A service refused a step, and the earlier steps were undone.
     #[serde(rename = "order.declined")]
     Declined { reason: String },
-    /// It took too long, and everything is as before.
+    /// The saga was undone for another reason, such as its deadline.
     #[serde(rename = "order.failed", alias = "order.stuck")]
     Failed { reason: String },
 }
 
-/// An order as the buyer sees it: what its events add up to.
+/// The state of an order, derived from its events.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Order {
-    /// Its name, which is also that of its stream.
+    /// Also the name of the order's stream.
     pub(crate) id: String,
     pub(crate) placed_ms: u64,
     pub(crate) lines: Vec<OrderLine>,
     pub(crate) total_cents: u64,
     pub(crate) state: OrderState,
-    /// Why it ended as it did, when it did not end well.
+    /// Set if the order was declined or has failed.
     pub(crate) reason: Option<String>,
     pub(crate) payment: Option<String>,
     pub(crate) tracking: Option<String>,
 }
 
-/// How far an order is: the last thing that happened to it.
+/// The kind of an order's latest event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum OrderState {
@@ -62,7 +57,7 @@ pub(crate) enum OrderState {
 }
 
 impl Order {
-    /// The order to which all this has happened.
+    /// Builds an order by replaying its events.
     pub(crate) fn new(id: &str, events: impl IntoIterator<Item = OrderEvent>) -> Self {
         let mut order = Self { id: id.into(), ..Self::default() };
         events.into_iter().for_each(|event| order.apply(event));
@@ -95,7 +90,7 @@ impl Order {
     }
 }
 
-/// What a buyer wants.
+/// The body of `POST /api/orders`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct OrderRequest {
     pub(crate) lines: Vec<OrderLine>,
@@ -103,14 +98,13 @@ pub(crate) struct OrderRequest {
     pub(crate) address: String,
 }
 
-/// So many of one good.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct OrderLine {
     pub(crate) sku: String,
     pub(crate) quantity: u64,
 }
 
-/// A good as stock lists it.
+/// A good as the stock service lists it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct CatalogItem {
     sku: String,
@@ -120,25 +114,24 @@ pub(crate) struct CatalogItem {
 }
 
 impl OrderRequest {
-    /// Refuses what no shop would take.
     pub(crate) fn validate(&self) -> Result<(), String> {
         if self.lines.is_empty() || self.lines.len() > LINES_MAX {
-            return Err(format!("an order has 1 to {LINES_MAX} lines"));
+            return Err(format!("an order must have 1 to {LINES_MAX} lines"));
         }
         if self.lines.iter().any(|line| !(1..=QUANTITY_MAX).contains(&line.quantity)) {
-            return Err(format!("order 1 to {QUANTITY_MAX} of a good"));
+            return Err(format!("each quantity must be 1 to {QUANTITY_MAX}"));
         }
         Ok(())
     }
 
-    /// What it costs.
     pub(crate) fn total_cents(&self, goods: &[CatalogItem]) -> Result<u64, String> {
         let mut total: u64 = 0;
         for OrderLine { sku, quantity } in &self.lines {
             let good = goods.iter().find(|good| good.sku == *sku);
             let good = good.ok_or_else(|| format!("there is no {sku:?} in this shop"))?;
             let price = good.price_cents.checked_mul(*quantity);
-            total = price.and_then(|price| total.checked_add(price)).ok_or("that is too much")?;
+            total =
+                price.and_then(|price| total.checked_add(price)).ok_or("the total is too large")?;
         }
         Ok(total)
     }
@@ -180,7 +173,10 @@ mod tests {
         let goods = [good("mug", 1450), good("tea", 890), good("yacht", u64::MAX)];
         assert_eq!(request(&[("mug", 2), ("tea", 1)]).total_cents(&goods), Ok(3790));
         assert!(request(&[("hat", 1)]).total_cents(&goods).unwrap_err().contains("\"hat\""));
-        assert_eq!(request(&[("yacht", 2)]).total_cents(&goods), Err("that is too much".into()));
+        assert_eq!(
+            request(&[("yacht", 2)]).total_cents(&goods),
+            Err("the total is too large".into())
+        );
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! Takes money, or declines to. Talks to no bank: whether a card is good can be told from its
-//! number, as with the test cards of real payment providers.
+//! The payment service. It calls no bank: the card number decides the result, as with the test
+//! cards of real payment providers.
 //!
 //! - `POST /charges`: charges a card for a saga
-//! - `POST /refunds`: gives the money back
+//! - `POST /refunds`: refunds the charge
 //!
-//! Each payment is a stream in Synod. Its first event is the charge, or, when that comes too late, the refund. So however
-//! often a card is charged for a saga, money is taken once, and none after it was to be given back.
+//! Each payment is a stream in Synod, and a charge must be its first event. A repeated charge
+//! therefore takes the money only once, and a charge that arrives after its refund takes none.
 
 use std::process::ExitCode;
 
@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use shop_chassis::{JsonClient, ProblemResponse, SagaId, StreamClient, exit, log, serve};
 
-/// Cards that end like this are declined.
 const DECLINED_CARD_SUFFIX: &str = "0002";
 
 #[tokio::main]
@@ -58,7 +57,7 @@ async fn charge(
     SagaId(saga): SagaId,
     Json(ChargeRequest { input: ChargeInput { card, total_cents } }): Json<ChargeRequest>,
 ) -> Result<Json<Value>, ProblemResponse> {
-    // Never the card itself: logs outlive their purpose.
+    // Never log the card number.
     let fields = json!({ "saga": saga, "cents": total_cents });
     if let Err(reason) = check_card(&card) {
         log::info("declined", fields);
@@ -83,7 +82,7 @@ async fn refund(
 fn check_card(card: &str) -> Result<(), &'static str> {
     let digits: String = card.chars().filter(char::is_ascii_digit).collect();
     if !(12..=19).contains(&digits.len()) {
-        return Err("that is not the number of a card");
+        return Err("invalid card number");
     }
     if digits.ends_with(DECLINED_CARD_SUFFIX) {
         return Err("the card was declined");
@@ -99,7 +98,7 @@ mod tests {
     fn checks_card_number() {
         assert_eq!(check_card("4242 4242 4242 4242"), Ok(()));
         assert_eq!(check_card("4000 0000 0000 0002"), Err("the card was declined"));
-        assert_eq!(check_card("0002"), Err("that is not the number of a card"));
+        assert_eq!(check_card("0002"), Err("invalid card number"));
         assert!(check_card("").is_err());
     }
 }

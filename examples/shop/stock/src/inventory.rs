@@ -1,21 +1,21 @@
-//! Goods and reservations as a value.
+//! The inventory's state and rules, without I/O.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Goods, and what each saga has taken of them.
+/// The available goods, and each saga's reservation.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
-    /// How many events it is made of.
+    /// The number of events applied.
     pub(crate) revision: usize,
     /// By stock-keeping unit.
     pub(crate) goods: BTreeMap<String, StockItem>,
-    /// No lines are left of one that was released. It can't be made any more.
+    /// Reservations by saga id. A released reservation stays as an empty entry, which blocks a late
+    /// request.
     reservations: BTreeMap<String, Vec<ReservationLine>>,
 }
 
-/// What can happen to the shelf.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(tag = "type", content = "data")]
 pub(crate) enum StockEvent {
@@ -27,7 +27,6 @@ pub(crate) enum StockEvent {
     Released { saga: String },
 }
 
-/// Something to sell.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct StockItem {
     pub(crate) title: String,
@@ -35,7 +34,6 @@ pub(crate) struct StockItem {
     pub(crate) quantity: u64,
 }
 
-/// So many of one good.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct ReservationLine {
     sku: String,
@@ -43,7 +41,8 @@ pub(crate) struct ReservationLine {
 }
 
 impl Inventory {
-    /// What reserving all lines or none comes to, or why it can't be. Asked again for the same saga it takes nothing more.
+    /// Returns the event that reserves all lines, or `None` if the saga already has its
+    /// reservation. Fails if any line is unavailable.
     pub(crate) fn reserve(
         &self,
         saga: &str,
@@ -51,7 +50,9 @@ impl Inventory {
     ) -> Result<Option<StockEvent>, String> {
         match self.reservations.get(saga) {
             None => {}
-            Some(taken) if taken.is_empty() => return Err("it was undone before".into()),
+            Some(taken) if taken.is_empty() => {
+                return Err("the reservation was already undone".into());
+            }
             Some(_) => return Ok(None),
         }
         let mut wanted = BTreeMap::<_, u64>::new();
@@ -69,13 +70,13 @@ impl Inventory {
         Ok(Some(StockEvent::Reserved { saga: saga.into(), lines: lines.into() }))
     }
 
-    /// What putting back comes to. What was never taken can't be taken afterwards.
+    /// Returns the event that releases a saga's reservation, unless it was already released.
+    /// Releasing a missing reservation prevents it from being made later.
     pub(crate) fn release(&self, saga: &str) -> Option<StockEvent> {
         let is_released = self.reservations.get(saga).is_some_and(Vec::is_empty);
         (!is_released).then(|| StockEvent::Released { saga: saga.into() })
     }
 
-    /// What the shelf is after the event.
     pub(crate) fn apply(&mut self, event: StockEvent) {
         self.revision += 1;
         match event {
@@ -152,7 +153,7 @@ mod tests {
         inventory.apply(inventory.release("a").unwrap());
         assert_eq!(
             inventory.reserve("a", &lines(&[("tea", 2)])),
-            Err("it was undone before".into())
+            Err("the reservation was already undone".into())
         );
         assert_eq!(quantities(&inventory), [3, 5]);
     }

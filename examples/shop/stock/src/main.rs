@@ -1,11 +1,11 @@
-//! What the shop has, and who has reserved it.
+//! The stock service, which tracks goods and reservations.
 //!
-//! - `GET /goods`: everything, by stock-keeping unit
-//! - `PUT /goods/{sku}`: sets a good; with `If-None-Match: *` only when it is not there yet
-//! - `POST /reservations`: takes all lines of an order for a saga, or none
-//! - `POST /reservations/undo`: puts them back
+//! - `GET /goods`: lists all goods by stock-keeping unit
+//! - `PUT /goods/{sku}`: sets a good; with `If-None-Match: *`, only if it does not exist
+//! - `POST /reservations`: reserves all lines of an order for a saga, or none
+//! - `POST /reservations/undo`: releases the reservation
 //!
-//! Whatever happens to the goods is an event of the stream `stock` in Synod, and the shelf is what they add up to.
+//! Every change is an event in Synod's `stock` stream. Replaying the events yields the inventory.
 
 mod inventory;
 
@@ -43,7 +43,7 @@ struct StockState {
 }
 
 impl StockState {
-    /// The shelf as it is now.
+    /// Applies new events and returns the current inventory.
     async fn inventory(&self) -> Result<MutexGuard<'_, Inventory>, CallError> {
         let mut inventory = self.inventory.lock().await;
         let events = self.streams.read(STREAM, inventory.revision).await?;
@@ -51,7 +51,8 @@ impl StockState {
         Ok(inventory)
     }
 
-    /// Keeps what is decided about the shelf, if anything is. It is decided again when another instance was faster.
+    /// Appends the event that `decide` returns, if any. Decides again if another instance appended
+    /// first.
     async fn update(
         &self,
         decide: impl Fn(&Inventory) -> Result<Option<StockEvent>, ProblemResponse>,
@@ -96,7 +97,7 @@ async fn set(
     let only_if_absent = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
     let set = |inventory: &Inventory| {
         if only_if_absent && inventory.goods.contains_key(&sku) {
-            let detail = format!("{sku} is there already");
+            let detail = format!("{sku} already exists");
             return Err(ProblemResponse::new(StatusCode::PRECONDITION_FAILED, detail));
         }
         Ok(Some(StockEvent::Set { sku: sku.clone(), good: good.clone() }))
