@@ -1,21 +1,21 @@
-//! Puts checksums right again.
+//! Recomputes the checksums of mutated inputs.
 //!
-//! A checksum keeps nearly all that is damaged away from the decoder behind it. But bytes with a right
-//! one come from others, too: from a peer, or from a file that somebody has made. So half of the
-//! inputs are sealed after they were changed.
+//! A checksum keeps almost all corrupt input from reaching the decoder. But a peer or a crafted
+//! file can supply malformed bytes with a valid checksum, so half of the inputs get their checksums
+//! fixed after mutation.
 
 use synod_base::{ClusterId, checksum};
 use synod_wal::{FRAME_HEADER_LEN, FileName, FrameCodec};
 
-/// Appends the checksum that formats without frames end with.
+/// Appends the trailing checksum of the unframed formats.
 pub(crate) fn append(mut bytes: Vec<u8>) -> Vec<u8> {
     let sum = checksum(0, &bytes);
     bytes.extend_from_slice(&sum.to_le_bytes());
     bytes
 }
 
-/// Gives the frames of a file the checksums that belong to their bytes and their place, and makes
-/// each follow the one before it.
+/// Recomputes each frame's checksum from its contents and position, and chains each log frame to
+/// its predecessor.
 pub(crate) fn fix_frames(bytes: &mut [u8], cluster: ClusterId, file: FileName) {
     let (class, number, is_chained) = match file {
         FileName::Segment { sequence, .. } => (1, sequence, true),
@@ -28,7 +28,7 @@ pub(crate) fn fix_frames(bytes: &mut [u8], cluster: ClusterId, file: FileName) {
         if end > bytes.len() || header.iter().all(|byte| *byte == 0) {
             return;
         }
-        // The first frame follows one of the segment before.
+        // The first frame chains to the previous segment, so its link stays unchanged.
         if let Some(chain) = chain.filter(|_| is_chained) {
             bytes[offset + 40..offset + 48].copy_from_slice(&u64::to_le_bytes(chain));
         }

@@ -1,15 +1,15 @@
-//! Gives every decoder of bytes from outside or from disk what it does not expect.
+//! Fuzzes every decoder of bytes from the network, from users or from disk.
 //!
 //! ```text
 //! synod-fuzz [--seconds N] [--seed SEED] [TARGET..]
-//! synod-fuzz --input HEX TARGET                      one input again
-//! synod-fuzz --seed SEED --round N TARGET            the same, by its number
+//! synod-fuzz --input HEX TARGET                      replay one input
+//! synod-fuzz --seed SEED --round N TARGET            replay one round
 //! ```
 //!
-//! `cargo xtask fuzz` starts it. An input is a changed golden one, or noise; which, follows from seed,
-//! target and number of the round. Whatever it is, the decoder must not panic, must come to an end,
-//! must not ask for memory out of proportion to the input, and what it does read must encode to the
-//! very bytes, where those are canonical. An input that fails is made short before it is shown.
+//! Run it with `cargo xtask fuzz`. Each input is a mutated valid sample or random bytes, determined
+//! by the seed, target and round. The decoder must not panic, hang, or allocate out of proportion
+//! to the input. A value in a canonical format must re-encode to the same bytes. A failing input is
+//! shrunk before it is printed.
 
 mod checksums;
 mod mutation;
@@ -36,22 +36,22 @@ static HEAP: synod_sys::heap::MeteredAllocator = synod_sys::heap::MeteredAllocat
 #[derive(Parser)]
 #[command(about = "Random and mutated bytes for every decoder")]
 struct FuzzArgs {
-    /// How long to look, for all targets together.
+    /// Total time to fuzz, divided among the targets.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// What the inputs follow from; another one each time unless given.
+    /// Seed for generating inputs; random by default.
     #[arg(long)]
     seed: Option<u64>,
-    /// Only this round of the seed.
+    /// Run only this round of the seed.
     #[arg(long, requires = "seed")]
     round: Option<u64>,
-    /// Only this input, in hexadecimal digits.
+    /// Run only this input, given in hexadecimal.
     #[arg(long, conflicts_with = "round")]
     input: Option<String>,
-    /// Where to note which round is under way.
+    /// File in which to record the current round, for reproducing a crash.
     #[arg(long)]
     trail: Option<PathBuf>,
-    /// Which decoders; all when none is named.
+    /// Targets to fuzz; all by default.
     targets: Vec<String>,
 }
 
@@ -66,7 +66,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether all was well.
+/// Returns whether all targets passed.
 fn run(args: &FuzzArgs) -> anyhow::Result<bool> {
     let targets = select_targets(&args.targets)?;
     let seed = match args.seed {
@@ -77,7 +77,7 @@ fn run(args: &FuzzArgs) -> anyhow::Result<bool> {
     let trail = args.trail.as_ref().map(File::create).transpose()?;
     let watchdog = FuzzWatchdog::start(seed, trail);
     if args.input.is_some() || args.round.is_some() {
-        let [target] = targets[..] else { bail!("name the one target that the input is for") };
+        let [target] = targets[..] else { bail!("--input and --round require exactly one target") };
         let bytes = match (&args.input, args.round) {
             (Some(hex), _) => from_hex(hex)?,
             (None, round) => {
@@ -99,7 +99,7 @@ fn run(args: &FuzzArgs) -> anyhow::Result<bool> {
     Ok(all_passed)
 }
 
-/// Gives a target inputs until its time is over or one fails.
+/// Fuzzes one target until its time is up or an input fails. Returns whether it passed.
 fn fuzz_target(
     target: &FuzzTarget,
     seed: u64,
@@ -107,7 +107,7 @@ fn fuzz_target(
     watchdog: &FuzzWatchdog,
 ) -> bool {
     let samples = (target.samples)();
-    // What is made once and kept is not the first input's.
+    // Warm up, so that one-time allocations do not count against the first input.
     samples.iter().for_each(|sample| (target.run)(sample));
     let (start, mut round) = (Instant::now(), 0);
     while start.elapsed() < time_per_target {
@@ -125,10 +125,11 @@ fn fuzz_target(
     true
 }
 
-/// Tries an input, and shows it if it fails, with the command that does it again.
+/// Runs one input and prints the result, with a command to reproduce a failure. Returns whether it
+/// passed.
 fn report(target: &FuzzTarget, seed: u64, bytes: &[u8]) -> bool {
     let Err(failure) = try_input(target, bytes) else {
-        println!("{:<12} takes these {} bytes", target.name, bytes.len());
+        println!("{:<12} passed with these {} bytes", target.name, bytes.len());
         return true;
     };
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -144,14 +145,17 @@ fn select_targets(names: &[String]) -> anyhow::Result<Vec<&'static FuzzTarget>> 
     let find = |name: &String| {
         let known = || targets::ALL.iter().map(|target| target.name).collect::<Vec<_>>().join(", ");
         let found = targets::ALL.iter().find(|target| target.name == name);
-        found.with_context(|| format!("there is no target {name:?}; there are {}", known()))
+        found.with_context(|| format!("unknown target {name:?}; available targets: {}", known()))
     };
     names.iter().map(find).collect()
 }
 
 fn from_hex(text: &str) -> anyhow::Result<Vec<u8>> {
-    ensure!(text.len().is_multiple_of(2) && text.is_ascii(), "hexadecimal digits come in pairs");
+    ensure!(
+        text.len().is_multiple_of(2) && text.is_ascii(),
+        "--input must have an even number of hexadecimal digits"
+    );
     let pairs =
         (0..text.len()).step_by(2).map(|offset| u8::from_str_radix(&text[offset..offset + 2], 16));
-    pairs.collect::<Result<_, _>>().context("the input is no hexadecimal number")
+    pairs.collect::<Result<_, _>>().context("--input is not valid hexadecimal")
 }

@@ -1,15 +1,15 @@
-//! Inputs: what was valid and has been changed, or noise.
+//! Generates inputs by mutating valid samples, or as random bytes.
 
 use synod_base::{Xoshiro256, checksum};
 
-/// Inputs longer than this are cut: they only take time.
+/// Longer inputs are truncated, since they only slow down fuzzing.
 const LEN_MAX: usize = 64 << 10;
 
-/// Numbers at which arithmetic goes wrong.
+/// Values that tend to trigger overflows and off-by-one errors.
 const BOUNDARY_VALUES: [u64; 10] =
     [0, 1, 0x7f, 0x80, 0xff, 0xffff, 0x7fff_ffff, 0xffff_ffff, i64::MAX as u64, u64::MAX];
 
-/// The input of a round.
+/// Returns the input for one round, deterministically.
 pub(crate) fn generate_input(samples: &[Vec<u8>], target: &str, seed: u64, round: u64) -> Vec<u8> {
     let mut rng = Xoshiro256::new(checksum(seed, target.as_bytes()) ^ round);
     if rng.below(16) == 0 {
@@ -36,7 +36,7 @@ fn mutate(bytes: &mut Vec<u8>, samples: &[Vec<u8>], rng: &mut Xoshiro256) {
         }
         3 => bytes.insert(offset, random_byte(rng)),
         4 => {
-            // The beginning of one and the end of another.
+            // Replace the tail with that of another sample.
             let other = random_sample(samples, rng);
             let from = random_offset(other, rng);
             bytes.splice(offset.., other[from..].iter().copied());
@@ -56,13 +56,13 @@ fn random_sample<'a>(samples: &'a [Vec<u8>], rng: &mut Xoshiro256) -> &'a [u8] {
     &samples[random_index(samples.len(), rng)]
 }
 
-/// From the first byte to behind the last.
+/// Returns an offset in `0..=bytes.len()`.
 fn random_offset(bytes: &[u8], rng: &mut Xoshiro256) -> usize {
     random_index(bytes.len() + 1, rng)
 }
 
 fn random_index(len: usize, rng: &mut Xoshiro256) -> usize {
-    usize::try_from(rng.below(len as u64)).expect("below a length")
+    usize::try_from(rng.below(len as u64)).expect("an index fits in usize")
 }
 
 fn random_byte(rng: &mut Xoshiro256) -> u8 {

@@ -1,4 +1,4 @@
-//! Makes a failing input short, so that a person can see what is wrong with it.
+//! Minimizes a failing input.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::trial::try_input;
 
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The input without what it fails without: first large parts, then single bytes. Any failure counts.
+/// Removes ever smaller chunks, down to single bytes, as long as the input still fails in any way.
 pub(crate) fn shrink(target: &FuzzTarget, mut bytes: Vec<u8>) -> Vec<u8> {
     let start = Instant::now();
     let mut chunk_len = bytes.len().next_power_of_two();

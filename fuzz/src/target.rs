@@ -1,15 +1,14 @@
-//! What is fuzzed: a decoder, and inputs that it takes.
+//! The definition of a fuzz target.
 
-/// A decoder of bytes that others have made.
+/// A decoder of untrusted bytes, with its seed corpus and memory limits.
 pub(crate) struct FuzzTarget {
     pub(crate) name: &'static str,
-    /// Inputs to begin with: one of each kind, as they are really sent or written.
+    /// Returns realistic valid inputs to mutate, one of each kind.
     pub(crate) samples: fn() -> Vec<Vec<u8>>,
-    /// Reads an input. Panics when what it reads is not as it should be.
+    /// Decodes an input, and panics if an invariant is violated.
     pub(crate) run: fn(&[u8]),
-    /// Memory that it may ask for, per byte of the input. What it makes of few bytes may be larger
-    /// than they are, but only by so much.
+    /// The allowed heap usage per input byte.
     pub(crate) heap_per_byte: usize,
-    /// Memory that it may ask for whatever the input is.
+    /// The allowed heap usage in addition, regardless of input size.
     pub(crate) heap_base: usize,
 }

@@ -1,4 +1,4 @@
-//! Everything that is fuzzed.
+//! The list of fuzz targets.
 
 mod codec;
 mod commands;
@@ -16,7 +16,7 @@ mod tokens;
 
 use crate::target::FuzzTarget;
 
-/// All targets, by name.
+/// All targets, sorted by name.
 pub(crate) const ALL: &[FuzzTarget] = &[
     commands::TARGET,
     directory::DIRECTORY,

@@ -1,4 +1,4 @@
-//! One input for one decoder, and what must hold whatever comes of it.
+//! Runs one input, and detects panics, hangs and excessive allocation.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use crate::HEAP;
 use crate::target::FuzzTarget;
 
-/// Far more than any input takes, on any machine.
+/// Far longer than any input needs, on any machine.
 const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What the last panic said, on whichever thread it was.
+/// The message of the current input's first panic, on any thread.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
-/// Keeps panics for [`try_input`], which shows the one that counts.
+/// Installs a panic hook that saves the message for [`try_input`] instead of printing it.
 pub(crate) fn capture_panics() {
     panic::set_hook(Box::new(|info| {
         let mut message = PANIC.lock().unwrap_or_else(PoisonError::into_inner);
@@ -25,24 +25,24 @@ pub(crate) fn capture_panics() {
     }));
 }
 
-/// Has the target read the input, or tells what was wrong with that.
+/// Runs the target on `bytes`. Fails if it panics or exceeds its memory limit.
 pub(crate) fn try_input(target: &FuzzTarget, bytes: &[u8]) -> Result<(), String> {
     let baseline = HEAP.reset_peak();
     let result = panic::catch_unwind(AssertUnwindSafe(|| (target.run)(bytes)));
     let allocated = HEAP.peak().saturating_sub(baseline);
     let panic_message = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take();
     if result.is_err() || panic_message.is_some() {
-        return Err(panic_message.unwrap_or_else(|| "it panicked".into()));
+        return Err(panic_message.unwrap_or_else(|| "the target panicked".into()));
     }
     let allowed = target.heap_base + target.heap_per_byte * bytes.len();
     if allocated > allowed {
-        return Err(format!("{allocated} bytes of memory were asked for {} of input", bytes.len()));
+        return Err(format!("allocated {allocated} bytes for {} bytes of input", bytes.len()));
     }
     Ok(())
 }
 
-/// Ends the process when a decoder does not come to an end, and leaves a trail for when the process
-/// ends by itself: memory that is not there, or a stack that is used up, can't be caught.
+/// Exits the process if a decoder hangs. Also writes the current round to the `trail` file, because
+/// allocation failures and stack overflows cannot be caught.
 pub(crate) struct FuzzWatchdog {
     seed: u64,
     round: Arc<Mutex<Option<FuzzRound>>>,
@@ -66,7 +66,7 @@ impl FuzzWatchdog {
                 if let Some(FuzzRound { target, number, started_at }) = &*round
                     && started_at.elapsed() > HANG_TIMEOUT
                 {
-                    println!("{target:<12} FAILED: it does not come to an end");
+                    println!("{target:<12} FAILED: timed out");
                     println!("  again: cargo xtask fuzz {target} --seed {seed} --round {number}");
                     process::exit(1);
                 }
@@ -75,11 +75,11 @@ impl FuzzWatchdog {
         Self { seed, round, trail }
     }
 
-    /// A target is about to read the input of this round.
+    /// Records that `target` is about to run round `number`.
     pub(crate) fn start_round(&self, target: &'static str, number: u64) {
         if let Some(trail) = &self.trail {
             let args = format!("{target} --seed {} --round {number:<20}", self.seed);
-            trail.write_all_at(args.as_bytes(), 0).expect("the trail can be written");
+            trail.write_all_at(args.as_bytes(), 0).expect("write trail file");
         }
         self.set(Some(FuzzRound { target, number, started_at: Instant::now() }));
     }

@@ -1,4 +1,4 @@
-//! Entries of the log: requests, and what they do to the state.
+//! Fuzzes decoding log entries and applying them to the state machine.
 
 use synod_base::{LogIndex, encode_to_vec};
 use synod_keyspace::{CommandRequest, FEATURE_LEVEL, Keyspaces, KeyspacesConfig};
@@ -14,7 +14,7 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
         let Some(request) = codec::round_trip::<CommandRequest>(bytes) else { return };
         let config = KeyspacesConfig { feature_level: FEATURE_LEVEL, ..KeyspacesConfig::default() };
         let mut state = Keyspaces::new(config);
-        // A member checks this much before it proposes, and a log has nothing else.
+        // Members run this check before proposing, so the log holds only commands that pass it.
         if state.check(&request.command).is_err() {
             return;
         }

@@ -1,5 +1,4 @@
-//! A data directory of which one file is not as it was written; a snapshot that somebody brings; a
-//! flight recording.
+//! Fuzzes data directories with one corrupt file, snapshot files and flight recordings.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -12,14 +11,14 @@ use super::member_fixture::{CLUSTER, FIXTURE, bootstrap, options};
 use crate::checksums;
 use crate::target::FuzzTarget;
 
-/// The log, its ring, the format file and the snapshots, as a start reads them. The input's first byte
-/// says which file it takes the place of, and whether that is sealed.
+/// Opens a data directory: the log, its ring, the format file and the snapshots. The input's first
+/// byte selects the file to replace, and whether to fix its checksums.
 pub(crate) const DIRECTORY: FuzzTarget = FuzzTarget {
     name: "directory",
     samples: || {
         let files = FIXTURE.files.0.iter().enumerate();
         let samples = files.flat_map(|(index, (_, bytes))| {
-            let index = u8::try_from(index).expect("a short life leaves few files") << 1;
+            let index = u8::try_from(index).expect("the fixture has few files") << 1;
             [index, index | 1].map(|first| [&[first], &bytes[..]].concat())
         });
         samples.collect()
@@ -33,7 +32,7 @@ pub(crate) const DIRECTORY: FuzzTarget = FuzzTarget {
         }
         files.0[index].1 = bytes;
         let now = Time::ZERO + Duration::from_secs(9);
-        // What can't be read is refused. What can be goes on.
+        // Opening may fail, but a replica that opens must be able to run.
         if let Ok((mut replica, _)) = Replica::open(now, options(), bootstrap(), 8, &files) {
             let _ = replica.flush(now);
         }
@@ -42,12 +41,12 @@ pub(crate) const DIRECTORY: FuzzTarget = FuzzTarget {
     heap_base: 4 << 20,
 };
 
-/// What `synod snapshot restore` is given.
+/// The input of `synod snapshot restore`.
 pub(crate) const SNAPSHOT: FuzzTarget = FuzzTarget {
     name: "snapshot",
     samples: || snapshots().map(|(_, bytes)| bytes.clone()).collect(),
     run: |input| {
-        let (file, _) = snapshots().next().expect("the life was long enough");
+        let (file, _) = snapshots().next().expect("the fixture has a snapshot");
         let mut fixed = input.to_vec();
         checksums::fix_frames(&mut fixed, CLUSTER, *file);
         for bytes in [input.to_vec(), fixed] {
@@ -70,7 +69,7 @@ fn snapshots() -> impl Iterator<Item = &'static (FileName, Vec<u8>)> {
     FIXTURE.files.0.iter().filter(|(file, _)| matches!(file, FileName::Snapshot(_)))
 }
 
-/// What `synod lab replay` is given. The checksum at its end is put right.
+/// The input of `synod lab replay`, with a valid trailing checksum.
 pub(crate) const RECORDING: FuzzTarget = FuzzTarget {
     name: "recording",
     samples: || vec![FIXTURE.recording[..FIXTURE.recording.len() - 8].to_vec()],

@@ -1,7 +1,6 @@
-//! The etcd front, from the first byte of a connection on.
+//! Fuzzes the etcd front through whole connections.
 //!
-//! Each input meets a front of its own over an empty store, so that nothing depends on what came
-//! before.
+//! Each input gets a new front over an empty store, so that inputs are independent.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -18,10 +17,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::static_cluster::StaticCluster;
 use crate::target::FuzzTarget;
 
-/// Some calls are answered for ever. They get so long, and all others need less.
+/// Ends streaming calls, which never finish. All other calls take less time.
 const CALL_TIMEOUT: Duration = Duration::from_millis(5);
 
-/// Bytes on their way between client and front.
+/// The buffer size of the pipe between client and front.
 const PIPE_CAPACITY: usize = 64 << 10;
 
 const JSON_PATHS: [(&str, &str); 8] = [
@@ -35,10 +34,11 @@ const JSON_PATHS: [(&str, &str); 8] = [
     ("/v3/maintenance/alarm", "etcdserverpb.AlarmRequest"),
 ];
 
-static POOL: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("they were generated"));
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(DESCRIPTORS).expect("the generated descriptors are valid")
+});
 
-/// Paths of gRPC's methods, and what they take.
+/// The path and request type of each gRPC method.
 static METHODS: LazyLock<Vec<(String, MessageDescriptor)>> = LazyLock::new(|| {
     let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     let path = |service: &str, name: &str| format!("/{service}/{name}");
@@ -47,7 +47,7 @@ static METHODS: LazyLock<Vec<(String, MessageDescriptor)>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Messages of gRPC's, after the number of their method.
+/// The input is a one-byte method index, followed by a gRPC message.
 pub(crate) const GRPC: FuzzTarget = FuzzTarget {
     name: "etcd-grpc",
     samples: || {
@@ -68,16 +68,16 @@ pub(crate) const GRPC: FuzzTarget = FuzzTarget {
     heap_base: 16 << 20,
 };
 
-/// Documents of the JSON gateway, after the number of their path.
+/// The input is a one-byte path index, followed by a request body for the JSON gateway.
 pub(crate) const JSON: FuzzTarget = FuzzTarget {
     name: "etcd-json",
     samples: || {
         let paths = (0_u8..).zip(JSON_PATHS);
         let samples = paths.flat_map(|(index, (_, kind))| {
-            let kind = POOL.get_message_by_name(kind).expect("it is described");
+            let kind = POOL.get_message_by_name(kind).expect("the message type exists");
             (0..4).map(move |variant| {
                 let json = serde_json::to_vec(&sample_message(&kind, variant, 3))
-                    .expect("it becomes JSON");
+                    .expect("serialize sample");
                 [&[index], &json[..]].concat()
             })
         });
@@ -92,7 +92,7 @@ pub(crate) const JSON: FuzzTarget = FuzzTarget {
     heap_base: 16 << 20,
 };
 
-/// Whole connections, in both versions of HTTP.
+/// The input is a whole HTTP/1.1 or HTTP/2 connection.
 pub(crate) const HTTP: FuzzTarget = FuzzTarget {
     name: "etcd-http",
     samples: || {
@@ -106,7 +106,7 @@ pub(crate) const HTTP: FuzzTarget = FuzzTarget {
     heap_base: 16 << 20,
 };
 
-/// What clients bring as their token.
+/// The input is a client's auth token.
 pub(crate) const TOKEN: FuzzTarget = FuzzTarget {
     name: "etcd-token",
     samples: || {
@@ -123,7 +123,7 @@ pub(crate) const TOKEN: FuzzTarget = FuzzTarget {
     heap_base: 16 << 20,
 };
 
-/// A store in which authentication is on.
+/// A store with authentication enabled.
 static AUTH_STORE: LazyLock<MemoryStore> = LazyLock::new(|| {
     let store = MemoryStore::new();
     for (path, body) in [
@@ -142,8 +142,8 @@ fn post_request(path: &str, header: &str, body: &[u8]) -> Vec<u8> {
     [format!("{head}content-length: {len}\r\n\r\n").as_bytes(), body].concat()
 }
 
-/// A connection of HTTP/2 with one call of gRPC's: the preface, settings, headers as HPACK has them (RFC
-/// 7541), the message, and a farewell, so that the front hangs up once it has answered.
+/// Encodes an HTTP/2 connection with one gRPC call: preface, settings, HPACK headers (RFC 7541) and
+/// message. A final GOAWAY makes the front close after it responds.
 fn grpc_call(path: &str, message: &[u8]) -> Vec<u8> {
     let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
         let len = u32::try_from(payload.len()).expect("short").to_be_bytes();
@@ -160,33 +160,34 @@ fn grpc_call(path: &str, message: &[u8]) -> Vec<u8> {
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     bytes.extend(frame(4, 0, 0, &[0, 3, 0, 0, 0, 100]));
     bytes.extend(frame(1, 4, 1, &headers));
-    // No frame may be longer unless the server allows it.
+    // 16 KiB is the default maximum frame size.
     body.chunks(16 << 10).for_each(|part| bytes.extend(frame(0, 0, 1, part)));
     bytes.extend([frame(0, 1, 1, &[]), frame(7, 0, 0, &[0; 8])].concat());
     bytes
 }
 
-/// Lets a client say these bytes to a new front, and takes what it answers.
+/// Sends `bytes` to a new front, and discards the response.
 fn exchange(store: &MemoryStore, bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    runtime.expect("a runtime needs no more than memory").block_on(async {
+    runtime.expect("build runtime").block_on(async {
         let (store, tasks) = (Arc::new(store.clone()), Tasks::new());
         let front =
             EtcdFront::new(store, Arc::new(StaticCluster), EtcdFrontOptions::default(), &tasks)
                 .await;
         let (mut client, server) = tokio::io::duplex(PIPE_CAPACITY);
         let connection = FrontConnection::new(ConnectionIo::Pipe(server));
-        tokio::spawn(front.expect("the store answers").serve(connection));
+        tokio::spawn(front.expect("create front").serve(connection));
         let client_io = async {
             client.write_all(bytes).await?;
             client.read_to_end(&mut Vec::new()).await
         };
-        // Whether the front hangs up or goes on is its own affair.
+        // The front may either close the connection or keep it open.
         let _ = tokio::time::timeout(CALL_TIMEOUT, client_io).await;
     });
 }
 
-/// A message with a value in every field. Where one of several may be there, the turn chooses.
+/// Returns a message with every field set. `variant` selects the values of oneofs, enums and
+/// booleans.
 fn sample_message(kind: &MessageDescriptor, variant: usize, depth: usize) -> DynamicMessage {
     let mut message = DynamicMessage::new(kind.clone());
     for field in kind.fields() {
@@ -201,7 +202,9 @@ fn sample_message(kind: &MessageDescriptor, variant: usize, depth: usize) -> Dyn
             Kind::Message(kind) => Value::Message(sample_message(&kind, variant, depth - 1)),
             Kind::Bool => Value::Bool(variant % 2 == 1),
             Kind::Bytes => Value::Bytes("key".into()),
-            Kind::Enum(_) => Value::EnumNumber(i32::try_from(variant).expect("few")),
+            Kind::Enum(_) => {
+                Value::EnumNumber(i32::try_from(variant).expect("variant fits in i32"))
+            }
             Kind::String => Value::String("root".into()),
             Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(1),
             Kind::Uint32 | Kind::Fixed32 => Value::U32(1),

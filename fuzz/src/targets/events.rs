@@ -1,4 +1,4 @@
-//! What publishers send.
+//! Fuzzes the CloudEvents that publishers send.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use synod_events::{CloudEvent, EventMessage};
@@ -30,7 +30,7 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     heap_base: 16 << 10,
 };
 
-/// Lines with a header each, an empty line, and the body.
+/// Splits the input at its first empty line into headers and body.
 fn split(bytes: &[u8]) -> (HeaderMap, &[u8]) {
     let end = bytes.windows(2).position(|pair| pair == b"\n\n").unwrap_or(bytes.len());
     let line = |line: &[u8]| {
@@ -42,13 +42,13 @@ fn split(bytes: &[u8]) -> (HeaderMap, &[u8]) {
     (headers, bytes.get(end + 2..).unwrap_or_default())
 }
 
-/// Whatever form an event came in, it is the same in the others.
+/// Asserts that the event round-trips through the JSON and binary modes.
 fn assert_round_trips(event: &CloudEvent) {
     let json = event.to_json();
-    let reparsed = CloudEvent::from_json(&json).expect("what was written can be read");
-    assert!(reparsed.to_json() == json, "an event has one spelling");
-    let binary =
-        CloudEvent::from_headers(&event.headers(), event.body()).expect("so can its headers");
+    let reparsed = CloudEvent::from_json(&json).expect("parse the event's JSON");
+    assert!(reparsed.to_json() == json, "the event's JSON should round-trip");
+    let binary = CloudEvent::from_headers(&event.headers(), event.body())
+        .expect("parse the event's headers");
     assert_eq!(
         (binary.id(), binary.stream(), binary.body()),
         (event.id(), event.stream(), event.body())

@@ -1,4 +1,4 @@
-//! The gateway's look at HTTP/1.1.
+//! Fuzzes the gateway's HTTP/1.1 validation.
 
 use synod_routing::{
     HeadLimits, Http1Inspector, InspectorStatus, RequestHost, TraceContext, normalize,
@@ -19,18 +19,26 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "gateway",
     samples: || SAMPLES.iter().map(|sample| sample.as_bytes().to_vec()).collect(),
     run: |bytes| {
-        // In whichever pieces the bytes come, the same requests get through.
+        // The result must not depend on how the bytes are split into reads.
         let whole = inspect(bytes, bytes.len().max(1));
         assert_eq!(inspect(bytes, 1), whole, "byte by byte");
-        assert_eq!(inspect(bytes, 7), whole, "in sevens");
+        assert_eq!(inspect(bytes, 7), whole, "seven bytes at a time");
         let text = String::from_utf8_lossy(bytes);
         for word in text.split_ascii_whitespace() {
             let _ = RequestHost::parse(word);
             if let Some(context) = TraceContext::parse(word.as_bytes()) {
-                assert_eq!(TraceContext::parse(&context.header()), Some(context), "traces go on");
+                assert_eq!(
+                    TraceContext::parse(&context.header()),
+                    Some(context),
+                    "traceparent should round-trip"
+                );
             }
             if let Ok(path) = normalize(word) {
-                assert_eq!(normalize(&path).as_deref(), Ok(&*path), "normal paths stay");
+                assert_eq!(
+                    normalize(&path).as_deref(),
+                    Ok(&*path),
+                    "normalize should be idempotent"
+                );
             }
         }
     },
@@ -38,8 +46,8 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     heap_base: 64 << 10,
 };
 
-/// How many bytes are released of those that come in pieces of `len`, and whether it is over. Of a
-/// body that turns out to be malformed more may be gone when it comes slowly.
+/// Feeds `bytes` in chunks of `len`. Returns the number released, and the status that stopped the
+/// inspector, if any. The number is 0 for a malformed body, where it depends on the chunk size.
 fn inspect(bytes: &[u8], len: usize) -> (usize, Option<InspectorStatus>) {
     let mut inspector = Http1Inspector::new(HeadLimits::default());
     let mut released = 0;

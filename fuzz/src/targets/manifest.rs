@@ -1,4 +1,4 @@
-//! App manifests.
+//! Fuzzes the manifest parser.
 
 use std::path::Path;
 
@@ -40,7 +40,7 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
         let text = String::from_utf8_lossy(bytes);
         let (path, options) = (Path::new("/apps/app.toml"), ManifestOptions::default());
         if let Ok(app) = parse(&text, path, &options) {
-            // Written out with all defaults it is the same.
+            // The manifest must round-trip when expanded with all defaults.
             assert_eq!(parse(&expand(&app), path, &options), Ok(app));
         }
     },

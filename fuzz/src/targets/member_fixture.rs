@@ -1,4 +1,4 @@
-//! A short life of a member, and what it leaves on its disk.
+//! Runs a member briefly to produce valid data files and a flight recording.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -31,13 +31,12 @@ impl DirectoryImage for FixtureFiles {
     }
 }
 
-/// What the member left.
 pub(super) struct MemberFixture {
     pub(super) files: FixtureFiles,
     pub(super) recording: Vec<u8>,
 }
 
-/// Small sizes, so that there are several segments and snapshots.
+/// Returns options with small sizes, so that the run creates several segments and snapshots.
 pub(super) fn options() -> ReplicaOptions {
     ReplicaOptions {
         group: GroupId::new(1),
@@ -54,7 +53,7 @@ pub(super) fn bootstrap() -> BootstrapConfig {
     BootstrapConfig { identity, membership: Membership::new([member]) }
 }
 
-/// Something of everything that a member does.
+/// Returns a representative mix of commands.
 pub(super) fn commands() -> Vec<Command> {
     let synod = KeyspaceId::new(1);
     let put = |key: &str| Op::Put(Put::new(synod, key, "value"));
@@ -77,7 +76,7 @@ pub(super) fn commands() -> Vec<Command> {
     ]
 }
 
-/// Requests as they stand in the log.
+/// Returns the commands wrapped as log entries.
 pub(super) fn requests() -> impl Iterator<Item = CommandRequest> {
     let request =
         |command| CommandRequest { origin: RequestOrigin::default(), time: Time::ZERO, command };
@@ -113,12 +112,12 @@ pub(super) static FIXTURE: LazyLock<MemberFixture> = LazyLock::new(|| {
         recorder.flush(now, &outputs);
         pending = run_disk_jobs(&mut disk, outputs);
     }
-    let content = |file| (file, disk.content(file).expect("it is listed"));
+    let content = |file| (file, disk.content(file).expect("the file exists"));
     let files = FixtureFiles(disk.files().into_iter().map(content).collect());
     MemberFixture { files, recording: recorder.recording() }
 });
 
-/// Does what the disk is to do, and answers with the reports.
+/// Executes the disk jobs in `outputs`, and returns their completions.
 fn run_disk_jobs(disk: &mut ModelDisk, outputs: Vec<ReplicaOutput>) -> Vec<ReplicaInput> {
     let mut completions = Vec::new();
     for output in outputs {

@@ -1,4 +1,4 @@
-//! The native protocol, both ways.
+//! Fuzzes the native protocol's messages in both directions.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
         codec::round_trip::<ToClient>(bytes);
         codec::round_trip::<ToMember>(bytes);
         codec::round_trip::<HelloResponse>(bytes);
-        // Of a hello in another version only the number is read.
+        // For another protocol version only the version number is decoded, so the hello would not
+        // round-trip.
         if bytes.starts_with(&VERSION.to_le_bytes()) {
             codec::round_trip::<NativeHello>(bytes);
         }

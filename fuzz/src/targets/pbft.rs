@@ -1,4 +1,4 @@
-//! What members that may lie send each other, and what they keep in their journals.
+//! Fuzzes PBFT messages, which may come from Byzantine members, and journal records.
 
 use synod_base::{MemberId, Time, encode_to_vec};
 use synod_pbft::{
@@ -24,7 +24,7 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     heap_base: 4 << 10,
 };
 
-/// Decoders check no signatures.
+/// Produces fixed signatures, which suffices because decoders do not verify them.
 #[derive(Debug)]
 struct DummySigner;
 

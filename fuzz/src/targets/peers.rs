@@ -1,4 +1,4 @@
-//! What members send each other.
+//! Fuzzes the messages between members.
 
 use synod_base::{LogIndex, LogPosition, Term, encode_to_vec};
 use synod_raft::{

@@ -11,7 +11,6 @@ const MEMBER: MemberId = MemberId::new(1);
 
 pub(super) struct StaticCluster;
 
-/// Refuses a change.
 fn reject_change<T: Send + 'static>() -> BoxFuture<'static, Result<T, ClusterChangeError>> {
     Box::pin(async { Err(ClusterChangeError::QuorumAtRisk) })
 }
