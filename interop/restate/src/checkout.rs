@@ -1,4 +1,4 @@
-//! The saga, and the service that it asks.
+//! The saga, and the service that it calls.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -38,7 +38,7 @@ impl Checkout {
     }
 }
 
-/// Serves the saga, and says where.
+/// Serves the saga and returns its address.
 pub async fn serve(asked: SocketAddr) -> SocketAddr {
     let listener = listen();
     let address = listener.local_addr().expect("a listener");
@@ -48,7 +48,7 @@ pub async fn serve(asked: SocketAddr) -> SocketAddr {
     address
 }
 
-/// A service that does all it is asked for.
+/// Starts a service that responds 200 to every request.
 pub async fn answer_everything() -> SocketAddr {
     let listener = listen();
     let address = listener.local_addr().expect("a listener");
@@ -67,15 +67,15 @@ pub async fn answer_everything() -> SocketAddr {
     address
 }
 
-/// A listener whose connections send at once: they inherit that.
+/// Returns a listener with `TCP_NODELAY`, which its connections inherit.
 fn listen() -> TcpListener {
     let socket = TcpSocket::new_v4().expect("a socket");
-    socket.set_nodelay(true).expect("an option of TCP");
+    socket.set_nodelay(true).expect("set TCP_NODELAY");
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
     socket.listen(1024).expect("a listener")
 }
 
-/// The first line of a request or answer whose length is told, once all of it is read.
+/// Reads an HTTP message framed by `Content-Length`, and returns its first line.
 pub async fn read_message(stream: &mut (impl AsyncBufReadExt + Unpin)) -> Option<String> {
     let (mut head, mut len) = (String::new(), 0);
     loop {

@@ -1,4 +1,4 @@
-//! Clients that begin sagas and wait for their ends.
+//! Clients that start sagas and wait for them to finish.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const REQUEST: &[u8] =
     b"POST /Checkout/three HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n\
     content-length: 11\r\n\r\n{\"total\":1}";
 
-/// Has so many clients begin `count` sagas, one after the other each, and says how long they took.
+/// Runs `count` sagas over `clients` connections, and returns the throughput and median latency.
 pub async fn load(ingress: SocketAddr, clients: usize, count: usize) -> String {
     let (left, began) = (Arc::new(AtomicUsize::new(count)), Instant::now());
     let clients: JoinSet<_> = (0..clients).map(|_| client(ingress, Arc::clone(&left))).collect();
@@ -26,14 +26,14 @@ pub async fn load(ingress: SocketAddr, clients: usize, count: usize) -> String {
 }
 
 async fn client(ingress: SocketAddr, left: Arc<AtomicUsize>) -> Vec<Duration> {
-    let stream = TcpStream::connect(ingress).await.expect("the server listens");
-    stream.set_nodelay(true).expect("an option of TCP");
+    let stream = TcpStream::connect(ingress).await.expect("connect to server");
+    stream.set_nodelay(true).expect("set TCP_NODELAY");
     let (mut stream, mut times) = (BufReader::new(stream), Vec::new());
     let take = |left: usize| left.checked_sub(1);
     while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
         let began = Instant::now();
-        stream.write_all(REQUEST).await.expect("the server reads");
-        let status = read_message(&mut stream).await.expect("an answer");
+        stream.write_all(REQUEST).await.expect("send request");
+        let status = read_message(&mut stream).await.expect("read response");
         assert!(status.contains(" 200 "), "{status}");
         times.push(began.elapsed());
     }

@@ -1,4 +1,5 @@
-//! What a saga of three HTTP requests costs with Restate, to be compared with `cargo xtask bench-daemon sagas`.
+//! Benchmarks a saga of three HTTP requests on Restate, for comparison with
+//! `cargo xtask bench-daemon sagas`.
 //!
 //! Its server is the package `@restatedev/restate-server` of npm:
 //!

@@ -1,4 +1,4 @@
-//! Restate's server, on ports and in a directory of its own.
+//! Runs a Restate server on free ports, in a temporary directory.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -17,7 +17,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts it, and waits until it is well.
+    /// Starts the server and waits until it is healthy.
     pub async fn start(program: &str) -> Self {
         let dir = tempfile::tempdir_in(".").expect("a directory on a disk");
         let [admin, ingress, node] = free_addresses();
@@ -40,26 +40,26 @@ impl Server {
         Self { admin, ingress, process, _dir: dir }
     }
 
-    /// Tells it where the saga is served.
+    /// Registers the saga's endpoint.
     pub async fn register(&self, checkout: SocketAddr) {
         let request = reqwest::Client::new()
             .post(format!("http://{}/deployments", self.admin))
             .header("content-type", "application/json")
             .body(format!(r#"{{"uri":"http://{checkout}"}}"#));
         let answer = request.send().await.and_then(|answer| answer.error_for_status());
-        answer.expect("it finds the saga");
+        answer.expect("register deployment");
     }
 
     pub fn ingress(&self) -> SocketAddr {
         self.ingress
     }
 
-    /// What it has used of the processors.
+    /// Returns the server's CPU time.
     pub fn cpu_ms(&self) -> u64 {
         let stat = self.read("stat");
-        let (_, fields) = stat.rsplit_once(") ").expect("the kernel says so");
+        let (_, fields) = stat.rsplit_once(") ").expect("parse /proc file");
         let ticks = fields.split(' ').skip(11).take(2);
-        // A tick is a hundredth of a second on all that we measure on.
+        // A clock tick is 10 ms on all machines that we benchmark on.
         ticks.map(|ticks| 10 * ticks.parse::<u64>().expect("a number")).sum()
     }
 
@@ -67,17 +67,17 @@ impl Server {
         let status = self.read("status");
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-        kib.expect("the kernel says so") / 1024
+        kib.expect("parse /proc file") / 1024
     }
 
     fn read(&self, name: &str) -> String {
-        let pid = self.process.id().expect("it runs");
-        fs::read_to_string(format!("/proc/{pid}/{name}")).expect("it runs")
+        let pid = self.process.id().expect("server is running");
+        fs::read_to_string(format!("/proc/{pid}/{name}")).expect("server is running")
     }
 }
 
 fn free_addresses() -> [SocketAddr; 3] {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    // All are held until each is known.
-    [bind(), bind(), bind()].map(|listener| listener.local_addr().expect("it listens"))
+    // Bind all three before releasing any, so that the ports differ.
+    [bind(), bind(), bind()].map(|listener| listener.local_addr().expect("local address"))
 }

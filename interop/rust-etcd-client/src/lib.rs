@@ -1,1 +1,1 @@
-//! Has the client as a dependency, whose tests are run.
+//! An empty crate that depends on the etcd client, so that the client's own tests can be run.
