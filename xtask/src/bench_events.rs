@@ -1,8 +1,8 @@
-//! What it costs to publish an event durably, beside what people use for that.
+//! Benchmarks durable event publishing against Redis, PostgreSQL and NATS.
 //!
-//! All servers stand on this machine and one disk, sync every write, and get the same load from the same client in
-//! turns: `A B C A B C ..`. The client shares the processors with them, so ratios say more than rates. A server that is
-//! not installed is left out, and that is said.
+//! All servers share this machine and one disk, sync every write, and get the same load from the
+//! same client in rotation: `A B C A B C ..`. The client shares the CPUs with them, so ratios are
+//! more reliable than rates. A server that is not installed is reported as skipped.
 //!
 //! The client is `events`, a bench of `synod-bench`.
 
@@ -20,33 +20,33 @@ use crate::median::median;
 use crate::{build, disk};
 use bench_app::BenchApp;
 
-/// How much is measured.
+/// Benchmark options.
 #[derive(clap::Args)]
 pub(crate) struct BenchEventsOptions {
-    /// How often each server gets its turn; the medians of all turns are shown.
+    /// Runs per server; the table shows the medians.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=50))]
     rounds: u32,
-    /// Events per turn, of 1 KB.
+    /// Events per run, 1 KB each.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..=2_000_000))]
     events: u32,
-    /// Publishers side by side.
+    /// Concurrent publishers.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     publishers: u32,
-    /// Where the servers keep their data: a folder on a disk [default: the folder `target`].
+    /// Parent of the servers' data directories; must be on a disk [default: `target`].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The `synod` to measure [default: `$SYNOD_BINARY`, or a fresh build].
     #[arg(long, value_name = "FILE")]
     synod: Option<PathBuf>,
-    /// Leaves the others out.
+    /// Measures only Synod.
     #[arg(long)]
     alone: bool,
 }
 
-/// A server at work. Its processes end with this value.
+/// A running server under test. Dropping it stops its processes.
 pub(super) struct BenchServer {
     name: &'static str,
-    /// What the client calls its protocol.
+    /// The protocol name to pass to the load client.
     protocol: &'static str,
     address: String,
     secret: String,
@@ -62,7 +62,8 @@ pub(crate) fn run(root: &Path, options: &BenchEventsOptions) -> anyhow::Result<(
     };
     let load = build::bench(root, "synod-bench", "events", "release")?;
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));
-    fs::create_dir_all(&parent).with_context(|| format!("{} is no folder", parent.display()))?;
+    fs::create_dir_all(&parent)
+        .with_context(|| format!("failed to create {}", parent.display()))?;
     let dir = tempfile::Builder::new().prefix("bench-events-").tempdir_in(&parent)?;
     disk::ensure_on_disk(dir.path())?;
     println!("{}", disk::sync_times(dir.path())?);
@@ -83,7 +84,7 @@ pub(crate) fn run(root: &Path, options: &BenchEventsOptions) -> anyhow::Result<(
     Ok(())
 }
 
-/// The turns of each contender, for each thing that is measured.
+/// The samples of one operation, indexed by server and then by round.
 type SamplesByServer = Vec<Vec<BenchSample>>;
 
 fn measure(
@@ -106,8 +107,8 @@ fn measure(
     Ok([("publish", published), ("replay", replayed)])
 }
 
-/// A line for each contender. How often the first one's rate is another's is the median over the rounds, since what
-/// else the machine does weighs on all turns of a round alike.
+/// Prints one line per server. The throughput ratio is the median of the per-round ratios, because
+/// background load affects all runs of a round equally.
 fn print_table(operation: &str, servers: &[BenchServer], samples: &SamplesByServer) {
     println!(
         "{operation:<12}{:>10}{:>10}{:>10}{:>12}{:>12}",
@@ -141,7 +142,7 @@ impl BenchServer {
         let target = [operation, self.protocol, &self.address, &self.secret];
         let args = [&target[..], amounts, &[&self.pids]].concat();
         let mut child = ChildGuard::start_and_read(load, &args)
-            .with_context(|| format!("{} does not bear {operation}", self.name))?;
+            .with_context(|| format!("{} failed to {operation}", self.name))?;
         child.wait()?;
         BenchSample::parse(child.first_line())
     }

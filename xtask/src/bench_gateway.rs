@@ -1,12 +1,13 @@
-//! What a request costs our gateway beside nginx and Envoy.
+//! Benchmarks the gateway's cost per request against nginx and Envoy.
 //!
-//! All stand before the same endpoint on the loopback interface, each with one thread that moves
-//! bytes, kept connections on both sides and no access log, and get the same load in turns:
-//! `A B C A B C ..`. CPU time per request and the ratio to nginx are what to trust; latency depends
-//! on what else the machine does. A proxy that is not installed is left out, and that is said.
+//! All proxies forward to the same loopback endpoint, with one worker thread, keep-alive on both
+//! sides and no access log. They get the same load in rotation: `A B C A B C ..`. The reliable
+//! figures are CPU time per request and the ratio to nginx; latency depends on background load. A
+//! proxy that is not installed is reported as skipped.
 //!
-//! Endpoint, load and our proxy are roles of the program `request_cost`, a bench of `synod-proxy`.
-//! If `SYNOD_BINARY` is set, the gateway of that binary is measured too, with metrics and traces on.
+//! The endpoint, the load generator and our proxy are roles of `request_cost`, a bench of
+//! `synod-proxy`. If `SYNOD_BINARY` is set, the gateway of that binary is measured too, with
+//! metrics and traces on.
 
 mod proxy;
 mod results;
@@ -21,19 +22,19 @@ use results::{GatewaySample, table};
 use crate::build;
 use crate::child::ChildGuard;
 
-/// How much is measured.
+/// Benchmark options.
 #[derive(clap::Args)]
 pub(crate) struct BenchGatewayOptions {
-    /// How often each proxy gets its turn; the medians of all turns are shown.
+    /// Runs per proxy; the table shows the medians.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=50))]
     rounds: u32,
-    /// Requests per turn, over 32 connections.
+    /// Requests per run, over 32 connections.
     #[arg(long, default_value_t = 60_000, value_parser = clap::value_parser!(u32).range(100..=2_000_000))]
     requests: u32,
     /// The profile that our proxy is built with.
     #[arg(long, default_value = "release")]
     profile: String,
-    /// Another build of `request_cost` to compare ours with: before and after a change.
+    /// Another build of `request_cost` to compare with, such as one from before a change.
     #[arg(long)]
     beside: Option<PathBuf>,
 }
@@ -58,7 +59,7 @@ pub(crate) fn run(root: &Path, options: &BenchGatewayOptions) -> anyhow::Result<
     ] {
         match build::find_program(name) {
             Some(program) => proxies.push(start(&config_dir, &program, endpoint.first_line())?),
-            None => eprintln!("SKIPPED: {name} is not on PATH; install it to see it compared"),
+            None => eprintln!("SKIPPED: {name} is not on PATH; install it to include it"),
         }
     }
     let mut measured = vec![Vec::new(); proxies.len()];
@@ -78,7 +79,7 @@ fn load(request_cost: &Path, proxy: &BenchProxy, requests: u32) -> anyhow::Resul
     let (requests, pid) = (requests.to_string(), proxy.pid.to_string());
     let mut load =
         ChildGuard::start_and_read(request_cost, &["load", &proxy.address, &requests, &pid])
-            .with_context(|| format!("{} does not bear the load", proxy.name))?;
+            .with_context(|| format!("{} failed under load", proxy.name))?;
     load.wait()?;
     GatewaySample::parse(load.first_line())
 }

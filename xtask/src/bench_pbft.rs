@@ -1,6 +1,7 @@
-//! Four members that run PBFT beside three that run Raft, on this machine and its disk.
+//! Benchmarks four PBFT members against three Raft members on this machine.
 //!
-//! `beside_raft`, a bench of `synod-pbft-client`, starts the members and measures. Here both are built.
+//! This module builds `synod` and `beside_raft`, a bench of `synod-pbft-client` that starts and
+//! measures the members.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,27 +11,26 @@ use anyhow::{Context, ensure};
 
 use crate::{build, disk};
 
-/// How much is measured.
+/// Benchmark options.
 #[derive(clap::Args)]
 pub(crate) struct BenchPbftOptions {
-    /// How often each case gets its turn; the medians of all turns are shown.
+    /// Runs per case; the table shows the medians.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=50))]
     rounds: u32,
-    /// How long a turn is measured.
+    /// The duration of each run.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: u32,
-    /// Where the members keep their data: a folder on a disk [default: the folder `target`].
+    /// Parent of the members' data directories; must be on a disk [default: `target`].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The `synod` to measure [default: `$SYNOD_BINARY`, or a fresh build].
     #[arg(long, value_name = "FILE")]
     synod: Option<PathBuf>,
-    /// The profile of what is built.
+    /// The cargo profile to build with.
     #[arg(long, default_value = "release")]
     profile: String,
 }
 
-/// Measures and prints.
 pub(crate) fn run(root: &Path, options: &BenchPbftOptions) -> anyhow::Result<()> {
     let synod = match &options.synod {
         Some(synod) => synod.clone(),
@@ -39,7 +39,8 @@ pub(crate) fn run(root: &Path, options: &BenchPbftOptions) -> anyhow::Result<()>
     let mut bench =
         Command::new(build::bench(root, "synod-pbft-client", "beside_raft", &options.profile)?);
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));
-    fs::create_dir_all(&parent).with_context(|| format!("{} is no folder", parent.display()))?;
+    fs::create_dir_all(&parent)
+        .with_context(|| format!("failed to create {}", parent.display()))?;
     let dir = tempfile::Builder::new().prefix("bench-pbft-").tempdir_in(&parent)?;
     disk::ensure_on_disk(dir.path())?;
     println!("{}", disk::sync_times(dir.path())?);
@@ -50,7 +51,7 @@ pub(crate) fn run(root: &Path, options: &BenchPbftOptions) -> anyhow::Result<()>
         "--seconds",
         &options.seconds.to_string(),
     ]);
-    let status = bench.status().context("the bench cannot be started")?;
-    ensure!(status.success(), "the bench ended with {status}");
+    let status = bench.status().context("failed to start the benchmark")?;
+    ensure!(status.success(), "the benchmark failed with {status}");
     Ok(())
 }

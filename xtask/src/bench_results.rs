@@ -1,4 +1,4 @@
-//! What was measured, as a table and as JSON.
+//! Formats benchmark results as a table or as JSON.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::median::median;
 
-/// Of one turn.
+/// The measurements of one run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct BenchSample {
     pub(crate) per_s: f64,
@@ -19,7 +19,7 @@ pub(crate) struct BenchSample {
 
 type SampleField = fn(&BenchSample) -> f64;
 
-/// Their names in JSON.
+/// The fields of a sample, with their JSON keys.
 const FIELDS: [(&str, SampleField); 4] = [
     ("per_s", |sample| sample.per_s),
     ("p50_ms", |sample| sample.p50_ms),
@@ -27,25 +27,25 @@ const FIELDS: [(&str, SampleField); 4] = [
     ("cpu_us", |sample| sample.cpu_us),
 ];
 
-/// The turns of one case, cluster by cluster.
+/// The samples of one case, indexed by cluster and then by round.
 pub(crate) struct CaseResults {
     pub(crate) case: &'static str,
     pub(crate) samples: Vec<Vec<BenchSample>>,
 }
 
-/// A figure that each cluster has once.
+/// A value that is measured once per cluster, such as memory use.
 pub(crate) struct ClusterMetric {
     pub(crate) label: String,
     pub(crate) values: Vec<f64>,
 }
 
 impl BenchSample {
-    /// Reads the line of JSON that the client writes.
+    /// Parses the load client's JSON line.
     pub(crate) fn parse(line: &str) -> anyhow::Result<Self> {
-        let values: Value =
-            serde_json::from_str(line).with_context(|| format!("no figures: {line}"))?;
+        let values: Value = serde_json::from_str(line)
+            .with_context(|| format!("invalid benchmark output: {line}"))?;
         let value = |name: &str| {
-            values[name].as_f64().with_context(|| format!("no figure `{name}`: {line}"))
+            values[name].as_f64().with_context(|| format!("missing measurement `{name}`: {line}"))
         };
         Ok(Self {
             per_s: value("per_s")?,
@@ -72,8 +72,8 @@ impl CaseResults {
         median(self.samples[cluster].iter().map(field).collect())
     }
 
-    /// The median over the rounds of how a cluster stands to the last one. What else the machine does
-    /// weighs on both turns of a round alike.
+    /// Returns the median of the per-round ratios of `cluster` to the last cluster. Background load
+    /// affects both runs of a round equally.
     fn ratio(&self, cluster: usize, field: SampleField) -> f64 {
         let last = &self.samples[self.samples.len() - 1];
         let pairs = self.samples[cluster].iter().zip(last);
@@ -81,7 +81,8 @@ impl CaseResults {
     }
 }
 
-/// A line for each cluster and case; ratios are to the last cluster, which is etcd if it is there.
+/// Formats one line per cluster and case. Ratios are relative to the last cluster, which is etcd if
+/// it was measured.
 pub(crate) fn table(names: &[&str], rows: &[CaseResults], metrics: &[ClusterMetric]) -> String {
     let last = names.len() - 1;
     let mut out = format!("{:<10}{:<8}", "", "");
@@ -116,7 +117,7 @@ pub(crate) fn table(names: &[&str], rows: &[CaseResults], metrics: &[ClusterMetr
     out
 }
 
-/// The same medians: `cases.put-64.synod.cpu_us`.
+/// Returns the medians as JSON, at paths such as `cases.put-64.synod.cpu_us`.
 pub(crate) fn json(names: &[&str], rows: &[CaseResults], metrics: &[ClusterMetric]) -> Value {
     let by_cluster = |value: &dyn Fn(usize) -> Value| {
         let values =

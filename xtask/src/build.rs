@@ -1,4 +1,4 @@
-//! The programs that are measured: ours are built, others are found.
+//! Builds the workspace's executables, and locates external programs.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -24,7 +24,7 @@ pub(crate) fn synod(root: &Path, profile: &str) -> anyhow::Result<PathBuf> {
     }
 }
 
-/// Builds a bench of a package and says where it is.
+/// Builds a package's bench and returns its path.
 pub(crate) fn bench(
     root: &Path,
     package: &str,
@@ -40,18 +40,18 @@ pub(crate) fn test(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
     executable(root, &["test", "--no-run", "--workspace", "--test", name], name, "test")
 }
 
-/// Builds a program that takes no harness, as the tests of the whole workspace are built: each crate has
-/// all the features that any test asks for, so that what `cargo test --workspace` built is there.
+/// Builds a binary without a test harness, using the features of `cargo test --workspace` so that
+/// it reuses that build.
 pub(crate) fn program_as_test(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
     executable(root, &["test", "--no-run", "--workspace", "--bin", name], name, "test")
 }
 
-/// Builds a package's program and says where it is.
+/// Builds a package's binary and returns its path.
 pub(crate) fn program(root: &Path, name: &str, profile: &str) -> anyhow::Result<PathBuf> {
     executable(root, &program_arguments(name), name, profile)
 }
 
-/// The same with another clone's sources, built in `target`.
+/// Like [`program`], but builds the workspace at `source` into `target`.
 pub(crate) fn program_in(
     source: &Path,
     target: &Path,
@@ -59,7 +59,7 @@ pub(crate) fn program_in(
     profile: &str,
 ) -> anyhow::Result<PathBuf> {
     let mut args = program_arguments(name).to_vec();
-    let target = target.to_str().context("the target folder's path is not text")?;
+    let target = target.to_str().context("the target directory's path is not valid UTF-8")?;
     args.extend(["--target-dir", target]);
     executable(source, &args, name, profile)
 }
@@ -67,7 +67,7 @@ pub(crate) fn program_in(
 /// Builds one of the lab's programs from the workspace at `source`. Both use the same features, so
 /// that they share their libraries.
 pub(crate) fn lab_in(source: &Path, target: &Path, name: &str) -> anyhow::Result<PathBuf> {
-    let target = target.to_str().context("the target folder's path is not text")?;
+    let target = target.to_str().context("the target directory's path is not valid UTF-8")?;
     let package = ["build", "--package", "synod-lab", "--features", "marks,mutants"];
     let args = [&package[..], &["--bin", name, "--target-dir", target]].concat();
     executable(source, &args, name, "release")
@@ -77,7 +77,7 @@ fn program_arguments(name: &str) -> [&str; 5] {
     ["build", "--package", name, "--bin", name]
 }
 
-/// Runs the cargo command `what`, and returns the path of the executable `name` that it built.
+/// Runs cargo with `args`, and returns the path of the executable `name` that it built.
 pub(crate) fn executable(
     root: &Path,
     args: &[&str],
@@ -90,8 +90,8 @@ pub(crate) fn executable(
         .args(["--locked", "--message-format", "json-render-diagnostics", "--profile", profile])
         .stderr(Stdio::inherit())
         .output()
-        .context("cargo cannot be started")?;
-    ensure!(built.status.success(), "{name} cannot be built; see above");
+        .context("failed to start cargo")?;
+    ensure!(built.status.success(), "failed to build {name}; see above");
     let executable = |line: &str| {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;
         let is_wanted = message["target"]["name"] == name;
@@ -99,10 +99,10 @@ pub(crate) fn executable(
     };
     let messages = String::from_utf8_lossy(&built.stdout);
     let found = messages.lines().find_map(executable);
-    found.with_context(|| format!("cargo did not name the built {name}"))
+    found.with_context(|| format!("cargo did not report the path of {name}"))
 }
 
-/// The file that a shell would run, or one where Debian puts what only root starts.
+/// Searches `PATH`, and then `/usr/sbin`, where Debian installs servers.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);

@@ -1,4 +1,4 @@
-//! A process that never outlives us.
+//! A child process that is killed on drop.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
@@ -11,15 +11,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// What one load may take.
+/// The timeout for one run of a load generator.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(150);
-/// What a program may take to be at its port.
+/// The timeout for a server to start listening.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How often a process is looked at that cannot be waited for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A process, killed when this is dropped.
+/// Kills its process on drop.
 pub(crate) struct ChildGuard {
     process: process::Child,
     first_line: String,
@@ -36,48 +35,48 @@ impl ChildGuard {
     pub(crate) fn start_and_read(program: &Path, args: &[&str]) -> anyhow::Result<Self> {
         let mut command = Command::new(program);
         let process = command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
-        let process =
-            process.with_context(|| format!("{} cannot be started", program.display()))?;
+        let process = process.with_context(|| format!("failed to start {}", program.display()))?;
         let mut this = Self { process, first_line: String::new() };
-        let output = this.process.stdout.take().context("the output was asked for")?;
-        // Its own thread, as a pipe cannot be read with a deadline. It ends with the process.
+        let output = this.process.stdout.take().context("stdout is not piped")?;
+        // Pipe reads have no timeout, so read in a thread. The thread exits when the process does.
         let (sender, receiver) = mpsc::channel();
         thread::spawn(move || {
             let mut line = String::new();
             let read = BufReader::new(output).read_line(&mut line);
-            // Nobody may be waiting any more.
+            // The receiver may have timed out.
             let _ = sender.send(read.map(|_| line));
         });
         let line = receiver.recv_timeout(LOAD_TIMEOUT);
-        let line = line.with_context(|| format!("{} says nothing", program.display()))??;
+        let line = line.with_context(|| {
+            format!("timed out waiting for output from {}", program.display())
+        })??;
         line.trim().clone_into(&mut this.first_line);
-        ensure!(!this.first_line.is_empty(), "{} ended without a word", program.display());
+        ensure!(!this.first_line.is_empty(), "{} exited without output", program.display());
         Ok(this)
     }
 
-    /// Starts a server and waits until it takes connections at `address`.
+    /// Starts a server and waits until it accepts connections at `address`.
     pub(crate) fn start_and_connect(command: &mut Command, address: &str) -> anyhow::Result<Self> {
         let process = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let process = process.spawn().with_context(|| format!("{command:?} cannot be started"))?;
+        let process = process.spawn().with_context(|| format!("failed to start {command:?}"))?;
         let mut this = Self { process, first_line: String::new() };
-        let stderr = this.process.stderr.take().context("the errors were asked for")?;
+        let stderr = this.process.stderr.take().context("stderr is not piped")?;
         let errors = thread::spawn(move || {
-            // Read on, so that the server never stands before a full pipe; keep the last words.
+            // Drain stderr so that the server never blocks on a full pipe, and keep the last line.
             BufReader::new(stderr).lines().map_while(Result::ok).last().unwrap_or_default()
         });
         let started = Instant::now();
         while TcpStream::connect(address).is_err() {
             if this.process.try_wait()?.is_some() {
                 let last_line = errors.join().unwrap_or_default();
-                bail!("{command:?} ended: {last_line}");
+                bail!("{command:?} exited: {last_line}");
             }
-            ensure!(started.elapsed() < START_TIMEOUT, "{command:?} is not at {address}");
+            ensure!(started.elapsed() < START_TIMEOUT, "{command:?} is not listening on {address}");
             thread::sleep(POLL_INTERVAL);
         }
         Ok(this)
     }
 
-    /// The first line that it wrote.
     pub(crate) fn first_line(&self) -> &str {
         &self.first_line
     }
@@ -86,10 +85,10 @@ impl ChildGuard {
         self.process.id()
     }
 
-    /// Waits until it has ended well.
+    /// Waits for the process to exit, and fails unless it succeeded.
     pub(crate) fn wait(&mut self) -> anyhow::Result<()> {
         let status = self.exit_status()?;
-        ensure!(status.success(), "it ended with {status}");
+        ensure!(status.success(), "the process failed with {status}");
         Ok(())
     }
 
@@ -105,7 +104,7 @@ impl ChildGuard {
             if let Some(status) = self.process.try_wait()? {
                 return Ok(status);
             }
-            ensure!(started.elapsed() < LOAD_TIMEOUT, "it does not end");
+            ensure!(started.elapsed() < LOAD_TIMEOUT, "timed out waiting for the process to exit");
             thread::sleep(POLL_INTERVAL);
         }
     }
@@ -113,7 +112,7 @@ impl ChildGuard {
 
 impl Drop for ChildGuard {
     fn drop(&mut self) {
-        // It may have ended already, which is as good.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

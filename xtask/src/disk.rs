@@ -1,4 +1,4 @@
-//! What the members write to.
+//! Checks and measures the disk that a benchmark writes to.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -7,25 +7,25 @@ use std::time::Instant;
 
 use anyhow::ensure;
 
-/// File systems without a disk, by the number that the kernel gives them: tmpfs and ramfs.
+/// The `statfs` magic numbers of tmpfs and ramfs.
 const IN_MEMORY: [u64; 2] = [0x0102_1994, 0x8584_58f6];
 
-/// Refuses a folder where a sync costs nothing: the figures would say nothing.
+/// Rejects an in-memory file system, where free syncs would make the results meaningless.
 pub(crate) fn ensure_on_disk(dir: &Path) -> anyhow::Result<()> {
     let kind = rustix::fs::statfs(dir)?.f_type as u64;
     let parent = dir.parent().unwrap_or(dir).display();
     ensure!(
         !IN_MEMORY.contains(&kind),
-        "{parent} lies in memory: name a folder on a disk by --dir"
+        "{parent} is on an in-memory file system; pass a directory on a disk with --dir"
     );
     Ok(())
 }
 
-/// How long a sync of 4 KiB takes here.
+/// Measures the latency of a synced 4 KiB write in `dir`.
 pub(crate) fn sync_times(dir: &Path) -> anyhow::Result<String> {
     const COUNT: usize = 300;
     let file = File::create(dir.join("sync"))?;
-    // As in a log whose segments exist already: no sync has to write down a new length.
+    // Preallocate the file like a log segment, so that no sync has to update its length.
     file.write_all_at(&vec![1; COUNT * 4096], 0)?;
     file.sync_all()?;
     let mut latencies_ms = Vec::with_capacity(COUNT);

@@ -1,4 +1,4 @@
-//! The simulator's suites: seeds over the production cores, and known bugs put back.
+//! Runs the simulator's suites: seed sweeps over the production cores, and mutants.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::Context;
 
 use crate::{build, cargo, overlay_build};
 
-/// The number of seeds of each profile that must find nothing.
+/// The number of seeds that must pass for each profile.
 const SEEDS: [(&str, u32); 12] = [
     ("safety", 8000),
     ("liveness", 5000),
@@ -54,5 +54,5 @@ pub(crate) fn mutants(root: &Path, arguments: &[OsString]) -> anyhow::Result<Exi
 
 fn run(command: &mut Command, root: &Path, arguments: &[OsString]) -> anyhow::Result<bool> {
     let status = command.args(arguments).current_dir(root).stdin(Stdio::null()).status();
-    Ok(status.with_context(|| format!("{command:?} cannot be started"))?.success())
+    Ok(status.with_context(|| format!("failed to start {command:?}"))?.success())
 }

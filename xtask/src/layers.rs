@@ -1,7 +1,7 @@
 //! Checks the dependencies between crates, and between the top-level modules of each crate.
 //!
-//! [`LayerRules`] is what `docs/internals/layers.md` permits, [`Package`] is what cargo reports, and
-//! [`violations`] compares the two.
+//! [`LayerRules`] holds the rules of `docs/internals/layers.md`, [`Package`] holds cargo's
+//! metadata, and [`violations`] compares the two.
 
 mod cycles;
 mod imports;
@@ -20,7 +20,7 @@ use rules::LayerRules;
 
 const DOCUMENT: &str = "docs/internals/layers.md";
 
-/// Checks the workspace at `root` and says what was checked.
+/// Checks the workspace at `root` and returns a summary line.
 pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
     let document = root.join(DOCUMENT);
     let text = fs::read_to_string(&document)
@@ -37,7 +37,7 @@ pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
     }
     if errors.is_empty() {
         let edges = packages.iter().map(|package| package.workspace_deps.len()).sum::<usize>();
-        return Ok(format!("layers: {} packages, {edges} edges, all in order", packages.len()));
+        return Ok(format!("layers: {} packages, {edges} edges, no violations", packages.len()));
     }
     for violation in &errors {
         eprintln!("layers: {violation}");
@@ -45,7 +45,7 @@ pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
     bail!("{} violations; see {DOCUMENT}", errors.len());
 }
 
-/// Every broken rule, one line each.
+/// Returns one message per violation.
 fn violations(rules: &LayerRules, packages: &[Package]) -> Vec<String> {
     let mut errors = Vec::new();
     let mut used = BTreeSet::new();
@@ -71,7 +71,7 @@ fn check_floor(rules: &LayerRules, package: &Package, errors: &mut Vec<String>) 
     if let Some(floor) = package.floor()
         && rules.height(floor).is_none()
     {
-        errors.push(format!("{} stands on {floor}, which is no listed floor", package.location));
+        errors.push(format!("{} is in {floor}, which is not a listed floor", package.location));
     }
 }
 
@@ -110,15 +110,18 @@ fn check_purity(rules: &LayerRules, package: &Package, errors: &mut Vec<String>)
     let location = &package.location;
     if rules.no_std.contains(location) {
         if !package.is_no_std {
-            errors.push(format!("{location} is a replicated core; its root must say #![no_std]"));
+            errors
+                .push(format!("{location} is a replicated core; its root must declare #![no_std]"));
         }
         for dependency in package.external_deps.difference(&rules.no_std_dependencies) {
-            errors.push(format!("{location} uses {dependency}, which replicated cores may not"));
+            errors.push(format!(
+                "{location} uses {dependency}, which is not allowed in replicated cores"
+            ));
         }
     }
     if !package.inherits_workspace_lints && !rules.may_be_unsafe.contains(location) {
         errors.push(format!(
-            "{location} must say [lints] workspace = true, which forbids unsafe code"
+            "{location} must declare [lints] workspace = true, which forbids unsafe code"
         ));
     }
 }

@@ -1,6 +1,7 @@
-//! Whether a PBFT store answers on while one of its four processes lies, and names the liar.
+//! Checks that a four-member PBFT store tolerates and identifies one Byzantine member.
 //!
-//! The test is in `crates/apps/synod/tests/it/pbft/liar.rs`; here it gets the build that lies.
+//! This module builds the Byzantine binary and runs the test in
+//! `crates/apps/synod/tests/it/pbft/liar.rs`.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -15,8 +16,8 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<bool> {
     command
         .current_dir(root)
         .args(["test", "--locked", "--workspace", "--test", "it"])
-        .args(["--", "--exact", "pbft::liar::a_member_that_lies_is_outvoted_named_and_convicted"])
+        .args(["--", "--exact", "pbft::liar::tolerates_and_identifies_byzantine_member"])
         .env("SYNOD_LIAR", liar)
         .stdin(Stdio::null());
-    Ok(command.status().context("cargo can't be started")?.success())
+    Ok(command.status().context("failed to start cargo")?.success())
 }

@@ -1,7 +1,7 @@
-//! The usual linters for what is not Rust: suites, examples and pages. TypeScript checks the console's types,
-//! and mypy those of the Python code that has annotations.
+//! Lints the Python and JavaScript code. TypeScript checks the console's types, and mypy checks the
+//! annotated Python code.
 //!
-//! `interop/install.sh` fetches them, as it does the clients.
+//! `interop/install.sh` installs the linters.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -11,11 +11,11 @@ use anyhow::Context;
 use crate::outcome::CheckOutcome;
 use crate::{build, interop};
 
-/// The folders that mypy checks.
+/// The directories that mypy checks.
 const TYPED_PYTHON: [&str; 4] =
     ["examples/hello/api", "examples/hello/web", "interop/balance", "testdata/released/0.2.0"];
 
-/// Runs all, also when the first finds something.
+/// Runs every linter, even after one has failed.
 pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
     let tools = interop::clients_dir(root);
     let ruff = tools.join("ruff/bin/ruff");
@@ -55,7 +55,7 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
     let mut outcome = CheckOutcome::Passed;
     for mut linter in [python, javascript, types].into_iter().chain(annotations) {
         let status = linter.current_dir(root).stdin(Stdio::null()).status();
-        if !status.with_context(|| format!("{linter:?} can't be started"))?.success() {
+        if !status.with_context(|| format!("failed to start {linter:?}"))?.success() {
             outcome = CheckOutcome::Failed;
         }
     }

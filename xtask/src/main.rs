@@ -55,46 +55,46 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Measures the console in headless Chromium, and what it costs the daemon.
-    /// `interop/install.sh target/clients` fetches what it needs.
+    /// Benchmarks the console in headless Chromium, and its load on the daemon. Run
+    /// `interop/install.sh target/clients` first.
     BenchConsole {
-        /// Takes the screenshots of docs/console.md into this folder instead.
+        /// Takes the screenshots of docs/console.md into this directory instead.
         #[arg(long, value_name = "FOLDER")]
         screenshots: Option<PathBuf>,
     },
     /// Measures the daemon's start-up, sagas or telemetry.
     BenchDaemon(bench_daemon::BenchDaemonOptions),
-    /// Measures three members beside three of etcd, on this machine and its disk.
+    /// Compares three Synod members with three etcd members on this machine.
     BenchEtcd(bench_etcd::BenchEtcdOptions),
-    /// Measures events beside Redis Streams, an outbox in PostgreSQL and NATS JetStream where installed.
+    /// Compares events with Redis Streams, a PostgreSQL outbox and NATS JetStream, if installed.
     BenchEvents(bench_events::BenchEventsOptions),
-    /// Measures what a request costs the gateway, beside nginx and Envoy where installed.
+    /// Compares the gateway's cost per request with that of nginx and Envoy, if installed.
     BenchGateway(bench_gateway::BenchGatewayOptions),
-    /// Measures four members that run PBFT beside three that run Raft.
+    /// Compares four PBFT members with three Raft members.
     BenchPbft(bench_pbft::BenchPbftOptions),
     /// Builds Synod from scratch, and prints the CPU-seconds spent on each crate.
     BuildTime(build_time::BuildTimeOptions),
-    /// Runs members on ext4 and XFS whose disks fail and whose power is cut. Takes root, loop devices
+    /// Runs members on ext4 and XFS with disk failures and power loss. Requires root, loop devices
     /// and xfsprogs.
     Disks,
-    /// Gives every decoder of bytes from outside or from disk what it does not expect.
+    /// Fuzzes every decoder of external or stored data.
     Fuzz(fuzz::FuzzOptions),
-    /// Lets clients made for etcd, unmodified, talk to clusters of Synod members.
-    /// `interop/install.sh target/clients` fetches them; a suite without its client is skipped.
+    /// Runs unmodified etcd clients against Synod clusters. `interop/install.sh target/clients`
+    /// installs them; a suite whose client is missing is skipped.
     Interop {
-        /// The suites to run, such as `patroni`; all when none is named.
+        /// The suites to run, such as `patroni` [default: all].
         suites: Vec<String>,
     },
     /// Checks the direction of dependencies and the purity of the cores.
     Layers,
-    /// Builds a `synod` that lies, and runs it in a PBFT store beside three honest ones.
+    /// Builds a Byzantine `synod`, and runs it in a PBFT store with three honest members.
     Liar,
     /// Checks Python and JavaScript with ruff, eslint and TypeScript, which `interop/install.sh target/clients` fetches.
     Lint,
-    /// Puts known bugs back, one at a time, looks for seeds that find them, and writes the kill
-    /// matrix. `mutants replay` repeats the pinned kills, `mutants hunt --help` says more.
+    /// Inserts known bugs one at a time, searches for seeds that detect them, and writes the kill
+    /// matrix. `mutants replay` repeats the pinned kills; see `mutants hunt --help`.
     Mutants {
-        /// What to do and with which options; a hunt for all of them when not given.
+        /// The subcommand and its options [default: hunt all mutants].
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
@@ -104,13 +104,13 @@ enum Command {
     Released,
     /// Runs thousands of seeds of the simulator, and some of them twice.
     Seeds,
-    /// Has this build take over the running apps and clusters of each release.
+    /// Tests that this build can take over the running apps and clusters of each release.
     Takeover,
-    /// Tortures members as real processes, and checks what their clients were told; with `--apps`, apps and
-    /// their commands. `torture --help` says more.
+    /// Injects faults into real member processes, and checks the responses to their clients. With
+    /// `--apps`, tests apps and their commands instead. See `torture --help`.
     #[command(disable_help_flag = true)]
     Torture {
-        /// For how long, with which faults, and what else it takes.
+        /// The duration, faults and other options.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
@@ -203,11 +203,11 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The folder above this package's, which cargo names when it runs us.
+/// Returns the parent of `$CARGO_MANIFEST_DIR`.
 fn workspace_root() -> anyhow::Result<PathBuf> {
     let package = env::var_os("CARGO_MANIFEST_DIR").context("run this as `cargo xtask`")?;
     let package = PathBuf::from(package);
-    Ok(package.parent().context("xtask lies in the workspace's folder")?.to_path_buf())
+    Ok(package.parent().context("CARGO_MANIFEST_DIR has no parent")?.to_path_buf())
 }
 
 #[cfg(test)]

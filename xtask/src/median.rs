@@ -1,6 +1,6 @@
-//! What one odd turn does not move.
+//! Computes medians, which benchmarks use to discount outliers.
 
-/// The middle of the values; NaN if there are none.
+/// Returns the median, or NaN if `values` is empty.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;

@@ -1,7 +1,7 @@
-//! Builds with known bugs, and the build that lies: copies of the tree with overlays laid over them.
+//! Builds the mutants and the Byzantine binary from copies of the tree with overlays applied.
 //!
-//! The copy stays in the target folder, and what is equal in it is left alone: cargo goes by times, so
-//! the next build compiles only what has changed since.
+//! The copy persists in the target directory, and unchanged files are not rewritten. Cargo compares
+//! modification times, so the next build is incremental.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -13,12 +13,14 @@ use synod_overlay::{FOLDER, LIAR_FOLDER, apply, read_all, switch_on};
 
 use crate::{build, cargo};
 
-/// What cargo reads to build one package: its crates, the pages that they include, and the manifests of all.
+/// The paths that a build needs: the sources, the docs that they include, and every workspace
+/// manifest.
 const COPIED: [&str; 7] =
     ["Cargo.lock", "Cargo.toml", "crates", "docs", "examples", "fuzz", "xtask"];
 
-/// Cargo takes crates of one name, version and folder for the same, whatever workspace they are in. Ours
-/// share a target folder with the tree's for the sake of other people's crates, so they are elsewhere.
+/// The copy renames `crates/`. It shares the tree's target directory to reuse third-party builds,
+/// and cargo conflates crates with the same name, version and relative path, even across
+/// workspaces.
 const RENAMED: (&str, &str) = ("crates", "overlaid");
 
 /// Builds one of the lab's programs with every known bug compiled in, each behind its switch.
@@ -29,8 +31,8 @@ pub(crate) fn program(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
     build::lab_in(&copy, &target, name)
 }
 
-/// Builds a `synod` that lies, and says where it is. It has a target folder of its own, so that it never takes
-/// the honest one's place.
+/// Builds a Byzantine `synod` and returns its path. It uses a separate target directory, so that it
+/// never overwrites the honest binary.
 pub(crate) fn liar(root: &Path) -> anyhow::Result<PathBuf> {
     let (dir, mut patched) =
         (cargo::target_dir(root).join("liar"), patched_files(root, LIAR_FOLDER)?);
@@ -39,7 +41,7 @@ pub(crate) fn liar(root: &Path) -> anyhow::Result<PathBuf> {
     build::program_in(&dir.join("source"), &dir.join("target"), "synod", "dev")
 }
 
-/// The files that the overlays of a folder change.
+/// Applies the overlays in `dir`, and returns the new contents of the changed files.
 fn patched_files(root: &Path, dir: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let overlays = read_all(&root.join(dir))?;
     apply(&overlays, |path| fs::read_to_string(root.join(path)).ok()).map_err(|errors| {
@@ -60,12 +62,12 @@ fn write_copy(root: &Path, copy: &Path, patched: BTreeMap<String, String>) -> an
     for name in COPIED {
         let to = if name == RENAMED.0 { RENAMED.1 } else { name };
         mirror(&root.join(name), &copy.join(to), &changed)
-            .with_context(|| format!("{name} can't be copied to {}", copy.display()))?;
+            .with_context(|| format!("failed to copy {name} to {}", copy.display()))?;
     }
     Ok(())
 }
 
-/// Makes `to` like `from`, but for the files that are `changed`.
+/// Syncs `to` with `from`, substituting the contents in `changed`.
 fn mirror(from: &Path, to: &Path, changed: &BTreeMap<PathBuf, Vec<u8>>) -> io::Result<()> {
     if !from.is_dir() {
         let contents = changed.get(from).cloned().map_or_else(|| fs::read(from), Ok)?;
@@ -91,26 +93,25 @@ mod tests {
 
     #[test]
     fn mirror_preserves_mtime_of_unchanged_files() {
-        let dir = tempfile::tempdir().expect("there is room");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
-        fs::create_dir_all(from.join("src")).expect("there is room");
-        let write =
-            |name: &str, text: &str| fs::write(from.join(name), text).expect("it is written");
+        fs::create_dir_all(from.join("src")).expect("create temp dir");
+        let write = |name: &str, text: &str| fs::write(from.join(name), text).expect("write file");
         let read = |name: &str| fs::read_to_string(to.join(name)).ok();
         let time = |name: &str| {
             fs::metadata(to.join(name))
                 .and_then(|metadata| metadata.modified())
-                .expect("it is there")
+                .expect("read mtime")
         };
         write("src/old.rs", "old");
         write("src/same.rs", "same");
         write("src/laid.rs", "right");
         let changed = BTreeMap::from([(from.join("src/laid.rs"), b"wrong".to_vec())]);
-        mirror(&from, &to, &changed).expect("it is copied");
+        mirror(&from, &to, &changed).expect("mirror tree");
         let times = [time("src/same.rs"), time("src/laid.rs")];
-        fs::remove_file(from.join("src/old.rs")).expect("it was there");
+        fs::remove_file(from.join("src/old.rs")).expect("remove file");
         write("src/new.rs", "new");
-        mirror(&from, &to, &changed).expect("it is copied");
+        mirror(&from, &to, &changed).expect("mirror tree");
         assert_eq!((read("src/old.rs"), read("src/new.rs").as_deref()), (None, Some("new")));
         assert_eq!(read("src/laid.rs").as_deref(), Some("wrong"));
         assert_eq!([time("src/same.rs"), time("src/laid.rs")], times);

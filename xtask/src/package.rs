@@ -17,7 +17,7 @@ use crate::outcome::CheckOutcome;
 use crate::{build, cargo};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Files of the repository, and their places below the prefix.
+/// Repository files, and their install paths relative to the prefix.
 const FILES: [(&str, &str); 6] = [
     ("packaging/systemd/synod.service", "lib/systemd/user/synod.service"),
     ("packaging/systemd/synod@.service", "lib/systemd/system/synod@.service"),
@@ -37,13 +37,13 @@ pub(crate) struct PackageOptions {
     /// Also unpacks each package into an empty directory, and runs the example app with it.
     #[arg(long = "try")]
     pub(crate) try_out: bool,
-    /// Also installs the Debian package in a new Debian system, boots that, and tries the units. Takes root,
-    /// debootstrap and systemd-nspawn.
+    /// Also installs the Debian package in a fresh Debian system, boots it, and tests the units.
+    /// Requires root, debootstrap and systemd-nspawn.
     #[arg(long)]
     pub(crate) try_systemd: bool,
 }
 
-/// Builds the packages, and prints their paths. Skipped means that a tool was missing for a part.
+/// Builds the packages and prints their paths. Returns `Skipped` if a step lacked a tool.
 pub(crate) fn run(
     root: &Path,
     profile: &str,
@@ -75,7 +75,8 @@ pub(crate) fn run(
 
     if ["dpkg-deb", "dpkg-shlibdeps"].iter().any(|tool| build::find_program(tool).is_none()) {
         eprintln!(
-            "== NO DEBIAN PACKAGE: it takes dpkg-deb and dpkg-shlibdeps (apt-get install dpkg-dev)"
+            "== NO DEBIAN PACKAGE: it requires dpkg-deb and dpkg-shlibdeps (apt-get install \
+             dpkg-dev)"
         );
         return Ok(CheckOutcome::Skipped);
     }
@@ -87,7 +88,7 @@ pub(crate) fn run(
     if options.try_systemd { smoke_test::systemd(root, &deb) } else { Ok(CheckOutcome::Passed) }
 }
 
-/// Makes the tree that is installed below `/usr` or `/usr/local`.
+/// Creates the tree that is installed below `/usr` or `/usr/local`.
 fn stage_files(root: &Path, program: &Path, prefix: &Path) -> anyhow::Result<()> {
     write_file(&prefix.join("bin/synod"), &fs::read(program)?, 0o755)?;
     for (from, to) in FILES {
@@ -111,7 +112,7 @@ fn build_deb(root: &Path, stage: &Path, name: &str, out: &Path) -> anyhow::Resul
     let usr = tree.join("usr");
     fs::create_dir(&tree)?;
     fs::rename(stage.join(name), &usr)?;
-    // Debian has its own places for these.
+    // Debian uses different paths for these files.
     fs::rename(usr.join("share/zsh/site-functions"), usr.join("share/zsh/vendor-completions"))?;
     fs::remove_file(usr.join("share/doc/synod/LICENSE"))?;
     let texts = ["share/man/man1", "share/doc/synod/changelog"];
@@ -137,13 +138,13 @@ fn build_deb(root: &Path, stage: &Path, name: &str, out: &Path) -> anyhow::Resul
     Ok(deb)
 }
 
-/// The fields of `control` that depend on the build.
+/// Returns the fields of `control` that depend on the build.
 fn generated_control_fields(
     root: &Path,
     stage: &Path,
     architecture: &str,
 ) -> anyhow::Result<String> {
-    // dpkg-shlibdeps wants to be in a source package.
+    // dpkg-shlibdeps must run inside a source package.
     write_file(&stage.join("debian/control"), b"", 0o644)?;
     let depends = output(
         Command::new("dpkg-shlibdeps").args(["-O", "deb/usr/bin/synod"]).current_dir(stage),
@@ -168,7 +169,7 @@ fn write_file(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     write().with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// What a command prints, if it succeeds.
+/// Runs `command` and returns its standard output.
 fn output(command: &mut Command) -> anyhow::Result<String> {
     let output =
         command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {command:?}"))?;

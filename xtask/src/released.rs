@@ -40,12 +40,13 @@ pub(crate) fn program(root: &Path, commit: &str) -> anyhow::Result<Option<PathBu
     eprintln!("== building the release of {} once, for {}", &commit[..7], program.display());
     let source = cache_dir.join("source");
     export(root, commit, &source)?;
-    // In a folder of its own: cargo takes crates of one name and version in two workspaces for the
-    // same, and would use today's. Optimized it would leave the same, and take much longer.
+    // Use a separate target directory: cargo conflates crates with the same name and version across
+    // workspaces, and would reuse the current ones. An optimized build would write the same data
+    // and take much longer.
     let built = build::program_in(&source, &cache_dir.join("target"), "synod", "dev")?;
-    // Whole or not there: an interrupted copy must not pass for the program.
+    // Rename into place, so that an interrupted copy is not mistaken for the binary.
     let temp_file = cache_dir.join("synod.draft");
-    fs::copy(&built, &temp_file).with_context(|| format!("{} can't be kept", built.display()))?;
+    fs::copy(&built, &temp_file).with_context(|| format!("failed to copy {}", built.display()))?;
     fs::rename(&temp_file, &program)?;
     fs::remove_dir_all(&source)?;
     fs::remove_dir_all(cache_dir.join("target"))?;
@@ -59,7 +60,7 @@ fn has_commit(root: &Path, commit: &str) -> bool {
     git.status().is_ok_and(|status| status.success())
 }
 
-/// Writes the commit's files into a folder of their own.
+/// Extracts the files of `commit` into `source`, replacing its contents.
 fn export(root: &Path, commit: &str, source: &Path) -> anyhow::Result<()> {
     match fs::remove_dir_all(source) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
@@ -70,10 +71,10 @@ fn export(root: &Path, commit: &str, source: &Path) -> anyhow::Result<()> {
         .args(["archive", "--format=tar", commit])
         .stdout(Stdio::piped())
         .spawn()
-        .context("git can't be started")?;
-    let files = archive.stdout.take().context("the output was asked for")?;
+        .context("failed to start git")?;
+    let files = archive.stdout.take().context("stdout is not piped")?;
     let unpacked = Command::new("tar").arg("-x").arg("-C").arg(source).stdin(files).status();
     ensure!(archive.wait()?.success(), "git archive failed; see above");
-    ensure!(unpacked.context("tar can't be started")?.success(), "tar failed; see above");
+    ensure!(unpacked.context("failed to start tar")?.success(), "tar failed; see above");
     Ok(())
 }

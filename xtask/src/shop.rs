@@ -17,7 +17,7 @@ pub(crate) fn build(root: &Path, profile: &str) -> anyhow::Result<PathBuf> {
     Ok(program.parent().context("the shop's program has no directory")?.to_owned())
 }
 
-/// Has `synod` build and start the shop, and places orders.
+/// Builds and starts the shop with `synod test`, and places orders.
 pub(crate) fn run(root: &Path, synod: &Path) -> anyhow::Result<CheckOutcome> {
     if build::find_program("python3").is_none() {
         eprintln!("== python3 IS NOT INSTALLED, and the shop needs it");

@@ -9,7 +9,7 @@ use crate::cargo;
 use crate::outcome::CheckOutcome;
 use crate::released::{self, FIRST, RELEASES};
 
-/// Has this build take over the running apps and clusters of each release.
+/// Tests that this build can take over the running apps and clusters of each release.
 pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
     for commit in RELEASES {
         let Some(program) = released::program(root, commit)? else {

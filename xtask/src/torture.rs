@@ -1,4 +1,4 @@
-//! Members or apps as real processes under real faults: `synod-torture` does it, and here both are built.
+//! Builds `synod` and runs `synod-torture`, which injects faults into real members or apps.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -9,19 +9,18 @@ use anyhow::Context;
 use crate::outcome::CheckOutcome;
 use crate::{build, released};
 
-/// A short run, which has all faults that the machine allows.
+/// The arguments for a short run with every fault that the machine supports.
 const SHORT_RUN_ARGS: [&str; 2] = ["--minutes", "1.5"];
 
-/// Tortures with the arguments given.
 pub(crate) fn run(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
-    let status = command(root, arguments)?.status().context("it can't be started")?;
+    let status = command(root, arguments)?.status().context("failed to start synod-torture")?;
     Ok(status
         .code()
         .and_then(|code| u8::try_from(code).ok())
         .map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
-/// Upgrades a cluster of the first release under load, and tortures it for a moment.
+/// Upgrades a cluster of the first release under load, and briefly injects faults.
 pub(crate) fn run_short(root: &Path, synod: &Path) -> anyhow::Result<CheckOutcome> {
     let mut arguments = SHORT_RUN_ARGS.map(OsString::from).to_vec();
     arguments.extend(["--synod".into(), synod.into()]);
@@ -33,8 +32,8 @@ pub(crate) fn run_short(root: &Path, synod: &Path) -> anyhow::Result<CheckOutcom
     Ok(if status.success() { CheckOutcome::Passed } else { CheckOutcome::Failed })
 }
 
-/// Takes the steps of each known case. This build must pass them, and the first release must fail them as their
-/// comments say, which shows that the rules still see these faults.
+/// Replays each regression case. This build must pass, and the first release must produce the
+/// case's `# FOUND:` findings, which proves that the rules still detect them.
 pub(crate) fn run_app_cases(root: &Path, synod: &Path) -> anyhow::Result<bool> {
     let released = released::program(root, released::FIRST)?;
     let mut has_passed = true;

@@ -1,4 +1,4 @@
-//! Which translated pages are behind their originals.
+//! Finds translated pages that are out of date.
 //!
 //! A translation's first line names its original and that file's digest at the time:
 //! `<!-- translated from README.md at 0123456789ab -->`.
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use sha2::{Digest, Sha256};
 
-/// Prints the pages that are behind. Says whether all are current.
+/// Prints the outdated pages, and returns whether all are current.
 pub(crate) fn run(root: &Path) -> anyhow::Result<bool> {
     let outdated = outdated_pages(root)?;
     outdated.iter().for_each(|line| println!("{line}"));
@@ -51,7 +51,7 @@ fn parse_header(text: &str) -> Option<(&str, &str)> {
     line.strip_prefix("<!-- translated from ")?.strip_suffix(" -->")?.split_once(" at ")
 }
 
-/// The first digits that `sha256sum` prints.
+/// Returns the first 12 hex digits of the SHA-256 digest.
 fn digest(text: &str) -> String {
     Sha256::digest(text).iter().take(6).map(|byte| format!("{byte:02x}")).collect()
 }

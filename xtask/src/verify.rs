@@ -15,7 +15,7 @@ use std::{env, thread};
 use crate::outcome::CheckOutcome;
 use step::VerifyStep;
 
-/// No suite starts after this time, unless the user asked for it.
+/// No suite starts after this time, unless the user requested it.
 const TIME_LIMIT: Duration = Duration::from_secs(40 * 60);
 
 #[derive(clap::Args)]

@@ -1,10 +1,10 @@
-//! What a person waits for, measured from outside: `cargo xtask bench-daemon platform`.
+//! Measures user-visible latencies and memory: `cargo xtask bench-daemon platform`.
 //!
-//! - `ready`: from the start of the daemon's process until it answers on its socket.
-//! - `idle memory`: what daemon, gateway and the gateway's shim have in memory a second later; what they share
-//!   counts once.
+//! - `ready`: from the start of the daemon's process until it responds on its socket.
+//! - `idle memory`: the memory of the daemon, the gateway and its shim one second later; shared
+//!   pages count once.
 //! - `declared to running`: from the moment an instance is written to the store until its process
-//!   runs, for instances that are made one after the other by scaling a service up.
+//!   runs, for instances that are created one at a time by scaling a service up.
 //! - `second up`: `synod up` with nothing changed, from start to exit.
 
 mod house;
@@ -35,12 +35,12 @@ fn measure_ready(harness: &BenchHarness) {
         harness.run(&data_dir, &["daemon", "start"]);
         times.push(start.elapsed());
         if round == 0 {
-            // The one wait that is part of what is measured: idle means idle for a while.
+            // Let the daemon settle before measuring its idle memory.
             std::thread::sleep(Duration::from_secs(1));
             memory.push(harness.resident_mib(&data_dir));
         }
         harness.run(&data_dir, &["daemon", "stop"]);
-        fs::remove_dir_all(&data_dir).expect("an ended daemon's directory can be removed");
+        fs::remove_dir_all(&data_dir).expect("remove data dir");
     }
     report("ready (command line included)", &mut times);
     println!("{:32} {:.1} MiB", "idle memory", memory[0]);
@@ -53,7 +53,7 @@ fn measure_instances(harness: &BenchHarness) {
     for count in 1..=INSTANCES {
         let text =
             format!("app = \"bench\"\n[service.a]\nrun = \"sleep 1000000\"\ninstances = {count}\n");
-        fs::write(&manifest, text).expect("the manifest can be written");
+        fs::write(&manifest, text).expect("write manifest");
         harness.run(&data_dir, &["up", path(&manifest), "--detach"]);
     }
     let ps: Value = serde_json::from_str(&harness.run(&data_dir, &["ps", "--output", "json"]))

@@ -1,12 +1,12 @@
-//! What a saga of three HTTP requests costs: `cargo xtask bench-daemon sagas`.
+//! Benchmarks a saga of three HTTP requests: `cargo xtask bench-daemon sagas`.
 //!
-//! - `alone`: one after the other, each from the request that begins it to the answer that says it is done.
-//! - `64 side by side`: the same by 64 clients.
-//! - `CPU`: of daemon and gateway, for each saga.
-//! - `parked`: 10,000 that sleep: what each takes in memory, and how long it takes until the last one has been done when the
-//!   daemon was killed and their time came meanwhile. Then the same on three members, of which the leader is killed.
+//! - `sequential`: one client; the latency from the start request to the final response.
+//! - `64 concurrent`: the same with 64 clients.
+//! - `CPU`: the CPU time of daemon and gateway per saga.
+//! - `parked`: the memory per saga of 10,000 sleeping sagas, and the time to finish them all if the
+//!   daemon is killed once they are due. Repeated on three members, killing the leader.
 //!
-//! The services are this program, started once more: they answer 200 to everything.
+//! This program also acts as the service, and responds 200 to every request.
 
 mod client;
 mod house;
@@ -45,10 +45,10 @@ fn main() {
             .map(|name| format!("{{ name = \"{name}\", call = \"a:/{name}\" }}"))
             .join(", "),
     );
-    fs::write(&manifest, text).expect("the manifest can be written");
+    fs::write(&manifest, text).expect("write manifest");
     harness.run(&dir, &["up", path(&manifest), "--detach"]);
-    measure(&harness, &dir, "alone", 1, SEQUENTIAL_SAGAS);
-    measure(&harness, &dir, "64 side by side", CONCURRENCY, CONCURRENT_SAGAS);
+    measure(&harness, &dir, "sequential", 1, SEQUENTIAL_SAGAS);
+    measure(&harness, &dir, "64 concurrent", CONCURRENCY, CONCURRENT_SAGAS);
     let before = harness.resident_mib(&dir);
     let started = park(&dir);
     let each = (harness.resident_mib(&dir) - before) * 1024.0 / PARKED_SAGAS as f64;
@@ -75,12 +75,12 @@ fn measure(harness: &BenchHarness, dir: &Path, label: &str, clients: usize, coun
     let mut times = start_sagas(dir, "three?wait=60s", clients, count, 200);
     let rate = count as f64 / started.elapsed().as_secs_f64();
     report(label, &mut times);
-    let cpu = (cpu_time(pids) - cpu) / u32::try_from(count).expect("it is small");
+    let cpu = (cpu_time(pids) - cpu) / u32::try_from(count).expect("count fits in u32");
     println!("{:32} {rate:.0}/s, CPU {cpu:.0?} each", "");
     println!("{:32} {:.1} MiB", "  memory", harness.resident_mib(dir));
 }
 
-/// Begins the sagas that sleep, and answers when the last one began.
+/// Starts the sleeping sagas, and returns the start time of the last one.
 fn park(dir: &Path) -> Instant {
     start_sagas(dir, "parked", CONCURRENCY, PARKED_SAGAS, 202);
     Instant::now()
@@ -88,9 +88,9 @@ fn park(dir: &Path) -> Instant {
 
 fn leader(harness: &BenchHarness, dir: &Path) -> u64 {
     let listed = harness.run(dir, &["member", "list", "--output", "json"]);
-    let listed: serde_json::Value = serde_json::from_str(&listed).expect("it prints JSON");
-    let mut members = listed["members"].as_array().expect("it lists members").iter();
-    let leader = members.find(|member| member["id"] == listed["leader"]).expect("one leads");
+    let listed: serde_json::Value = serde_json::from_str(&listed).expect("parse member list");
+    let mut members = listed["members"].as_array().expect("members array").iter();
+    let leader = members.find(|member| member["id"] == listed["leader"]).expect("find leader");
     find_pid(dir, &format!("\0--name\0{}\0", leader["name"].as_str().expect("a name")))
 }
 
@@ -98,7 +98,8 @@ fn signal(name: &str, pid: u64) {
     assert!(Command::new("kill").args([name, &pid.to_string()]).status().expect("kill").success());
 }
 
-/// Has the daemon stand still until all sagas are due, and kills the victim.
+/// Pauses the daemon until all sagas are due, kills `victim`, and measures the time until all have
+/// finished.
 fn measure_resumed(dir: &Path, label: &str, started: Instant, daemon: u64, victim: u64) {
     thread::sleep(SLEEP.saturating_sub(started.elapsed() + Duration::from_secs(5)));
     signal("-STOP", daemon);
@@ -115,7 +116,7 @@ fn measure_resumed(dir: &Path, label: &str, started: Instant, daemon: u64, victi
     println!("{:32} {:.1?}", label, killed.elapsed());
 }
 
-/// Begins sagas by so many clients, and says how long each took to be answered.
+/// Starts `count` sagas from `clients` threads, and returns the latency of each request.
 fn start_sagas(dir: &Path, saga: &str, clients: usize, count: usize, status: u16) -> Vec<Duration> {
     let remaining = AtomicUsize::new(count);
     let client = || {
@@ -128,14 +129,17 @@ fn start_sagas(dir: &Path, saga: &str, clients: usize, count: usize, status: u16
         {
             let started = Instant::now();
             let response = request(&mut stream, "POST", &format!("/{saga}"));
-            assert_eq!(response.expect("an answer").0, status);
+            assert_eq!(response.expect("read response").0, status);
             times.push(started.elapsed());
         }
         times
     };
     thread::scope(|scope| {
         let clients: Vec<_> = (0..clients).map(|_| scope.spawn(client)).collect();
-        clients.into_iter().flat_map(|client| client.join().expect("it ends well")).collect()
+        clients
+            .into_iter()
+            .flat_map(|client| client.join().expect("client thread panicked"))
+            .collect()
     })
 }
 
@@ -143,7 +147,7 @@ fn connect(dir: &Path) -> Option<BufReader<UnixStream>> {
     UnixStream::connect(dir.join("api.sock")).ok().map(BufReader::new)
 }
 
-/// Asks the daemon; `None` while none answers.
+/// Sends a request to the daemon. Returns `None` if it is unreachable.
 fn request(
     stream: &mut Option<BufReader<UnixStream>>,
     method: &str,
@@ -157,7 +161,7 @@ fn request(
     Some((head.split(' ').nth(1)?.parse().ok()?, String::from_utf8(body).ok()?))
 }
 
-/// A service that does all it is asked for.
+/// Responds 200 to every request.
 fn serve() {
     let port: u16 = env::var("PORT").ok().and_then(|port| port.parse().ok()).expect("a port");
     let listener = TcpListener::bind(("127.0.0.1", port)).expect("the port is free");

@@ -1,9 +1,10 @@
-//! What telemetry costs the daemon, measured from outside: `cargo xtask bench-daemon telemetry [DAYS]`.
+//! Measures the daemon's telemetry overhead: `cargo xtask bench-daemon telemetry [DAYS]`.
 //!
-//! - `idle`: the share of one core that daemon and gateway use while an app runs and nothing happens.
-//! - `day`: a soak. A day's worth is 200 spans and 25 log records a second, sent by OTLP over HTTP as fast as the daemon
-//!   takes them. After each quarter it tells the rate by CPU time, memory and disk, which have to become flat.
-//! - `trace by id`, `errors of an operation`: what is asked of the API afterwards.
+//! - `idle`: the share of one core that daemon and gateway use with an idle app.
+//! - `day`: a soak test. One day's data is 200 spans and 25 log records per second, sent over
+//!   OTLP/HTTP as fast as the daemon accepts it. Each quarter day reports spans per CPU-second,
+//!   memory and disk use, which must level off.
+//! - `trace by id`, `errors of an operation`: query latencies after the soak.
 
 mod client;
 mod house;
@@ -33,7 +34,7 @@ const DAYS: u64 = 2;
 const SPANS_PER_DAY: u64 = 200 * 24 * 60 * 60;
 /// A trace has one log record.
 const SPANS_PER_TRACE: u64 = 8;
-/// As SDKs send them.
+/// The default batch size of OpenTelemetry SDKs.
 const BATCH: u64 = 512;
 const OPERATIONS: u64 = 10;
 const IDLE: Duration = Duration::from_secs(30);
@@ -44,7 +45,7 @@ fn main() {
     let harness = BenchHarness::new();
     let (dir, manifest) = (harness.path().join("state"), harness.path().join("app.toml"));
     let text = "app = \"bench\"\n[service.a]\nrun = \"sleep 1000000\"\n";
-    fs::write(&manifest, text).expect("the manifest can be written");
+    fs::write(&manifest, text).expect("write manifest");
     harness.run(&dir, &["up", path(&manifest), "--detach"]);
     measure_idle(&harness, &dir);
     let sent = soak(&harness, &dir, days);
@@ -59,7 +60,7 @@ fn measure_idle(harness: &BenchHarness, dir: &Path) {
     println!("{:32} {:.2} % of a core", "idle", share * 100.0);
 }
 
-/// Answers how many spans were sent.
+/// Runs the soak test and returns the number of spans sent.
 fn soak(harness: &BenchHarness, dir: &Path, days: u64) -> u64 {
     let (pids, mut exporter, mut sent) =
         (harness.pids(dir), BenchExporter::connect(harness, dir), 0);
@@ -67,7 +68,8 @@ fn soak(harness: &BenchHarness, dir: &Path, days: u64) -> u64 {
         let (first, before, mut dropped) = (sent, cpu_time(pids), 0);
         while sent < quarter * SPANS_PER_DAY / 4 {
             let response = exporter.export("traces", &spans(sent));
-            let response = ExportTraceServiceResponse::decode(&*response).expect("OTLP's answer");
+            let response =
+                ExportTraceServiceResponse::decode(&*response).expect("decode OTLP response");
             dropped += response.partial_success.map_or(0, |part| part.rejected_spans);
             exporter.export("logs", &logs(sent));
             sent += BATCH;
@@ -83,14 +85,15 @@ fn soak(harness: &BenchHarness, dir: &Path, days: u64) -> u64 {
     sent
 }
 
-/// Asks for what is among the newest million spans, which are kept.
+/// Times queries over the newest million spans, which are still retained.
 fn measure_queries(dir: &Path, sent: u64) {
-    let mut api = BufReader::new(UnixStream::connect(dir.join("api.sock")).expect("it runs"));
+    let mut api =
+        BufReader::new(UnixStream::connect(dir.join("api.sock")).expect("connect to daemon"));
     let mut measure = |label: &str, target: &dyn Fn(u64) -> String| {
         let query = |index| {
             let started = Instant::now();
             let response = exchange(&mut api, &format!("GET {} HTTP/1.1", target(index)), &[]);
-            assert!(String::from_utf8_lossy(&response).contains("trace_id"), "it is found");
+            assert!(String::from_utf8_lossy(&response).contains("trace_id"), "trace not found");
             started.elapsed()
         };
         report(label, &mut (0..QUERIES).map(query).collect::<Vec<_>>());
@@ -104,7 +107,7 @@ fn measure_queries(dir: &Path, sent: u64) {
     });
 }
 
-/// A program of the app, as far as it exports.
+/// Exports telemetry with a service's token, as an SDK would.
 struct BenchExporter {
     stream: BufReader<TcpStream>,
     token: String,
@@ -114,8 +117,9 @@ impl BenchExporter {
     fn connect(harness: &BenchHarness, dir: &Path) -> Self {
         let output =
             harness.run(dir, &["exec", "a", "--", "sh", "-c", "echo $SYNOD_URL $SYNOD_TOKEN"]);
-        let (url, token) = output.trim().split_once(' ').expect("an instance has both");
-        let stream = TcpStream::connect(url.trim_start_matches("http://")).expect("it listens");
+        let (url, token) = output.trim().split_once(' ').expect("URL and token");
+        let stream =
+            TcpStream::connect(url.trim_start_matches("http://")).expect("connect to daemon");
         stream.set_nodelay(true).expect("a connection");
         Self { stream: BufReader::new(stream), token: token.to_owned() }
     }
@@ -129,11 +133,11 @@ impl BenchExporter {
     }
 }
 
-/// Sends a request, and reads the body of its answer.
+/// Sends a request and returns the response body.
 fn exchange(stream: &mut BufReader<impl Read + Write>, head: &str, body: &[u8]) -> Vec<u8> {
     let head = format!("{head}\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", body.len());
-    stream.get_mut().write_all(&[head.as_bytes(), body].concat()).expect("the daemon reads");
-    let (head, body) = read_message(stream).expect("the daemon answers");
+    stream.get_mut().write_all(&[head.as_bytes(), body].concat()).expect("send request");
+    let (head, body) = read_message(stream).expect("read response");
     assert!(head.contains(" 200 "), "{head}{}", String::from_utf8_lossy(&body));
     body
 }
@@ -194,7 +198,7 @@ fn text(value: String) -> Option<AnyValue> {
     Some(AnyValue { value: Some(Value::StringValue(value)) })
 }
 
-/// That of the span with this number.
+/// Returns the trace id of span number `span`.
 fn trace_id(span: u64) -> [u8; 16] {
     let trace = span / SPANS_PER_TRACE;
     (u128::from(random(trace)) << 64 | u128::from(random(!trace))).to_be_bytes()
@@ -205,13 +209,13 @@ fn random(number: u64) -> u64 {
 }
 
 fn now_ns() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is right").as_nanos() as u64
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("clock is after 1970").as_nanos() as u64
 }
 
 fn disk_usage(path: &Path) -> u64 {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| disk_usage(&entry.path())).sum(),
-        // A file, or a slice that has just gone.
+        // The path is a file, or a directory that was just deleted.
         Err(_) => fs::metadata(path).map_or(0, |file| file.len()),
     }
 }

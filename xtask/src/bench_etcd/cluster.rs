@@ -1,4 +1,4 @@
-//! A cluster on this machine.
+//! A local Synod or etcd cluster for benchmarks.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -11,14 +11,13 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::child::ChildGuard;
 
-/// Whose members they are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClusterKind {
     Etcd,
     Synod,
 }
 
-/// Members that run, killed when this is dropped.
+/// A running cluster. Dropping it kills the members.
 pub(super) struct BenchCluster {
     pub(super) name: &'static str,
     members: Vec<BenchMember>,
@@ -33,7 +32,7 @@ struct BenchMember {
 }
 
 impl BenchCluster {
-    /// Starts them with empty directories and waits until each of them answers.
+    /// Starts the members with empty data directories, and waits until all are ready.
     pub(super) fn start(
         name: &'static str,
         kind: ClusterKind,
@@ -71,19 +70,19 @@ impl BenchCluster {
         pids.collect::<Vec<_>>().join(",")
     }
 
-    /// What a member holds, on average, without mapped files: the kernel may take those back.
+    /// Returns the mean memory per member. Excludes mapped files, which the kernel can reclaim.
     pub(super) fn memory_mib(&self) -> anyhow::Result<f64> {
         let mut sum = 0.0;
         for member in &self.members {
             let status = fs::read_to_string(format!("/proc/{}/status", member.process.id()))?;
             let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
             let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<f64>().ok());
-            sum += kib.context("the kernel does not tell RssAnon")? / 1024.0;
+            sum += kib.context("RssAnon not found in the process status")? / 1024.0;
         }
         Ok(sum / self.members.len() as f64)
     }
 
-    /// Writes so many keys.
+    /// Writes `keys` keys.
     pub(super) fn fill(&self, load: &Path, keys: u32) -> anyhow::Result<()> {
         run(load, &["fill", &keys.to_string(), &self.members[0].address])
     }
@@ -102,13 +101,13 @@ impl BenchCluster {
 }
 
 impl BenchMember {
-    /// Waits until the member answers a linearizable read, and has the key if one is named.
+    /// Waits until the member serves a linearizable read, and has `key` if one is given.
     fn wait_ready(&self, load: &Path, key: &[&str]) -> anyhow::Result<()> {
         let arguments = [&["ready", &self.address], key].concat();
         run(load, &arguments).with_context(|| {
             let errors = fs::read_to_string(&self.stderr_path).unwrap_or_default();
-            let last = errors.lines().last().unwrap_or("it said nothing");
-            format!("{} does not serve: {last}", self.program.display())
+            let last = errors.lines().last().unwrap_or("no error output");
+            format!("{} is not ready: {last}", self.program.display())
         })
     }
 }
@@ -116,7 +115,7 @@ impl BenchMember {
 impl Drop for BenchCluster {
     fn drop(&mut self) {
         for member in &mut self.members {
-            // It may have ended already, which is as good.
+            // The process may have exited already.
             let _ = member.process.kill();
             let _ = member.process.wait();
         }
@@ -159,16 +158,16 @@ fn spawn(
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(File::create(stderr_path)?);
-    command.spawn().with_context(|| format!("{} cannot be started", program.display()))
+    command.spawn().with_context(|| format!("failed to start {}", program.display()))
 }
 
-/// Runs the client to its end.
+/// Runs the load client to completion.
 fn run(load: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     ChildGuard::start_and_read(load, arguments)?.wait()
 }
 
-/// Ports that were free a moment ago: members must know each other's before they start. Should
-/// another process take one meanwhile, the start fails and says so.
+/// Returns currently free ports, because members need each other's ports before they start. If
+/// another process takes one in the meantime, the member fails to start.
 fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
     let listeners: Vec<_> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;

@@ -1,4 +1,4 @@
-//! What people use today, told to have every event on disk before they say so.
+//! Starts Redis, PostgreSQL and NATS, configured to sync each event before acknowledging it.
 
 use std::fs;
 use std::net::TcpListener;
@@ -16,7 +16,7 @@ use crate::child::ChildGuard;
 /// The user `nobody`: PostgreSQL does not run as root.
 const NOBODY: u32 = 65_534;
 
-/// Starts those that are installed.
+/// Starts the servers that are installed.
 pub(super) fn start_all(dir: &Path) -> anyhow::Result<Vec<BenchServer>> {
     let mut all = Vec::new();
     for (name, program, start) in [
@@ -26,13 +26,13 @@ pub(super) fn start_all(dir: &Path) -> anyhow::Result<Vec<BenchServer>> {
     ] {
         match program {
             Some(program) => all.push(start(&dir.join(name), &program)?),
-            None => eprintln!("SKIPPED: {name} is not installed; install it to see it compared"),
+            None => eprintln!("SKIPPED: {name} is not installed; install it to include it"),
         }
     }
     Ok(all)
 }
 
-/// Streams, with the log synced before each answer.
+/// Starts Redis Streams, with the log synced before each response.
 fn redis(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
@@ -42,13 +42,13 @@ fn redis(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     start_server("redis", true, &port, command)
 }
 
-/// A table as an outbox.
+/// Starts PostgreSQL, where a table serves as the outbox.
 fn postgres(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
     let is_root = rustix::process::geteuid().is_root();
     if is_root {
-        // Its folder's parent is ours alone, so it starts within.
+        // The parent directory is private to our user, so PostgreSQL is started inside `dir`.
         chown(dir, Some(NOBODY), Some(NOBODY))?;
     }
     let as_nobody = |program: PathBuf| {
@@ -63,7 +63,7 @@ fn postgres(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     let output = as_nobody(initdb)
         .args(["-D", "data", "-U", "postgres", "-A", "trust", "--no-instructions"])
         .output()
-        .context("initdb cannot be started")?;
+        .context("failed to start initdb")?;
     ensure!(output.status.success(), "initdb: {}", String::from_utf8_lossy(&output.stderr));
     let mut command = as_nobody(program.to_owned());
     command.args(["-D", "data", "-p", &port, "-c", "listen_addresses=127.0.0.1"]);
@@ -71,7 +71,7 @@ fn postgres(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     start_server("postgres", false, &port, command)
 }
 
-/// JetStream, which syncs every two minutes unless it is told otherwise.
+/// Starts JetStream, overriding its default of syncing only every two minutes.
 fn nats(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
@@ -103,14 +103,14 @@ fn start_server(
     })
 }
 
-/// Debian keeps it beside the path.
+/// Finds `postgres`, which Debian installs outside `PATH`.
 fn find_postgres() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let newest = versions.map(|version| version.path().join("bin/postgres")).max();
     newest.filter(|file| file.is_file()).or_else(|| find_program("postgres"))
 }
 
-/// One that was free a moment ago.
+/// Returns a port that is currently free.
 fn free_port() -> anyhow::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("no free port")?;
     Ok(listener.local_addr()?.port().to_string())

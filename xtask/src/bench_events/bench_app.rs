@@ -1,4 +1,4 @@
-//! Synod as the programs of an app meet it.
+//! Runs a Synod app, so that the benchmark publishes through the same API as a service.
 
 use std::fs;
 use std::path::Path;
@@ -10,16 +10,15 @@ use anyhow::{Context, ensure};
 use super::BenchServer;
 use crate::daemon::PrivateDaemon;
 
-/// What delivering may take.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A daemon with an app. It ends with this value.
+/// A daemon that runs the benchmark's app. Dropping it stops both.
 pub(super) struct BenchApp {
     daemon: PrivateDaemon,
 }
 
 impl BenchApp {
-    /// Starts the app `bench`, whose one service leaves its environment in a file.
+    /// Starts the app `bench`, whose only service writes its environment to a file.
     pub(super) fn start(synod: &Path, dir: &Path, args: &[&str]) -> anyhow::Result<Self> {
         let daemon = PrivateDaemon::new(synod, dir)?;
         let manifest = "app = \"bench\"\n[service.holder]\n\
@@ -28,7 +27,7 @@ impl BenchApp {
         Ok(Self { daemon })
     }
 
-    /// How long events take to a subscriber when 1,000 a second are published.
+    /// Measures the latency from publisher to subscriber at 1,000 events per second.
     pub(super) fn measure_delivery(&self, load: &Path) -> anyhow::Result<String> {
         let file = self.daemon.dir().join("delivered");
         let manifest = format!(
@@ -41,14 +40,14 @@ impl BenchApp {
         self.daemon.up("deliver", &manifest, &[])?;
         let started = Instant::now();
         while !file.exists() {
-            ensure!(started.elapsed() < DELIVERY_TIMEOUT, "not everything was delivered");
+            ensure!(started.elapsed() < DELIVERY_TIMEOUT, "timed out waiting for deliveries");
             thread::sleep(Duration::from_millis(50));
         }
         self.daemon.run(&["down", "deliver"])?;
         Ok(fs::read_to_string(file)?)
     }
 
-    /// Where the service may publish, with its token.
+    /// Converts the app into a load target, using its service's API address and token.
     pub(super) fn into_server(self, name: &'static str) -> anyhow::Result<BenchServer> {
         let environment = fs::read_to_string(self.daemon.dir().join("bench/environment"))?;
         let value = |name: &str| {
@@ -71,7 +70,8 @@ impl BenchApp {
         })
     }
 
-    /// All processes that were told of the data directory.
+    /// Returns the pids of all processes whose arguments or environment contain the daemon's
+    /// directory.
     fn pids(&self) -> anyhow::Result<String> {
         let dir = self.daemon.dir().to_string_lossy().into_owned();
         let mut pids = Vec::new();

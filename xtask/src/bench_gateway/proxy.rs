@@ -1,7 +1,7 @@
-//! The proxies that are compared, and how each is told to do the same.
+//! Starts the proxies under test with equivalent configurations.
 //!
-//! The same means: HTTP/1.1 to both sides over kept connections without a limit of requests, the
-//! client's address in `X-Forwarded-For`, one thread that moves bytes, no access log.
+//! Each uses HTTP/1.1 with unlimited keep-alive on both sides, sets `X-Forwarded-For`, has one
+//! worker thread, and writes no access log.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use anyhow::Context;
 use crate::child::ChildGuard;
 use crate::daemon::PrivateDaemon;
 
-/// A proxy at work.
+/// A running proxy under test.
 pub(super) struct BenchProxy {
     pub(super) name: String,
     pub(super) address: String,
@@ -22,7 +22,7 @@ pub(super) struct BenchProxy {
     _guard: Box<dyn std::any::Any>,
 }
 
-/// A folder for configurations, removed when this is dropped.
+/// A temporary directory for configuration files, removed on drop.
 pub(super) struct ProxyConfigDir(PathBuf);
 
 impl ProxyConfigDir {
@@ -41,13 +41,13 @@ impl ProxyConfigDir {
 
 impl Drop for ProxyConfigDir {
     fn drop(&mut self) {
-        // What is left in a folder for temporary files does no harm.
+        // Leftover temporary files are harmless.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 impl BenchProxy {
-    /// Our proxy, or the relay that only copies bytes.
+    /// Starts `request_cost` as our proxy, or as a relay that only copies bytes.
     pub(super) fn start_role(
         role: &str,
         request_cost: &Path,
@@ -63,14 +63,14 @@ impl BenchProxy {
         })
     }
 
-    /// Another build of our proxy.
+    /// Starts another build of our proxy for comparison.
     pub(super) fn start_other_build(request_cost: &Path, endpoint: &str) -> anyhow::Result<Self> {
         let other = Self::start_role("proxy", request_cost, endpoint)?;
         Ok(Self { name: "beside".to_owned(), ..other })
     }
 }
 
-/// The gateway of a `synod` binary, with its own copy of the endpoint as a service.
+/// Starts the gateway of a `synod` binary, with its own copy of the endpoint as a service.
 pub(super) fn installed(
     config_dir: &ProxyConfigDir,
     synod: &Path,
@@ -99,7 +99,7 @@ fn gateway_pid(dir: &Path) -> Option<u32> {
     gateway.file_name().to_str()?.parse().ok()
 }
 
-/// One process, which is master and worker.
+/// Starts nginx as a single process.
 pub(super) fn nginx(
     config_dir: &ProxyConfigDir,
     program: &Path,
@@ -148,8 +148,8 @@ pub(super) fn nginx(
     start("nginx", &mut command, address)
 }
 
-/// One worker thread beside the main thread, which has nothing to do; statistics stay on, as they
-/// cannot be had without.
+/// Starts Envoy with one worker thread; its main thread is idle. Statistics stay on, because they
+/// cannot be disabled.
 pub(super) fn envoy(
     config_dir: &ProxyConfigDir,
     program: &Path,
@@ -211,7 +211,7 @@ pub(super) fn envoy(
     let config = config_dir.write("envoy.json", &config.to_string())?;
     let mut command = Command::new(program);
     command.arg("-c").arg(config).args(["--concurrency", "1", "--log-level", "error"]);
-    // Without it a second Envoy on the machine stands in the way.
+    // Avoids a conflict with another Envoy on this machine.
     command.arg("--disable-hot-restart");
     start("envoy", &mut command, address)
 }
@@ -221,8 +221,8 @@ fn start(name: &str, command: &mut Command, address: String) -> anyhow::Result<B
     Ok(BenchProxy { name: name.to_owned(), address, pid: child.id(), _guard: Box::new(child) })
 }
 
-/// An address that was free a moment ago: neither proxy tells which port it was given. Should
-/// another process take it meanwhile, the start fails and says so.
+/// Returns a currently free address, because neither nginx nor Envoy reports an ephemeral port. If
+/// another process takes it in the meantime, the proxy fails to start.
 fn free_address() -> anyhow::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("no free port")?;
     Ok(listener.local_addr()?.to_string())

@@ -1,4 +1,4 @@
-//! What a load measured, and the table of it.
+//! Parses and formats the results of the gateway benchmark.
 
 use std::fmt::Write;
 
@@ -6,12 +6,12 @@ use anyhow::Context;
 
 use crate::median::median;
 
-/// Of one turn, or the medians of several.
+/// The measurements of one run, or the medians of several.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct GatewaySample {
     /// CPU time per request, of all threads, user and system.
     cpu_us: f64,
-    /// Of it outside the kernel.
+    /// The part of `cpu_us` spent in user mode.
     user_us: f64,
     p50_ms: f64,
     p99_ms: f64,
@@ -20,12 +20,12 @@ pub(super) struct GatewaySample {
 }
 
 impl GatewaySample {
-    /// Reads the line of JSON that the load writes.
+    /// Parses the load generator's JSON line.
     pub(super) fn parse(line: &str) -> anyhow::Result<Self> {
-        let values: serde_json::Value =
-            serde_json::from_str(line).with_context(|| format!("no figures: {line}"))?;
+        let values: serde_json::Value = serde_json::from_str(line)
+            .with_context(|| format!("invalid benchmark output: {line}"))?;
         let value = |name: &str| {
-            values[name].as_f64().with_context(|| format!("no figure `{name}`: {line}"))
+            values[name].as_f64().with_context(|| format!("missing measurement `{name}`: {line}"))
         };
         Ok(Self {
             cpu_us: value("cpu_us")?,
@@ -37,7 +37,7 @@ impl GatewaySample {
         })
     }
 
-    /// The median of each figure by itself.
+    /// Returns the median of each field.
     fn median(samples: &[Self]) -> Self {
         let median_of = |figure: fn(&Self) -> f64| median(samples.iter().map(figure).collect());
         Self {
@@ -51,15 +51,15 @@ impl GatewaySample {
     }
 }
 
-/// The median over the rounds of how the CPU time of one proxy stands to that of another. What
-/// else the machine does weighs on all turns of a round alike.
+/// Returns the median of the per-round CPU time ratios of two proxies. Background load affects all
+/// runs of a round equally.
 fn ratio(samples: &[GatewaySample], others: &[GatewaySample]) -> f64 {
     let pairs = samples.iter().zip(others);
     median(pairs.map(|(sample, other)| sample.cpu_us / other.cpu_us).collect())
 }
 
-/// The medians of each proxy's turns, with the ratio of its CPU time to that of `nginx`, if it is
-/// there, and of ours to that of the build beside it.
+/// Formats each proxy's medians, with CPU time ratios to nginx and to the `--beside` build if those
+/// were measured.
 pub(super) fn table(rows: &[(&str, &[GatewaySample])]) -> String {
     let samples_of =
         |wanted| rows.iter().find(|(name, _)| *name == wanted).map(|(_, samples)| *samples);
@@ -79,7 +79,11 @@ pub(super) fn table(rows: &[(&str, &[GatewaySample])]) -> String {
         );
     }
     if let (Some(ours), Some(beside)) = (samples_of("synod"), samples_of("beside")) {
-        let _ = write!(out, "\nsynod costs {:.2} of the build beside it", ratio(ours, beside));
+        let _ = write!(
+            out,
+            "\nsynod costs {:.2} times as much as the other build",
+            ratio(ours, beside)
+        );
     }
     out
 }
@@ -112,7 +116,7 @@ mod tests {
         assert!(with_nginx.lines().nth(1).unwrap().contains(" 1.50 "), "{with_nginx}");
         assert!(!table(&rows[..1]).contains("1.50"));
         let beside = table(&[rows[0], ("beside", &nginx)]);
-        assert!(beside.ends_with("synod costs 1.50 of the build beside it"), "{beside}");
+        assert!(beside.ends_with("synod costs 1.50 times as much as the other build"), "{beside}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What `cargo metadata` says of the workspace's packages.
+//! Reads the workspace's packages from `cargo metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,18 +13,17 @@ pub(crate) struct Package {
     /// `<floor>/<folder>` for a crate; the path from the workspace's root, with a leading `./`,
     /// for a package outside `crates/`.
     pub(crate) location: String,
-    /// The places of the workspace's packages that it depends on.
+    /// The locations of its dependencies within the workspace.
     pub(crate) workspace_deps: Vec<(String, DependencyKind)>,
-    /// The names of other people's packages that its code (not its tests) depends on.
+    /// The names of its third-party dependencies, excluding dev-dependencies.
     pub(crate) external_deps: BTreeSet<String>,
     /// Whether it has a normal dependency on a clap crate that is not optional.
     pub(crate) requires_clap: bool,
     pub(crate) has_library: bool,
     /// The root files of its library and binaries.
     pub(crate) crate_roots: Vec<PathBuf>,
-    /// Whether the root of its library says `#![no_std]`.
+    /// Whether the root of its library declares `#![no_std]`.
     pub(crate) is_no_std: bool,
-    /// Whether its manifest takes the workspace's lint table.
     pub(crate) inherits_workspace_lints: bool,
 }
 
@@ -37,7 +36,7 @@ pub(crate) enum DependencyKind {
 }
 
 impl Package {
-    /// The floor it stands on; `None` outside `crates/`.
+    /// Returns the package's floor, or `None` if it is outside `crates/`.
     pub(crate) fn floor(&self) -> Option<&str> {
         if is_outside(&self.location) {
             return None;
@@ -46,12 +45,12 @@ impl Package {
     }
 }
 
-/// Whether a place is not in `crates/`.
+/// Returns whether `location` is outside `crates/`.
 pub(crate) fn is_outside(location: &str) -> bool {
     location.starts_with("./")
 }
 
-/// Asks cargo for every package of the workspace at `root`.
+/// Returns every package of the workspace at `root`.
 pub(crate) fn read_all(root: &Path) -> anyhow::Result<Vec<Package>> {
     let output = crate::cargo::command()
         .args(["metadata", "--format-version=1", "--no-deps"])
@@ -61,17 +60,18 @@ pub(crate) fn read_all(root: &Path) -> anyhow::Result<Vec<Package>> {
         .output()
         .context("cannot run cargo metadata")?;
     ensure!(output.status.success(), "cargo metadata failed");
-    let metadata = serde_json::from_slice(&output.stdout).context("cargo metadata's answer")?;
+    let metadata =
+        serde_json::from_slice(&output.stdout).context("invalid output from cargo metadata")?;
     from_metadata(&metadata)
 }
 
 fn from_metadata(metadata: &Value) -> anyhow::Result<Vec<Package>> {
     let root = string_field(metadata, "workspace_root")?;
-    let packages = metadata["packages"].as_array().context("packages are a list")?;
+    let packages = metadata["packages"].as_array().context("`packages` is not a list")?;
     let mut locations = BTreeMap::new();
     for package in packages {
         let dir = Path::new(string_field(package, "manifest_path")?).parent();
-        let dir = dir.context("a manifest lies in a folder")?;
+        let dir = dir.context("the manifest path has no parent")?;
         let path = dir.strip_prefix(root).unwrap_or(dir).to_string_lossy();
         let location = path.strip_prefix("crates/").map_or(format!("./{path}"), str::to_owned);
         locations.insert(string_field(package, "name")?, location);
@@ -82,14 +82,14 @@ fn from_metadata(metadata: &Value) -> anyhow::Result<Vec<Package>> {
 fn read(metadata: &Value, locations: &BTreeMap<&str, String>) -> anyhow::Result<Package> {
     let mut package = Package::default();
     package.location.clone_from(&locations[string_field(metadata, "name")?]);
-    for dependency in metadata["dependencies"].as_array().context("dependencies are a list")? {
+    for dependency in metadata["dependencies"].as_array().context("`dependencies` is not a list")? {
         let kind = match dependency["kind"].as_str() {
             Some("dev") => DependencyKind::Dev,
             _ => DependencyKind::Normal,
         };
         let name = string_field(dependency, "name")?;
         match locations.get(name) {
-            // A package of ours comes by path; a stranger of the same name comes from a registry.
+            // Path dependencies have no `source`, unlike a registry package of the same name.
             Some(location) if dependency["source"].is_null() => {
                 package.workspace_deps.push((location.clone(), kind));
             }
@@ -103,7 +103,7 @@ fn read(metadata: &Value, locations: &BTreeMap<&str, String>) -> anyhow::Result<
     }
     let manifest = fs::read_to_string(string_field(metadata, "manifest_path")?)?;
     package.inherits_workspace_lints = inherits_workspace_lints(&manifest);
-    for target in metadata["targets"].as_array().context("targets are a list")? {
+    for target in metadata["targets"].as_array().context("`targets` is not a list")? {
         let is_kind =
             |kind: &str| target["kind"].as_array().is_some_and(|all| all.contains(&kind.into()));
         if is_kind("lib") || is_kind("bin") {
@@ -117,12 +117,12 @@ fn read(metadata: &Value, locations: &BTreeMap<&str, String>) -> anyhow::Result<
     Ok(package)
 }
 
-/// Whether the crate root `source` is `no_std` without condition.
+/// Returns whether the crate root `source` is unconditionally `no_std`.
 fn is_no_std(source: &str) -> bool {
     source.lines().any(|line| line.trim() == "#![no_std]")
 }
 
-/// Whether the manifest has `workspace = true` in its `[lints]` table.
+/// Returns whether the manifest has `workspace = true` in its `[lints]` table.
 fn inherits_workspace_lints(manifest: &str) -> bool {
     let mut lines = manifest.lines().map(str::trim).skip_while(|line| *line != "[lints]").skip(1);
     lines

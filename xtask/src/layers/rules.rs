@@ -1,4 +1,4 @@
-//! The machine-read list in `docs/internals/layers.md`.
+//! Parses the layer list in `docs/internals/layers.md`.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 
 const FENCE: &str = "```layers";
 
-/// What the list permits. A crate is named by its place: `<floor>/<folder>`.
+/// The dependency rules. Crates are identified by location: `<floor>/<folder>`.
 #[derive(Debug, Default)]
 pub(crate) struct LayerRules {
     /// Lowest first.
@@ -15,7 +15,7 @@ pub(crate) struct LayerRules {
     pub(crate) edges: BTreeSet<(String, String)>,
     /// The replicated cores.
     pub(crate) no_std: BTreeSet<String>,
-    /// The only packages of others that replicated cores may use.
+    /// The only third-party packages that replicated cores may use.
     pub(crate) no_std_dependencies: BTreeSet<String>,
     /// The crates with their own lint table.
     pub(crate) may_be_unsafe: BTreeSet<String>,
@@ -26,7 +26,7 @@ pub(crate) struct LayerRules {
 }
 
 impl LayerRules {
-    /// Reads the one block of the document that is fenced as `layers`.
+    /// Parses the document's single `layers` code block.
     pub(crate) fn parse(document: &str) -> anyhow::Result<Self> {
         let mut blocks = document.split(FENCE).skip(1);
         let block = blocks.next().context("there is no block fenced as ```layers")?;
@@ -40,7 +40,7 @@ impl LayerRules {
         Ok(rules)
     }
 
-    /// How high a floor lies, from 0; `None` where it is not listed.
+    /// Returns the index of `floor`, lowest first, or `None` if it is not listed.
     pub(crate) fn height(&self, floor: &str) -> Option<usize> {
         self.floors.iter().position(|listed| listed == floor)
     }
@@ -75,7 +75,7 @@ impl LayerRules {
         Ok(())
     }
 
-    /// Reads `floor/crate -> a b`, where `a` and `b` are crates on the same floor.
+    /// Parses `floor/crate -> a b`, where `a` and `b` are crates on the same floor.
     fn parse_edges(&mut self, text: &str) -> anyhow::Result<()> {
         let (from, targets) = text.split_once(" -> ").context("expected `from -> to`")?;
         let from = from.trim();

@@ -14,7 +14,7 @@ unsafe engine/sys
 ```
 ";
 
-/// A workspace that breaks no rule.
+/// Returns a valid workspace.
 fn packages() -> Vec<Package> {
     let mut base = package("core/base", &[]);
     base.is_no_std = true;
@@ -36,7 +36,7 @@ fn package(location: &str, workspace_deps: &[(&str, DependencyKind)]) -> Package
     }
 }
 
-/// Changes the good workspace and returns what the rules say then.
+/// Applies `change` to the valid workspace and returns the violations.
 fn violations_after(change: impl FnOnce(&mut Vec<Package>)) -> Vec<String> {
     let rules = LayerRules::parse(LIST).expect("the list is well-formed");
     let mut packages = packages();
@@ -44,7 +44,7 @@ fn violations_after(change: impl FnOnce(&mut Vec<Package>)) -> Vec<String> {
     violations(&rules, &packages)
 }
 
-/// Adds an edge between the good workspace's packages and returns what the rules say then.
+/// Adds an edge to the valid workspace and returns the violations.
 fn with_edge(from: &str, to: &str, kind: DependencyKind) -> Vec<String> {
     violations_after(|packages| {
         let from = packages.iter_mut().find(|package| package.location == from);
@@ -107,12 +107,15 @@ fn rejects_dependency_outside_crates() {
 #[test]
 fn rejects_unlisted_floor() {
     let found = violations_after(|packages| packages.push(package("attic/chest", &[])));
-    assert_one(&found, "attic, which is no listed floor");
+    assert_one(&found, "attic, which is not a listed floor");
 }
 
 #[test]
 fn replicated_cores_stay_pure() {
-    assert_one(&violations_after(|packages| packages[0].is_no_std = false), "must say #![no_std]");
+    assert_one(
+        &violations_after(|packages| packages[0].is_no_std = false),
+        "must declare #![no_std]",
+    );
     let found = violations_after(|packages| {
         packages[0].external_deps.insert("rand".into());
     });
@@ -122,7 +125,7 @@ fn replicated_cores_stay_pure() {
 #[test]
 fn requires_workspace_lints() {
     let found = violations_after(|packages| packages[3].inherits_workspace_lints = false);
-    assert_one(&found, "engine/store must say [lints] workspace = true");
+    assert_one(&found, "engine/store must declare [lints] workspace = true");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The licences of the crates in the program, which ask that their text goes with it.
+//! Collects the licence texts of dependencies, which must be distributed with the binary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,7 +16,7 @@ const HEADER: &str = "Synod is licensed under the Apache License, Version 2.0; o
     Copyright The OpenTelemetry Authors, under the same licence.\n\n\
     The program contains the following Rust crates.\n";
 
-/// Each text once, after the crates that have it.
+/// Returns the copyright file: each distinct licence text, preceded by the crates that use it.
 pub(super) fn copyright_file(root: &Path) -> anyhow::Result<String> {
     let tree = ["tree", "--locked", "-p", "synod", "-e", "normal", "--prefix", "none"];
     let tree = output(cargo::command().args(tree).current_dir(root))?;

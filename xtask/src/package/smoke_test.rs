@@ -1,5 +1,5 @@
-//! The packages as a new user meets them: away from the checkout, with an empty `HOME`, and with nothing
-//! in `PATH` but Synod and Python.
+//! Tests the packages in a new user's environment: outside the checkout, with an empty `HOME`, and
+//! with only Synod and Python in `PATH`.
 
 use std::env;
 use std::fs;
@@ -38,7 +38,7 @@ pub(super) fn systemd(root: &Path, deb: &Path) -> anyhow::Result<CheckOutcome> {
         ["debootstrap", "systemd-nspawn"].iter().any(|tool| build::find_program(tool).is_none());
     if lacks_tool || !rustix::process::geteuid().is_root() {
         eprintln!(
-            "== THE UNITS WERE NOT TRIED: that takes root, debootstrap and systemd-container"
+            "== THE UNITS WERE NOT TESTED: that requires root, debootstrap and systemd-container"
         );
         return Ok(CheckOutcome::Skipped);
     }
@@ -54,7 +54,7 @@ fn run_example(prefix: &Path) -> anyhow::Result<()> {
     let (tools, work) = (prefix.join("python"), home.path().join("hello"));
     fs::create_dir(&tools)?;
     fs::create_dir(&work)?;
-    // What is in `PATH` may be a script that needs more of it.
+    // The `python3` in `PATH` may be a wrapper script that needs the full `PATH`.
     let python = output(Command::new("python3").args(["-c", "import sys; print(sys.executable)"]))?;
     symlink(python.trim(), tools.join("python3"))?;
     let path = env::join_paths([prefix.join("bin"), tools])?;
@@ -78,6 +78,6 @@ fn run_example(prefix: &Path) -> anyhow::Result<()> {
     });
     let down = run("synod", &["down"]);
     let greeting = greeting?;
-    ensure!(greeting.starts_with("Hello from api-"), "the example answered {greeting:?}");
+    ensure!(greeting.starts_with("Hello from api-"), "the example responded with {greeting:?}");
     down.map(drop)
 }

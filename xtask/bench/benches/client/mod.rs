@@ -1,10 +1,10 @@
-//! What benches need that put a daemon under load.
+//! Helpers for benchmarks that put a daemon under load.
 
 use std::fs;
 use std::io::BufRead;
 use std::time::Duration;
 
-/// Reads a request or an answer whose length is told.
+/// Reads an HTTP request or response framed by `Content-Length`, and returns its head and body.
 pub(crate) fn read_message(stream: &mut impl BufRead) -> Option<(String, Vec<u8>)> {
     let (mut head, mut len) = (String::new(), 0);
     loop {
@@ -25,14 +25,14 @@ pub(crate) fn read_message(stream: &mut impl BufRead) -> Option<(String, Vec<u8>
     Some((head, body))
 }
 
-/// What processes have used of the processors.
+/// Returns the total CPU time of the processes.
 pub(crate) fn cpu_time(pids: [u64; 2]) -> Duration {
     let ticks = pids.map(|pid| {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
-        let (_, fields) = stat.rsplit_once(") ").expect("the kernel says so");
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("read process stat");
+        let (_, fields) = stat.rsplit_once(") ").expect("parse /proc file");
         let fields = fields.split(' ').skip(11).take(2);
         fields.map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>()
     });
-    // A tick is a hundredth of a second on all that we measure on.
+    // A clock tick is 10 ms on all machines that we benchmark on.
     Duration::from_millis(10 * ticks.iter().sum::<u64>())
 }

@@ -1,9 +1,8 @@
-//! Bytes to a server and back.
+//! A buffered TCP connection, shared by the protocol clients.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// A connection, and what was received and not taken yet.
 pub(crate) struct BufferedConnection {
     stream: TcpStream,
     buffer: Vec<u8>,
@@ -19,10 +18,11 @@ impl BufferedConnection {
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).await.expect("the server reads");
+        self.stream.write_all(bytes).await.expect("send request");
     }
 
-    /// What `parse` finds at the beginning of what was received: a value and how many bytes it took.
+    /// Reads until `parse` succeeds on the unconsumed bytes. `parse` returns a value and the number
+    /// of bytes it consumed.
     pub(crate) async fn receive<T>(&mut self, parse: impl Fn(&[u8]) -> Option<(T, usize)>) -> T {
         loop {
             if let Some((value, len)) = parse(&self.buffer[self.consumed..]) {
@@ -31,12 +31,16 @@ impl BufferedConnection {
             }
             self.buffer.drain(..self.consumed);
             self.consumed = 0;
-            let read = self.stream.read_buf(&mut self.buffer).await.expect("the server answers");
-            assert!(read > 0, "the server hung up: {}", String::from_utf8_lossy(&self.buffer));
+            let read = self.stream.read_buf(&mut self.buffer).await.expect("read response");
+            assert!(
+                read > 0,
+                "the server closed the connection: {}",
+                String::from_utf8_lossy(&self.buffer)
+            );
         }
     }
 
-    /// The next line, without its end.
+    /// Reads a line and strips its CRLF.
     pub(crate) async fn read_line(&mut self) -> String {
         self.receive(|bytes| {
             let len = bytes.windows(2).position(|two| two == b"\r\n")?;
@@ -45,13 +49,14 @@ impl BufferedConnection {
         .await
     }
 
-    /// So many bytes, as text. A lossy conversion would take the client longer than a replay takes the servers.
+    /// Reads `len` bytes as UTF-8. A lossy conversion would cost the client more time than the
+    /// replay costs the server.
     pub(crate) async fn read_text(&mut self, len: usize) -> String {
-        let text = |bytes: &[u8]| std::str::from_utf8(bytes).expect("text was sent").to_owned();
+        let text = |bytes: &[u8]| std::str::from_utf8(bytes).expect("valid UTF-8").to_owned();
         self.receive(|bytes| Some((text(bytes.get(..len)?), len))).await
     }
 
-    /// So many bytes.
+    /// Discards `len` bytes.
     pub(crate) async fn skip(&mut self, len: usize) {
         self.receive(|bytes| (bytes.len() >= len).then_some(((), len))).await;
     }

@@ -1,11 +1,11 @@
-//! What processes have cost so far.
+//! Reads the CPU time of processes from `/proc`.
 
 use std::fs;
 
-/// User and system time of the processes and of their children, in seconds. It comes in ticks of 10 ms.
+/// Returns the user and system time of `pids` and their children. The resolution is 10 ms.
 pub(crate) fn seconds(pids: &[u32]) -> f64 {
     let all: Vec<_> = fs::read_dir("/proc")
-        .expect("Linux has it")
+        .expect("read /proc")
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
         .filter_map(stat)
         .collect();
@@ -20,10 +20,11 @@ struct ProcessCpuTime {
     ticks: f64,
 }
 
-/// `None` for one that has just ended.
+/// Returns `None` if the process has exited.
 fn stat(pid: u32) -> Option<ProcessCpuTime> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may hold spaces. After it come the state, the parent, and as 12th and 13th the times.
+    // The name in parentheses may contain spaces. After it, field 1 is the parent pid, and fields
+    // 11 and 12 are `utime` and `stime`.
     let fields: Vec<_> = stat.rsplit(')').next()?.split_whitespace().collect();
     let time = |index: usize| fields.get(index)?.parse::<f64>().ok();
     Some(ProcessCpuTime { pid, parent: fields.get(1)?.parse().ok()?, ticks: time(11)? + time(12)? })

@@ -1,7 +1,7 @@
-//! How long an event takes from its publisher to its subscriber.
+//! Measures the latency from publisher to subscriber.
 //!
-//! This is a service of an app whose subscription delivers to it. It publishes at a steady rate to `$SYNOD_URL`, takes
-//! what arrives at `$PORT`, and writes the line of figures to a file.
+//! Runs as a service that subscribes to its own events. It publishes to `$SYNOD_URL` at a fixed
+//! rate, receives deliveries on `$PORT`, and writes the result to a file.
 
 use std::fs;
 use std::sync::{Arc, Mutex};
@@ -23,7 +23,7 @@ struct DeliveryLatencies {
 pub(crate) async fn run(rate: usize, count: usize, file: &str) {
     let env = |name: &str| std::env::var(name).unwrap_or_else(|_| panic!("${name} is not set"));
     let listener = TcpListener::bind(format!("127.0.0.1:{}", env("PORT"))).await;
-    let listener = listener.expect("the port is ours");
+    let listener = listener.expect("bind $PORT");
     let deliveries = Arc::new(DeliveryLatencies {
         start: Instant::now(),
         latencies: Mutex::default(),
@@ -32,7 +32,7 @@ pub(crate) async fn run(rate: usize, count: usize, file: &str) {
     let server = Arc::clone(&deliveries);
     tokio::spawn(async move {
         loop {
-            let (stream, _) = listener.accept().await.expect("there are descriptors");
+            let (stream, _) = listener.accept().await.expect("accept connection");
             tokio::spawn(handle_connection(stream, Arc::clone(&server)));
         }
     });
@@ -44,27 +44,25 @@ pub(crate) async fn run(rate: usize, count: usize, file: &str) {
         ticks.tick().await;
         publisher.publish_text(&deliveries.start.elapsed().as_nanos().to_string()).await;
     }
-    while deliveries.latencies.lock().expect("nobody panics with it").len() < count {
+    while deliveries.latencies.lock().expect("mutex poisoned").len() < count {
         deliveries.delivered.notified().await;
     }
-    let mut latencies = deliveries.latencies.lock().expect("nobody panics with it").clone();
+    let mut latencies = deliveries.latencies.lock().expect("mutex poisoned").clone();
     let result = format_result(&mut latencies, deliveries.start.elapsed(), 0.0);
-    // Whoever waits for the file finds it whole.
+    // Rename into place, so that xtask never reads a partial file.
     let part = format!("{file}.part");
-    fs::write(&part, result)
-        .and_then(|()| fs::rename(part, file))
-        .expect("the file can be written");
+    fs::write(&part, result).and_then(|()| fs::rename(part, file)).expect("write result");
     std::future::pending::<()>().await;
 }
 
-/// Answers deliveries, whose body says when they were published.
+/// Acknowledges deliveries and records their latency. Each body holds the publish time.
 async fn handle_connection(mut stream: TcpStream, deliveries: Arc<DeliveryLatencies>) {
     let mut bytes = Vec::new();
     loop {
         while let Some((body, len)) = parse_request(&bytes) {
             if let Some(sent) = body {
                 let latency = deliveries.start.elapsed().saturating_sub(Duration::from_nanos(sent));
-                deliveries.latencies.lock().expect("nobody panics with it").push(latency);
+                deliveries.latencies.lock().expect("mutex poisoned").push(latency);
                 deliveries.delivered.notify_one();
             }
             bytes.drain(..len);
@@ -79,7 +77,7 @@ async fn handle_connection(mut stream: TcpStream, deliveries: Arc<DeliveryLatenc
     }
 }
 
-/// The first request's time, if it has one, and its length.
+/// Parses the first complete request, and returns its publish time, if any, and its length.
 fn parse_request(bytes: &[u8]) -> Option<(Option<u64>, usize)> {
     let head_len = bytes.windows(4).position(|four| four == b"\r\n\r\n")? + 4;
     let head = String::from_utf8_lossy(&bytes[..head_len]).to_ascii_lowercase();

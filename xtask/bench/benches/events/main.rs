@@ -1,13 +1,15 @@
-//! A client that publishes events to Synod or to what people use instead, and tells what that cost the server.
+//! Publishes events to Synod or a baseline server, and reports throughput, latency and the server's
+//! CPU time.
 //!
 //! ```text
 //! events publish KIND ADDRESS SECRET IN_FLIGHT OPERATIONS PID,PID,..    one line of JSON
-//! events replay KIND ADDRESS SECRET OPERATIONS PID,PID,..               reads so many back; one line of JSON
+//! events replay KIND ADDRESS SECRET OPERATIONS PID,PID,..               reads events back; one line of JSON
 //! events deliver                                                        a service of an app; see `deliver`
 //! ```
 //!
-//! KIND is `synod`, `redis`, `postgres` or `nats`. Each publisher has a connection of its own and waits for each answer.
-//! CPU time is that of the processes and of their children. `cargo xtask bench-events` runs it.
+//! KIND is `synod`, `redis`, `postgres` or `nats`. Each publisher has its own connection and waits
+//! for each response. CPU time covers the given processes and their children.
+//! `cargo xtask bench-events` runs it.
 
 mod connection;
 mod cpu;
@@ -22,10 +24,9 @@ use std::time::{Duration, Instant};
 
 use publisher::{BenchPublisher, TargetServer};
 
-/// What a load may take before it is given up.
 const RUN_TIMEOUT: Duration = Duration::from_secs(140);
 
-/// What an event carries.
+/// The payload size of each event, in bytes.
 const BODY_LEN: usize = 1000;
 
 #[tokio::main(flavor = "current_thread")]
@@ -35,7 +36,7 @@ async fn main() {
     let work = async {
         match *words {
             // `cargo bench` runs every bench; this one needs servers.
-            [] => println!("run this by `cargo xtask bench-events`"),
+            [] => println!("run this with `cargo xtask bench-events`"),
             ["publish", kind, address, secret, in_flight, operations, pids] => {
                 let target = TargetServer::new(kind, address, secret);
                 publish(&target, number(in_flight), number(operations), &parse_pids(pids)).await;
@@ -50,15 +51,15 @@ async fn main() {
             _ => panic!("usage: see the head of benches/events/main.rs"),
         }
     };
-    tokio::time::timeout(RUN_TIMEOUT, work).await.expect("the load ends in time");
+    tokio::time::timeout(RUN_TIMEOUT, work).await.expect("the benchmark timed out");
 }
 
 fn number(word: &str) -> usize {
-    word.parse().unwrap_or_else(|_| panic!("`{word}` is no number"))
+    word.parse().unwrap_or_else(|_| panic!("`{word}` is not a number"))
 }
 
 fn parse_pids(pids: &str) -> Vec<u32> {
-    pids.split(',').map(|pid| pid.parse().expect("a process's id")).collect()
+    pids.split(',').map(|pid| pid.parse().expect("parse pid")).collect()
 }
 
 async fn publish(target: &TargetServer, in_flight: usize, operations: usize, pids: &[u32]) {
@@ -68,15 +69,16 @@ async fn publish(target: &TargetServer, in_flight: usize, operations: usize, pid
     for index in 0..in_flight {
         publishers.push(target.publisher(index).await);
     }
-    // Buffers grow before anything is measured.
+    // Warm up, so that buffers have grown before the measurement.
     let (publishers, _) = run(publishers, per_publisher.div_ceil(10)).await;
     let (cpu_before, start) = (cpu::seconds(pids), Instant::now());
-    // A server may have a process for each connection, which ends with it.
+    // Keep the connections open: a server's per-connection processes would exit before their CPU
+    // time is read.
     let (_open, latencies) = run(publishers, per_publisher).await;
     report(latencies, start.elapsed(), cpu::seconds(pids) - cpu_before);
 }
 
-/// Has each publisher publish `each` events, one after the other.
+/// Runs the publishers concurrently. Each publishes `per_publisher` events in sequence.
 async fn run(
     publishers: Vec<BenchPublisher>,
     per_publisher: usize,
@@ -95,7 +97,7 @@ async fn run(
     }
     let (mut publishers, mut latencies) = (Vec::new(), Vec::new());
     for task in running {
-        let (publisher, task_latencies) = task.await.expect("a publisher does not fail");
+        let (publisher, task_latencies) = task.await.expect("publisher panicked");
         publishers.push(publisher);
         latencies.extend(task_latencies);
     }
@@ -107,7 +109,7 @@ async fn replay(target: &TargetServer, operations: usize, pids: &[u32]) {
     let (cpu_before, start) = (cpu::seconds(pids), Instant::now());
     let count = reader.replay(operations).await;
     let elapsed = start.elapsed();
-    assert_eq!(count, operations, "there are fewer events");
+    assert_eq!(count, operations, "replay returned too few events");
     report(vec![elapsed; count], elapsed, cpu::seconds(pids) - cpu_before);
 }
 

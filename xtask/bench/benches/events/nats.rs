@@ -1,4 +1,4 @@
-//! JetStream, by the text protocol of NATS.
+//! A minimal JetStream client over the NATS text protocol.
 
 use crate::BODY_LEN;
 use crate::connection::BufferedConnection;
@@ -35,7 +35,7 @@ impl NatsClient {
         assert!(response.contains("\"seq\""), "{response}");
     }
 
-    /// By a consumer that the server pushes to and that acknowledges nothing, which is the fastest kind.
+    /// Replays through a push consumer without acknowledgements, which is the fastest kind.
     pub(crate) async fn replay(&mut self, count: usize) -> usize {
         let deliver = format!("{}.replay", self.inbox);
         self.connection.send(format!("SUB {deliver} 2\r\n").as_bytes()).await;
@@ -46,7 +46,8 @@ impl NatsClient {
         self.connection.send(&create).await;
         let mut read = 0;
         while read < count {
-            // The answer to the request comes to the inbox itself.
+            // Count only subscription 2: the response to the create request arrives on
+            // subscription 1.
             let (head, _) = self.read_message().await;
             read += usize::from(head.contains(" 2 "));
         }

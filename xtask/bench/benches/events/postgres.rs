@@ -1,4 +1,4 @@
-//! An outbox: a table that services insert into, by PostgreSQL's protocol with a prepared statement.
+//! A minimal PostgreSQL client that inserts into an outbox table with a prepared statement.
 
 use crate::BODY_LEN;
 use crate::connection::BufferedConnection;
@@ -14,7 +14,7 @@ pub(crate) struct PostgresClient {
 }
 
 impl PostgresClient {
-    /// As the user `postgres`, who is trusted.
+    /// Connects as `postgres`, with trust authentication.
     pub(crate) async fn open(address: &str) -> Self {
         let mut connection = BufferedConnection::open(address).await;
         let mut hello = 196_608_u32.to_be_bytes().to_vec();

@@ -1,11 +1,11 @@
-//! The servers that can be asked, by one interface.
+//! A common interface over the clients of all servers.
 
 use crate::nats::NatsClient;
 use crate::postgres::PostgresClient;
 use crate::redis::RedisClient;
 use crate::synod::SynodPublisher;
 
-/// Where to publish.
+/// The server to publish to.
 pub(crate) struct TargetServer {
     kind: String,
     address: String,
@@ -24,7 +24,7 @@ impl TargetServer {
         Self { kind: kind.into(), address: address.into(), secret: secret.into() }
     }
 
-    /// Makes what events go to, unless it is there.
+    /// Creates the stream or table if it does not exist.
     pub(crate) async fn prepare(&self) {
         match self.publisher(0).await {
             BenchPublisher::Nats(mut nats) => nats.create_stream().await,
@@ -41,7 +41,7 @@ impl TargetServer {
             "synod" => BenchPublisher::Synod(
                 SynodPublisher::open(&self.address, &self.secret, index).await,
             ),
-            other => panic!("there is no server `{other}`"),
+            other => panic!("unknown server kind `{other}`"),
         }
     }
 }
@@ -57,7 +57,7 @@ impl BenchPublisher {
         }
     }
 
-    /// Reads events from the first one on, and answers how many there were, at most `count`.
+    /// Reads up to `count` events from the start, and returns the number read.
     pub(crate) async fn replay(&mut self, count: usize) -> usize {
         match self {
             Self::Nats(nats) => nats.replay(count).await,

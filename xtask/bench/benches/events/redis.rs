@@ -1,9 +1,9 @@
-//! Redis Streams, by RESP2.
+//! A minimal Redis Streams client over RESP2.
 
 use crate::BODY_LEN;
 use crate::connection::BufferedConnection;
 
-/// Events that are read at once.
+/// Events per read request.
 const PAGE_SIZE: usize = 1000;
 
 pub(crate) struct RedisClient {
@@ -47,7 +47,7 @@ impl RedisClient {
         read
     }
 
-    /// The number after a type's sign.
+    /// Reads a RESP header that starts with `type_byte`, and returns its length.
     async fn read_length(&mut self, type_byte: u8) -> usize {
         let line = self.connection.read_line().await;
         assert_eq!(line.as_bytes().first(), Some(&type_byte), "{line}");

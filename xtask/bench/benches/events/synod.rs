@@ -1,9 +1,9 @@
-//! Events by HTTP, as any program of an app publishes them.
+//! A minimal client of the HTTP events API that apps use.
 
 use crate::BODY_LEN;
 use crate::connection::BufferedConnection;
 
-/// Events that are read at once.
+/// Events per read request.
 const PAGE_SIZE: usize = 1000;
 
 pub(crate) struct SynodPublisher {
@@ -50,12 +50,13 @@ impl SynodPublisher {
             );
             self.connection.send(request.as_bytes()).await;
             let response = self.read_response().await;
-            // A client that uses the events would parse them. What the others send is not parsed here, either.
+            // Count the events without parsing them, as the other clients do.
             let found = response.matches(r#""specversion""#).count();
             if found == 0 {
                 return read;
             }
-            let position = response.rsplit(r#""position":"#).next().expect("an answer names it");
+            let position =
+                response.rsplit(r#""position":"#).next().expect("response has a position");
             let digits =
                 position.find(|char: char| !char.is_ascii_digit()).unwrap_or(position.len());
             after = position[..digits].parse().expect("a position is a number");
@@ -64,7 +65,7 @@ impl SynodPublisher {
         read
     }
 
-    /// The next answer's body.
+    /// Reads the next response and returns its body.
     async fn read_response(&mut self) -> String {
         let status = self.connection.read_line().await;
         let mut len = 0;
@@ -76,7 +77,7 @@ impl SynodPublisher {
             if let Some(value) = line.strip_prefix("content-length:") {
                 len = value.trim().parse().expect("a length");
             }
-            assert!(!line.starts_with("transfer-encoding"), "answers have a length");
+            assert!(!line.starts_with("transfer-encoding"), "unexpected chunked response");
         }
         let body = self.connection.read_text(len).await;
         assert!(status.contains(" 200 "), "{status}: {body}");

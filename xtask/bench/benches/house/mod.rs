@@ -1,4 +1,4 @@
-//! Daemons of their own for what is measured, and what the kernel knows of them.
+//! Runs private daemons for benchmarks, and reads their resource use from `/proc`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ pub(crate) struct BenchHarness {
 }
 
 impl Drop for BenchHarness {
-    /// Also a measurement that failed leaves nothing running.
+    /// Stops all apps and daemons, even after a failed benchmark.
     fn drop(&mut self) {
         for data_dir in self.data_dirs.borrow().iter() {
             for args in [["down", "--all"], ["daemon", "stop"]] {
@@ -38,7 +38,7 @@ impl BenchHarness {
 
     pub(crate) fn run(&self, data_dir: &Path, args: &[&str]) -> String {
         self.data_dirs.borrow_mut().insert(data_dir.to_owned());
-        let output = command(data_dir, args).output().expect("the binary runs");
+        let output = command(data_dir, args).output().expect("run synod");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{args:?}: {stderr}");
         if args == ["daemon", "stop"] {
@@ -47,7 +47,7 @@ impl BenchHarness {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Of all that runs beside instances.
+    /// Returns the proportional memory of the daemon, the gateway and the gateway's shim.
     pub(crate) fn resident_mib(&self, data_dir: &Path) -> f64 {
         let [daemon, gateway] = self.pids(data_dir);
         let pids = [daemon, gateway, proc_field(gateway, "status", "PPid:")];
@@ -55,11 +55,11 @@ impl BenchHarness {
         kib as f64 / 1024.0
     }
 
-    /// The daemon, and its gateway.
+    /// Returns the pids of the daemon and its gateway.
     pub(crate) fn pids(&self, data_dir: &Path) -> [u64; 2] {
         let status = self.run(data_dir, &["daemon", "status", "--output", "json"]);
         let status: Value = serde_json::from_str(&status).expect("status prints JSON");
-        let daemon = status["health"]["pid"].as_u64().expect("the daemon tells its pid");
+        let daemon = status["health"]["pid"].as_u64().expect("status has a pid");
         [daemon, find_pid(&data_dir.join("proxy"), "\0--control\0")]
     }
 }
@@ -77,10 +77,10 @@ fn command(data_dir: &Path, args: &[&str]) -> Command {
 }
 
 pub(crate) fn path(path: &Path) -> &str {
-    path.to_str().expect("temporary paths are text")
+    path.to_str().expect("UTF-8 path")
 }
 
-/// The process whose command line names something below `dir`, and has these words.
+/// Finds the process whose command line contains both `dir` and `pattern`.
 pub(crate) fn find_pid(dir: &Path, pattern: &str) -> u64 {
     let pids = fs::read_dir("/proc").expect("/proc lists processes").flatten();
     let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -89,13 +89,13 @@ pub(crate) fn find_pid(dir: &Path, pattern: &str) -> u64 {
         let command = String::from_utf8_lossy(&command);
         command.contains(pattern) && command.contains(path(dir))
     };
-    pids.find(has_both).expect("it runs")
+    pids.find(has_both).expect("find process")
 }
 
-/// A number that the kernel tells of a process.
+/// Reads the numeric field `name` from `/proc/<pid>/<file>`.
 fn proc_field(pid: u64, file: &str, name: &str) -> u64 {
-    let text = fs::read_to_string(format!("/proc/{pid}/{file}")).expect("it runs");
-    let line = text.lines().find(|line| line.starts_with(name)).expect("the kernel says so");
+    let text = fs::read_to_string(format!("/proc/{pid}/{file}")).expect("read /proc file");
+    let line = text.lines().find(|line| line.starts_with(name)).expect("parse /proc file");
     line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number")
 }
 
