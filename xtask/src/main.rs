@@ -58,7 +58,7 @@ enum Command {
     /// Benchmarks the console in headless Chromium, and its load on the daemon. Run
     /// `interop/install.sh target/clients` first.
     BenchConsole {
-        /// Takes the screenshots of docs/console.md into this directory instead.
+        /// Takes the screenshots of docs/debug/console.md into this directory instead.
         #[arg(long, value_name = "FOLDER")]
         screenshots: Option<PathBuf>,
     },

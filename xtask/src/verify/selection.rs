@@ -15,10 +15,10 @@ const LAB: &str = "crates/sim/lab";
 /// Each suite with the crates that it runs and the other paths that it reads.
 const SUITES: [(VerifyStep, &[&str]); 6] = [
     (VerifyStep::Shop, &[SYNOD, "examples/shop"]),
-    (VerifyStep::Interop, &[SYNOD, "docs/runbook", "examples/shop", "interop", "packaging"]),
+    (VerifyStep::Interop, &[SYNOD, "docs/operate/runbook", "examples/shop", "interop", "packaging"]),
     (VerifyStep::Package, &[SYNOD, "CHANGELOG.md", "LICENSE", "examples/hello", "packaging"]),
     (VerifyStep::Fuzz, &["fuzz", "examples/shop/app.toml"]),
-    (VerifyStep::Kills, &[LAB, "docs/mutants.md"]),
+    (VerifyStep::Kills, &[LAB, "docs/internals/mutants.md"]),
     (VerifyStep::Seeds, &[LAB]),
 ];
 
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn file_change_selects_suites_that_read_it() {
         check(&["README.md", "docs/openapi.json"], &[]);
-        check(&["docs/runbook/backup.md"], &[Interop]);
+        check(&["docs/operate/runbook/backup.md"], &[Interop]);
         check(&["examples/hello/app.toml"], &[Package]);
     }
 

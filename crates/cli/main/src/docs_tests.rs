@@ -17,11 +17,11 @@ fn parses_documented_commands() {
 
 #[test]
 fn documents_every_command() {
-    let page = DocPage::read("docs/cli.md");
+    let page = DocPage::read("docs/reference/cli.md");
     let mut cli = Cli::command();
     cli.build();
     let visible = cli.get_subcommands().filter(|command| !command.is_hide_set());
     for name in visible.map(clap::Command::get_name).filter(|name| *name != "help") {
-        assert!(page.text.contains(&format!("`synod {name}")), "docs/cli.md lacks `synod {name}`");
+        assert!(page.text.contains(&format!("`synod {name}")), "docs/reference/cli.md lacks `synod {name}`");
     }
 }

@@ -4,7 +4,7 @@
 //! can't be converted becomes an [`ImportIssue`] with a remedy: nothing is dropped silently. All
 //! access to files and installed programs goes through [`Project`].
 //!
-//! `docs/init.md` is the user's guide.
+//! `docs/start/init.md` is the user's guide.
 
 mod command;
 mod compose;

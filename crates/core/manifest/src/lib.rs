@@ -8,7 +8,7 @@
 //! Parsing has four steps. First, `synod-toml` builds a tree of values with spans. Second, `parse`
 //! and `vars` apply the profile and the variables. Third, `outline` collects the names that
 //! references may use. Last, one module per table (`service`, `health`, `route` and so on) reads
-//! the values and resolves references. `docs/manifest.md` is the user's reference.
+//! the values and resolves references. `docs/reference/manifest.md` is the user's reference.
 
 mod data;
 mod defaults;

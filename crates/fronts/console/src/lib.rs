@@ -5,7 +5,7 @@
 //! have changed, and the browser patches its document. Pages therefore need no code of their own
 //! for live updates, and the console is idle while no page is open.
 //!
-//! `access.rs` authenticates requests. docs/console.md is the user guide.
+//! `access.rs` authenticates requests. docs/debug/console.md is the user guide.
 //!
 //! A PBFT store has no daemon, so `quorum.rs` serves its page separately.
 

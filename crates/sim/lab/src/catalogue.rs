@@ -2,7 +2,7 @@
 //!
 //! Each bug that applies to Synod has a file in `overlays/`, which `cargo xtask mutants` applies to
 //! a copy of the tree. To measure the simulator, the search then runs seeds until one fails;
-//! `docs/mutants.md` has the results. Ids start with `P` for Paxos, `R` for Raft and the store, `F`
+//! `docs/internals/mutants.md` has the results. Ids start with `P` for Paxos, `R` for Raft and the store, `F`
 //! for proposal forwarding, and `B` for the Byzantine mode.
 
 mod inapplicable;

@@ -1,6 +1,6 @@
 //! The kill matrix, which maps each known bug to a script that detects it.
 //!
-//! It is stored in `testdata/kills.json`, from which `docs/mutants.md` is generated. CI replays
+//! It is stored in `testdata/kills.json`, from which `docs/internals/mutants.md` is generated. CI replays
 //! every pinned kill: it must fail with the bug and pass without.
 
 use std::fmt::Write;
@@ -73,7 +73,7 @@ impl KillMatrix {
         self.survivors.retain(|survivor| survivor.id != id);
     }
 
-    /// Renders `docs/mutants.md`.
+    /// Renders `docs/internals/mutants.md`.
     #[must_use]
     pub fn to_markdown(&self) -> String {
         let mut page = String::from(PAGE_INTRO);
@@ -156,7 +156,7 @@ and their storage. A special build, which is never released, injects each bug th
 one at a time. The search then runs seeds until one fails with the bug, and checks that the same seed
 passes without it.
 
-- Add one: [a small file](lab.md#adding-a-known-bug) in `crates/sim/lab/overlays`, then `cargo xtask
+- Add one: [a small file](extending.md#adding-a-known-bug) in `crates/sim/lab/overlays`, then `cargo xtask
   mutants hunt R64` with its id.
 - Search again: `cargo xtask mutants`; `cargo xtask mutants hunt R10 R11` for some, and with `--stale`
   for those whose kill no longer reproduces because the code has changed.

@@ -184,7 +184,7 @@ wrong = 'None'
         let error_for = |from, to| parse_error("R64", &VALID.replace(from, to));
         assert_eq!(
             error_for("what =", "why ="),
-            "crates/sim/lab/overlays/R64.toml: unknown key `why`; see docs/lab.md"
+            "crates/sim/lab/overlays/R64.toml: unknown key `why`; see docs/internals/extending.md"
         );
         assert!(
             error_for("what = 'a vote is forgotten'", "")

@@ -352,7 +352,7 @@ async fn tls_join_requires_single_use_token() {
 #[test]
 fn documented_commands_start_cluster() {
     let cluster = ProcessCluster::empty();
-    let documentation = include_str!("../../../../../docs/cluster.md");
+    let documentation = include_str!("../../../../../docs/operate/cluster.md");
     let (_, section) = documentation.split_once("## Start one\n").expect("find section");
     let blocks = section.split("```sh\n").skip(1).filter_map(|block| block.split("```").next());
     let with_test_address = |block: &str| block.replace("127.0.0.1", &cluster.address("n1"));

@@ -98,7 +98,7 @@ print(sqlite3.connect(os.environ["SYNOD_DATA"] + "/payment.db").execute("SELECT 
 
 #[test]
 fn documented_service_handles_any_order() {
-    let manual = include_str!("../../../../../docs/sagas.md");
+    let manual = include_str!("../../../../../docs/apps/sagas.md");
     let (_, program) = manual.split_once("```python\n").expect("a service in Python");
     let (program, _) = program.split_once("```").expect("end of code block");
     let home = TestHome::new();

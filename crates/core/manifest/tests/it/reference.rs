@@ -1,9 +1,9 @@
-//! Checks `docs/manifest.md` and `docs/compose.md` against the parser.
+//! Checks `docs/reference/manifest.md` and `docs/start/compose.md` against the parser.
 
 use crate::{read, render};
 
-const REFERENCE: &str = include_str!("../../../../../docs/manifest.md");
-const COMPOSE: &str = include_str!("../../../../../docs/compose.md");
+const REFERENCE: &str = include_str!("../../../../../docs/reference/manifest.md");
+const COMPOSE: &str = include_str!("../../../../../docs/start/compose.md");
 
 /// Each table, with the lines that it needs to be valid.
 const MINIMAL_TABLES: [(&str, &str); 14] = [

@@ -28,7 +28,7 @@ pub(crate) fn plan(steps: Vec<PlanStep>) -> Arc<SagaPlan> {
     Arc::new(SagaPlan { deadline: Some(Duration::from_secs(600)), steps })
 }
 
-/// The service of one step. As `docs/sagas.md` requires, it is idempotent, and an undo is final.
+/// The service of one step. As `docs/apps/sagas.md` requires, it is idempotent, and an undo is final.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FakeStepService {
     pub(crate) is_done: bool,

@@ -120,7 +120,7 @@ fn rebuild_blocker(app: &App, job: &Job) -> Option<String> {
     let spec = &job.spec;
     if spec.data.is_none() {
         let reason = "it has no data directory; set `data`. For rows in a shared database, see \
-             docs/projections.md";
+             docs/apps/projections.md";
         return Some(reason.to_owned());
     }
     let mut listeners =

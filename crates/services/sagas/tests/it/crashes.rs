@@ -58,7 +58,7 @@ enum DaemonFault {
     WriteFailure(WritePhase),
 }
 
-/// Services that follow `docs/sagas.md`.
+/// Services that follow `docs/apps/sagas.md`.
 #[derive(Debug, Default)]
 struct FakeServices {
     /// Faults for the first requests to these paths.

@@ -49,7 +49,7 @@ enum MutantsCommand {
         #[command(flatten)]
         bounds: SearchBounds,
     },
-    /// Regenerates docs/mutants.md.
+    /// Regenerates docs/internals/mutants.md.
     Page,
     /// Replays the pinned kills: each must fail with its bug and pass without. Given a script, runs
     /// it with the bug.
@@ -423,7 +423,7 @@ impl MutantRunner for SwitchRunner {
 }
 
 fn find_bug(id: &str) -> anyhow::Result<&'static KnownBug> {
-    catalogue::find(id).with_context(|| format!("unknown bug {id}; see docs/mutants.md"))
+    catalogue::find(id).with_context(|| format!("unknown bug {id}; see docs/internals/mutants.md"))
 }
 
 /// Returns the id to pass to `switch::select`. Fails if this build cannot inject the bug.
@@ -459,5 +459,5 @@ fn scenario_path(name: &str) -> PathBuf {
 }
 
 fn page_path() -> PathBuf {
-    PathBuf::from("docs/mutants.md")
+    PathBuf::from("docs/internals/mutants.md")
 }

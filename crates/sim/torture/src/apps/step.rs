@@ -153,7 +153,7 @@ impl FromStr for AppStep {
         let other = || Self::all().into_iter().find(|step| step.to_string() == line);
         wait()
             .or_else(other)
-            .with_context(|| format!("`{line}` is not a valid step; docs/torture.md lists them"))
+            .with_context(|| format!("`{line}` is not a valid step; docs/internals/torture.md lists them"))
     }
 }
 

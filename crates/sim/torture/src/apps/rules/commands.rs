@@ -39,7 +39,7 @@ fn is_late(command: &CommandRecord, now: Millis) -> bool {
     command.ended.min(now) > due + COMMAND_TIMEOUT_MS
 }
 
-/// Returns the exit codes that docs/cli.md allows: the normal ones, plus those for each fault or
+/// Returns the exit codes that docs/reference/cli.md allows: the normal ones, plus those for each fault or
 /// concurrent command.
 fn allowed_codes(
     intents: &ProjectIntents<'_>,
