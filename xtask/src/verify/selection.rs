@@ -15,7 +15,10 @@ const LAB: &str = "crates/sim/lab";
 /// Each suite with the crates that it runs and the other paths that it reads.
 const SUITES: [(VerifyStep, &[&str]); 6] = [
     (VerifyStep::Shop, &[SYNOD, "examples/shop"]),
-    (VerifyStep::Interop, &[SYNOD, "docs/operate/runbook", "examples/shop", "interop", "packaging"]),
+    (
+        VerifyStep::Interop,
+        &[SYNOD, "docs/operate/runbook", "examples/shop", "interop", "packaging"],
+    ),
     (VerifyStep::Package, &[SYNOD, "CHANGELOG.md", "LICENSE", "examples/hello", "packaging"]),
     (VerifyStep::Fuzz, &["fuzz", "examples/shop/app.toml"]),
     (VerifyStep::Kills, &[LAB, "docs/internals/mutants.md"]),

@@ -22,6 +22,9 @@ fn documents_every_command() {
     cli.build();
     let visible = cli.get_subcommands().filter(|command| !command.is_hide_set());
     for name in visible.map(clap::Command::get_name).filter(|name| *name != "help") {
-        assert!(page.text.contains(&format!("`synod {name}")), "docs/reference/cli.md lacks `synod {name}`");
+        assert!(
+            page.text.contains(&format!("`synod {name}")),
+            "docs/reference/cli.md lacks `synod {name}`"
+        );
     }
 }

@@ -11,9 +11,7 @@ use core::time::Duration;
 
 use synod_base::{Bytes, Time, encode_to_vec};
 use synod_keyspace::ApplyEffects;
-use synod_machine::{
-    Error, LeaseStatus, Machine, MachineQuery, MachineResponse as Replied, RequestToken,
-};
+use synod_machine::{Error, LeaseStatus, Machine, MachineQuery, MachineResponse, RequestToken};
 use synod_pbft::{Hash, Pbft, PbftMessage, PbftOperation, PbftRequestError, SignedRequest};
 
 use crate::call::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
@@ -240,15 +238,15 @@ impl LocalClient {
 const KEY_REMOVED: &str = "the roster no longer lists this member's key";
 
 /// Converts a result to the type that fronts also get under Raft.
-fn to_machine_result(result: CallResult) -> Result<Replied, Error> {
+fn to_machine_result(result: CallResult) -> Result<MachineResponse, Error> {
     match result {
         CallResult::Applied(outcome) => {
-            Ok(Replied::Applied(ApplyEffects { outcome, ..ApplyEffects::default() }))
+            Ok(MachineResponse::Applied(ApplyEffects { outcome, ..ApplyEffects::default() }))
         }
         CallResult::Lease(LeaseTime { lease, ttl_ms, remaining_ms }) => {
             let (ttl, remaining) =
                 (Duration::from_millis(ttl_ms), Duration::from_millis(remaining_ms));
-            Ok(Replied::Lease(LeaseStatus { lease, ttl, remaining }))
+            Ok(MachineResponse::Lease(LeaseStatus { lease, ttl, remaining }))
         }
         CallResult::Failed(PbftCallError::Rejected(error)) => Err(Error::Rejected(error)),
         CallResult::Failed(PbftCallError::ReadOnly) => Err(Error::Denied {
@@ -258,9 +256,9 @@ fn to_machine_result(result: CallResult) -> Result<Replied, Error> {
         // Earlier calls used up the size limit. This call had no effect and can be retried.
         CallResult::Failed(PbftCallError::Busy | PbftCallError::TooLong) => Err(Error::Busy),
         CallResult::Failed(failure) => Err(Error::Denied { reason: failure.to_string() }),
-        CallResult::LeaseKeys(keys) => Ok(Replied::LeaseKeys(keys)),
-        CallResult::Leases(leases) => Ok(Replied::Leases(leases)),
-        CallResult::Range(range) => Ok(Replied::Range(range)),
+        CallResult::LeaseKeys(keys) => Ok(MachineResponse::LeaseKeys(keys)),
+        CallResult::Leases(leases) => Ok(MachineResponse::Leases(leases)),
+        CallResult::Range(range) => Ok(MachineResponse::Range(range)),
         CallResult::Events { .. } | CallResult::Stats(_) => {
             Err(Error::Denied { reason: "a member's own fronts read its state directly".into() })
         }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{Bytes, LogIndex, LogPosition, MemberId, Membership, SnapshotMeta, Ticket, Time};
-use synod_keyspace::{ApplyEffects, Command, CommandRequest, Error as Refusal, Keyspaces};
+use synod_keyspace::{ApplyEffects, Command, CommandRequest, Error as KeyspaceError, Keyspaces};
 use synod_wal::{DiskOp, FileName, Wal, WalRecord};
 
 use crate::backoff::{DiskBackoff, RECORDS_RETRY_DELAY};
@@ -349,7 +349,7 @@ impl<M> Machine<M> {
         now: Time,
         position: LogPosition,
         request: &CommandRequest,
-    ) -> Result<ApplyEffects, Refusal> {
+    ) -> Result<ApplyEffects, KeyspaceError> {
         assert!(position.index == self.state.applied.index.next(), "entries are applied in order");
         if let Command::Compact { .. } = request.command {
             // Deliver pending events first, so that a compaction in the same batch cannot drop

@@ -13,7 +13,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use synod_base::{Bytes, Encode, LogIndex, Time, Xoshiro256};
-use synod_keyspace::{Command, CommandRequest, Error as Refusal, RequestOrigin};
+use synod_keyspace::{Command, CommandRequest, Error as KeyspaceError, RequestOrigin};
 use synod_machine::{Error, RequestToken};
 use synod_raft::Raft;
 
@@ -106,7 +106,7 @@ impl ProposalHandler<'_> {
         // again.
         let result = match self.machine.keyspaces().check(&request.command) {
             // After startup, the entry that raised the level may not be applied yet.
-            Err(Refusal::FeatureLevel { .. })
+            Err(KeyspaceError::FeatureLevel { .. })
                 if self.machine.applied().index < self.proposals.recovered =>
             {
                 Err(Error::Busy)

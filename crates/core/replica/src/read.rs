@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{LeaseId, LogIndex, Time};
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_machine::{Error, LeaseStatus, MachineQuery, MachineResponse, RequestToken};
 use synod_raft::Raft;
 
@@ -86,5 +86,5 @@ pub(crate) fn not_leader(raft: &Raft) -> Error {
 }
 
 fn lease_response(lease: LeaseId, status: Option<LeaseStatus>) -> Result<MachineResponse, Error> {
-    status.map(MachineResponse::Lease).ok_or(Error::Rejected(Refusal::LeaseNotFound(lease)))
+    status.map(MachineResponse::Lease).ok_or(Error::Rejected(KeyspaceError::LeaseNotFound(lease)))
 }

@@ -34,7 +34,7 @@ use crate::sanitize::{
     strip_response,
 };
 use crate::snapshot::{ConfigSnapshot, PickedEndpoint};
-use crate::spans::{RequestInfo as Begun, SpanOutcome};
+use crate::spans::{RequestInfo, SpanOutcome};
 use crate::traffic::RouteCounters;
 use crate::truncation::TruncationReporter;
 use crate::tunnel;
@@ -98,17 +98,17 @@ pub(crate) async fn forward(
 }
 
 /// Captures the request details for its span.
-fn request_info(downstream: &Downstream, parts: &Parts) -> Begun {
+fn request_info(downstream: &Downstream, parts: &Parts) -> RequestInfo {
     let (started_at, shared) = (Instant::now(), &downstream.shared);
     let trace = shared.spans.trace(&parts.headers, started_at, || shared.random());
-    Begun { started_at, method: parts.method.clone(), uri: parts.uri.clone(), trace }
+    RequestInfo { started_at, method: parts.method.clone(), uri: parts.uri.clone(), trace }
 }
 
 /// Records a request exactly once. If the client disconnects, hyper drops the request's future, and
 /// the guard records it as abandoned.
 struct RecordingGuard<'a> {
     downstream: &'a Downstream,
-    info: &'a Begun,
+    info: &'a RequestInfo,
     state: &'a mut RequestState,
     route: &'a mut Option<RouteMatch>,
 }
@@ -168,7 +168,7 @@ async fn handle(
     downstream: &Downstream,
     mut parts: Parts,
     state: &mut RequestState,
-    info: &Begun,
+    info: &RequestInfo,
     last_route: &mut Option<RouteMatch>,
 ) -> Result<Response<ResponseContent>, ErrorCause> {
     let number = state.number;

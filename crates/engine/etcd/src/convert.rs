@@ -6,9 +6,11 @@ use std::sync::Arc;
 use prost::{DecodeError, Message};
 use synod_base::{LeaseId, LogIndex, Revision};
 use synod_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget as Target};
-use synod_etcd_proto::etcdserverpb::{RangeRequest as Asked, RangeResponse as Found};
+use synod_etcd_proto::etcdserverpb::{
+    RangeRequest as EtcdRangeRequest, RangeResponse as EtcdRangeResponse,
+};
 use synod_etcd_proto::mvccpb;
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Bytes, Event, KeyRange, KeyValue, KeyspaceId, RangeRequest, RangeResponse, RangeSort, SYNOD,
     SortDirection, SortTarget,
@@ -71,12 +73,12 @@ impl KeyPrefix {
         Ok(Arc::new(Event { index, kv, prev }))
     }
 
-    pub(crate) fn range_request(&self, request: &RangeRequest) -> Asked {
+    pub(crate) fn range_request(&self, request: &RangeRequest) -> EtcdRangeRequest {
         let (key, range_end) = self.range(&request.range);
         let (sort_order, sort_target) = request.sort.map_or_else(Default::default, sort);
         let bound = |revision: Option<Revision>| revision.map_or(0, signed);
         let filter = &request.filter;
-        Asked {
+        EtcdRangeRequest {
             key: key.into(),
             range_end: range_end.into(),
             revision: bound(request.revision),
@@ -90,12 +92,16 @@ impl KeyPrefix {
             max_mod_revision: bound(filter.max_mod),
             min_create_revision: bound(filter.min_create),
             max_create_revision: bound(filter.max_create),
-            ..Asked::default()
+            ..EtcdRangeRequest::default()
         }
     }
 
     /// Converts a range response. Its revision is the header's, but at least `min_revision`.
-    pub(crate) fn range_response(&self, response: &Found, min_revision: Revision) -> RangeResponse {
+    pub(crate) fn range_response(
+        &self,
+        response: &EtcdRangeResponse,
+        min_revision: Revision,
+    ) -> RangeResponse {
         let header_revision =
             response.header.as_ref().map_or(Revision::ZERO, |h| revision(h.revision));
         RangeResponse {
@@ -108,13 +114,13 @@ impl KeyPrefix {
 }
 
 /// Rejects every keyspace except `SYNOD`.
-pub(crate) fn check_keyspace(keyspace: KeyspaceId) -> Result<(), Refusal> {
-    if keyspace == SYNOD { Ok(()) } else { Err(Refusal::UnknownKeyspace(keyspace)) }
+pub(crate) fn check_keyspace(keyspace: KeyspaceId) -> Result<(), KeyspaceError> {
+    if keyspace == SYNOD { Ok(()) } else { Err(KeyspaceError::UnknownKeyspace(keyspace)) }
 }
 
-pub(crate) fn check_range(range: &KeyRange) -> Result<(), Refusal> {
+pub(crate) fn check_range(range: &KeyRange) -> Result<(), KeyspaceError> {
     match range {
-        KeyRange::Key(key) if key.is_empty() => Err(Refusal::EmptyKey),
+        KeyRange::Key(key) if key.is_empty() => Err(KeyspaceError::EmptyKey),
         _ => Ok(()),
     }
 }

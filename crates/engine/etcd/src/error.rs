@@ -3,7 +3,7 @@
 use std::error::Error as Cause;
 use std::iter::successors;
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::Error;
 use tonic::{Code, ConnectError, Status};
 
@@ -65,7 +65,7 @@ impl EtcdError {
 /// Converts an etcd error without adding context.
 pub(crate) fn store_error(kind: CallKind, status: &Status) -> Error {
     match EtcdError::new(kind, status) {
-        EtcdError::KeyNotFound => Refusal::KeyNotFound.into(),
+        EtcdError::KeyNotFound => KeyspaceError::KeyNotFound.into(),
         EtcdError::TooLarge(max) => too_large(0, max),
         EtcdError::Other(error) => error,
         EtcdError::Compacted

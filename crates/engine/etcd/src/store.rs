@@ -7,7 +7,7 @@ use prost::Message;
 use synod_base::{LeaseId, Revision};
 use synod_dial::SharedEndpoints;
 use synod_etcd_proto::{VERIFIED_HEADER, etcdserverpb as pb};
-use synod_keyspace::{Command, Error as Refusal, RequestLimits};
+use synod_keyspace::{Command, Error as KeyspaceError, RequestLimits};
 use synod_store::{
     AttachedKey, BoxFuture, Consistency, Error, KeyRange, KeyspaceId, KeyspaceStats, LeaseStatus,
     OnExpiry, RangeRequest, RangeResponse, SYNOD, Store, StoreCapabilities, Txn, TxnResponse,
@@ -192,11 +192,11 @@ impl EtcdStore {
         let requested = requested.unwrap_or(Revision::ZERO);
         match EtcdError::new(kind, status) {
             EtcdError::Compacted => match self.compaction_revision(requested).await {
-                Ok(compacted) => Refusal::Compacted { requested, compacted }.into(),
+                Ok(compacted) => KeyspaceError::Compacted { requested, compacted }.into(),
                 Err(error) => error,
             },
             EtcdError::FutureRevision => match self.newest_revision().await {
-                Ok(newest) => Refusal::FutureRevision { requested, newest }.into(),
+                Ok(newest) => KeyspaceError::FutureRevision { requested, newest }.into(),
                 Err(error) => error,
             },
             _ => store_error(kind, status),
@@ -218,7 +218,9 @@ impl EtcdStore {
             }
         };
         match tokio::time::timeout(IDLE_TIMEOUT, first_batch).await {
-            Ok(Some(Err(Error::Rejected(Refusal::Compacted { compacted, .. })))) => Ok(compacted),
+            Ok(Some(Err(Error::Rejected(KeyspaceError::Compacted { compacted, .. })))) => {
+                Ok(compacted)
+            }
             Ok(Some(Err(error))) => Err(error),
             _ => Ok(compacted),
         }
@@ -258,14 +260,14 @@ impl EtcdStore {
             }
         }
         // All leases exist again by now, or the transaction has none.
-        leases.first().map_or(Error::Busy, |lease| Refusal::LeaseNotFound(*lease).into())
+        leases.first().map_or(Error::Busy, |lease| KeyspaceError::LeaseNotFound(*lease).into())
     }
 
     /// Returns `QuotaExceeded` with the current usage.
     async fn quota_error(&self) -> Error {
         let usage = self.storage_usage().await.unwrap_or(StorageUsage { used: 0, quota: None });
         let quota = usage.quota.unwrap_or(usage.used);
-        Refusal::QuotaExceeded { keyspace: SYNOD, used: usage.used, quota }.into()
+        KeyspaceError::QuotaExceeded { keyspace: SYNOD, used: usage.used, quota }.into()
     }
 
     async fn time_to_live(
@@ -279,15 +281,15 @@ impl EtcdStore {
         // An expired lease and its keys exist until etcd revokes it. Only a missing lease has a
         // granted TTL of zero.
         let is_gone = lease.ttl < 0 && lease.granted_ttl == 0;
-        if is_gone { Err(Refusal::LeaseNotFound(id).into()) } else { Ok(lease) }
+        if is_gone { Err(KeyspaceError::LeaseNotFound(id).into()) } else { Ok(lease) }
     }
 }
 
 /// Converts the error of a request for the lease `id`.
 fn lease_error(kind: CallKind, status: &Status, id: LeaseId) -> Error {
     match EtcdError::new(kind, status) {
-        EtcdError::LeaseExists => Refusal::LeaseExists(id).into(),
-        EtcdError::LeaseNotFound => Refusal::LeaseNotFound(id).into(),
+        EtcdError::LeaseExists => KeyspaceError::LeaseExists(id).into(),
+        EtcdError::LeaseNotFound => KeyspaceError::LeaseNotFound(id).into(),
         _ => store_error(kind, status),
     }
 }
@@ -396,7 +398,7 @@ impl Store for EtcdStore {
             // etcd's TTLs are whole seconds, so round up.
             let ttl_secs = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
             if is_short || !TTL_SECONDS.contains(&ttl_secs) {
-                return Err(Refusal::LeaseTtlOutOfRange.into());
+                return Err(KeyspaceError::LeaseTtlOutOfRange.into());
             }
             let requested_id = id.unwrap_or_default();
             let request = pb::LeaseGrantRequest {
@@ -422,7 +424,7 @@ impl Store for EtcdStore {
             let renewed =
                 renewed.await.map_err(|status| lease_error(CallKind::Read, &status, id))?;
             match renewed.map_or(0, |renewed| renewed.ttl) {
-                ..=0 => Err(Refusal::LeaseNotFound(id).into()),
+                ..=0 => Err(KeyspaceError::LeaseNotFound(id).into()),
                 ttl => Ok(LeaseStatus { id, ttl: seconds(ttl), remaining: seconds(ttl) }),
             }
         })

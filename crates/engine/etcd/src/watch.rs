@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream};
 use synod_base::{Backoff, Revision};
 use synod_etcd_proto::etcdserverpb::watch_request::RequestUnion;
 use synod_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Error, KeyRange, WatchBatch};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
@@ -118,7 +118,10 @@ impl WatchForwarder {
                 },
                 compacted => {
                     let compacted = revision(compacted);
-                    Error::Rejected(Refusal::Compacted { requested: self.next_revision, compacted })
+                    Error::Rejected(KeyspaceError::Compacted {
+                        requested: self.next_revision,
+                        compacted,
+                    })
                 }
             }));
         }

@@ -16,7 +16,7 @@ use synod_etcd_proto::etcdserverpb::{
     AuthenticateRequest, MemberAddRequest,
 };
 use synod_etcd_store::{EtcdCredentials, EtcdStore, EtcdStoreOptions};
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Consistency, Error, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn, TxnResponse,
     WatchRequest,
@@ -253,7 +253,7 @@ async fn lease_exists_until_etcd_revokes_it() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(end, Error::Rejected(Refusal::LeaseNotFound(_))), "{end}");
+    assert!(matches!(end, Error::Rejected(KeyspaceError::LeaseNotFound(_))), "{end}");
     assert!(remaining.contains(&Duration::ZERO), "the lease exists during its last second");
 }
 
@@ -270,7 +270,9 @@ async fn maps_size_and_compaction_errors() {
     let newest = put(&store, "key").await.unwrap().changed[0].1;
     store.compact(SYNOD, newest).await.unwrap();
     let again = store.compact(SYNOD, newest).await.unwrap_err();
-    let Error::Rejected(Refusal::Compacted { compacted, .. }) = again else { panic!("{again}") };
+    let Error::Rejected(KeyspaceError::Compacted { compacted, .. }) = again else {
+        panic!("{again}")
+    };
     assert_eq!(compacted, newest);
 }
 

@@ -196,11 +196,11 @@ impl LeaderClient {
 }
 
 pub(crate) fn change_error(error: synod_replica::Error) -> ClusterChangeError {
-    use synod_replica::Error as Replied;
+    use synod_replica::Error as ReplicaError;
     match error {
-        Replied::Busy | Replied::ChangeRejected(_) => ClusterChangeError::Busy,
-        Replied::NotLeader { .. } => ClusterChangeError::NotLeader,
-        Replied::TransferTimedOut => ClusterChangeError::TransferTimedOut(TRANSFER_TIMEOUT),
+        ReplicaError::Busy | ReplicaError::ChangeRejected(_) => ClusterChangeError::Busy,
+        ReplicaError::NotLeader { .. } => ClusterChangeError::NotLeader,
+        ReplicaError::TransferTimedOut => ClusterChangeError::TransferTimedOut(TRANSFER_TIMEOUT),
         other => ClusterChangeError::Store(store_error(other)),
     }
 }

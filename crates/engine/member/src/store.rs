@@ -7,7 +7,7 @@ use synod_keyspace::{
     ApplyEffects, Command, CommandOutcome, RangeRequest, RangeResponse, RequestLimits,
     RequestOrigin, Txn, TxnResponse,
 };
-use synod_replica::ReadConsistency as Wanted;
+use synod_replica::ReadConsistency;
 use synod_store::{
     AttachedKey, BoxFuture, Consistency, Error, KeyspaceStats, LeaseStatus, RecordSelector,
     RecordsRequest, RecordsResponse, Store, StoreCapabilities, Watch, WatchRequest,
@@ -79,7 +79,7 @@ impl MemberStore {
     async fn read_page(
         &self,
         request: RecordsRequest,
-        consistency: Wanted,
+        consistency: ReadConsistency,
     ) -> Result<RecordsResponse, Error> {
         self.request(|responder, permit| {
             CoreMessage::ReadRecords(request, consistency, responder, permit)
@@ -96,7 +96,7 @@ impl MemberStore {
         loop {
             // A local read suffices: the member was up to date at the first, empty read, and its
             // state only advances.
-            let page = self.read_page(request.clone(), Wanted::Serializable).await?;
+            let page = self.read_page(request.clone(), ReadConsistency::Serializable).await?;
             if !page.records.is_empty() {
                 return Ok(page);
             }
@@ -277,10 +277,10 @@ fn unexpected_outcome(command: &str) -> Error {
     Error::Unknown { reason: format!("{command} returned an unexpected outcome type") }
 }
 
-fn replica_consistency(consistency: Consistency) -> Wanted {
+fn replica_consistency(consistency: Consistency) -> ReadConsistency {
     match consistency {
         // A linearizable read satisfies any staleness bound.
-        Consistency::Bounded(_) | Consistency::Linearizable => Wanted::Linearizable,
-        Consistency::Serializable => Wanted::Serializable,
+        Consistency::Bounded(_) | Consistency::Linearizable => ReadConsistency::Linearizable,
+        Consistency::Serializable => ReadConsistency::Serializable,
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use synod_base::Encode;
-use synod_keyspace::{Command, CommandOutcome, Error as Refusal, RequestOrigin};
+use synod_keyspace::{Command, CommandOutcome, Error as KeyspaceError, RequestOrigin};
 use synod_store::{ClusterChangeError, Error};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
@@ -459,7 +459,7 @@ impl Multiplexer {
         let was_sent_before = pending.attempts > 1;
         let has_time_left = now.saturating_duration_since(pending.since) < timeout;
         let final_error = match error {
-            Error::Rejected(Refusal::SessionExpired { client }) if *is_own_session => {
+            Error::Rejected(KeyspaceError::SessionExpired { client }) if *is_own_session => {
                 self.session.close(client);
                 if !was_sent_before {
                     // The only attempt had no effect, so the write can be retried in a new session.
@@ -469,7 +469,7 @@ impl Multiplexer {
                 }
                 unknown("the session expired before the response arrived")
             }
-            Error::Rejected(Refusal::ResponseEvicted { .. }) if *is_own_session => {
+            Error::Rejected(KeyspaceError::ResponseEvicted { .. }) if *is_own_session => {
                 unknown("the write was applied, but its response is no longer available")
             }
             Error::Busy | Error::Unreachable { .. } if !was_sent_before => error,

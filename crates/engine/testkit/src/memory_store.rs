@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use synod_base::{LogIndex, Time};
 use synod_keyspace::{
-    ApplyEffects, Command, CommandOutcome, CommandRequest, Error as Refusal, FEATURE_LEVEL,
+    ApplyEffects, Command, CommandOutcome, CommandRequest, Error as KeyspaceError, FEATURE_LEVEL,
     Keyspaces, KeyspacesConfig, LeaseExpiry, PollBudget, RequestLimits, RequestOrigin, WatchCursor,
 };
 use synod_store::{
@@ -84,11 +84,15 @@ impl MemoryStoreInner {
         self.state.lock().expect("the state machine does not panic")
     }
 
-    fn apply(&self, command: Command) -> Result<ApplyEffects, Refusal> {
+    fn apply(&self, command: Command) -> Result<ApplyEffects, KeyspaceError> {
         self.apply_from(RequestOrigin::default(), command)
     }
 
-    fn apply_from(&self, origin: RequestOrigin, command: Command) -> Result<ApplyEffects, Refusal> {
+    fn apply_from(
+        &self,
+        origin: RequestOrigin,
+        command: Command,
+    ) -> Result<ApplyEffects, KeyspaceError> {
         let mut state = self.state();
         let applied = state.apply(origin, command)?;
         drop(state);
@@ -116,7 +120,11 @@ impl MemoryStoreInner {
 }
 
 impl MemoryStoreState {
-    fn apply(&mut self, origin: RequestOrigin, command: Command) -> Result<ApplyEffects, Refusal> {
+    fn apply(
+        &mut self,
+        origin: RequestOrigin,
+        command: Command,
+    ) -> Result<ApplyEffects, KeyspaceError> {
         let request = CommandRequest { origin, time: wall_clock(), command };
         let index: LogIndex = self.keyspaces.applied_index().next();
         let applied = self.keyspaces.apply(index, &request)?;
@@ -140,7 +148,7 @@ impl MemoryStoreState {
         Ok(applied)
     }
 
-    fn read(&self, request: &RecordsRequest) -> Result<RecordsResponse, Refusal> {
+    fn read(&self, request: &RecordsRequest) -> Result<RecordsResponse, KeyspaceError> {
         let newest = self.keyspaces.position(request.keyspace)?;
         let oldest = self.keyspaces.oldest_record(request.keyspace)?;
         let all = self.records.get(&request.keyspace).map_or(&[][..], Vec::as_slice);
@@ -149,7 +157,7 @@ impl MemoryStoreState {
         let mut from = match &request.selector {
             RecordSelector::After(after) => after.next(),
             RecordSelector::BackwardFrom(from) if *from > newest => {
-                return Err(Refusal::FuturePosition { requested: *from, newest });
+                return Err(KeyspaceError::FuturePosition { requested: *from, newest });
             }
             RecordSelector::BackwardFrom(from) => *from,
             RecordSelector::Last(stream) => {
@@ -173,7 +181,7 @@ impl MemoryStoreState {
         };
         let is_backward = !matches!(request.selector, RecordSelector::After(_));
         if from > Position::ZERO && from < oldest {
-            return Err(Refusal::RecordsDropped { oldest });
+            return Err(KeyspaceError::RecordsDropped { oldest });
         }
         let next = || {
             let record = all.get(to_index(from).checked_sub(1)?)?;
@@ -185,8 +193,8 @@ impl MemoryStoreState {
         Ok(RecordsResponse { records, next, revision })
     }
 
-    fn lease_status(&self, id: LeaseId) -> Result<LeaseStatus, Refusal> {
-        let timer = self.leases.get(&id).ok_or(Refusal::LeaseNotFound(id))?;
+    fn lease_status(&self, id: LeaseId) -> Result<LeaseStatus, KeyspaceError> {
+        let timer = self.leases.get(&id).ok_or(KeyspaceError::LeaseNotFound(id))?;
         let remaining = timer.deadline.saturating_duration_since(Instant::now());
         Ok(LeaseStatus { id, ttl: timer.ttl, remaining })
     }
@@ -302,7 +310,7 @@ impl Store for MemoryStore {
     fn lease_keep_alive(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
         Box::pin(async move {
             let mut state = self.shared.state();
-            let timer = state.leases.get_mut(&id).ok_or(Refusal::LeaseNotFound(id))?;
+            let timer = state.leases.get_mut(&id).ok_or(KeyspaceError::LeaseNotFound(id))?;
             timer.deadline = Instant::now() + timer.ttl;
             Ok(state.lease_status(id)?)
         })

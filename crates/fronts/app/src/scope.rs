@@ -3,7 +3,7 @@
 use axum::extract::{FromRequestParts, Path};
 use http::request::Parts;
 use serde::Deserialize;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_rest::{Problem, ProblemKind, check_name, path_problem};
 use synod_store::{Error as StoreError, KeyspaceId};
 use tokio::sync::OwnedSemaphorePermit;
@@ -39,7 +39,7 @@ impl AppScope {
     /// Converts a store error into a problem, in terms of the app and its events.
     pub(crate) fn store_problem(&self, error: StoreError) -> Problem {
         match error {
-            StoreError::Rejected(Refused::QuotaExceeded { used, quota, .. }) => {
+            StoreError::Rejected(KeyspaceError::QuotaExceeded { used, quota, .. }) => {
                 let app = &self.app;
                 let detail =
                     format!("app {app} uses {used} bytes of its quota of {quota}: delete keys");
@@ -47,34 +47,35 @@ impl AppScope {
             }
             StoreError::Rejected(rejection) => {
                 let (kind, name, number) = match &rejection {
-                    Refused::FuturePosition { newest, .. } => {
+                    KeyspaceError::FuturePosition { newest, .. } => {
                         (ProblemKind::BadQuery, "position", newest.get())
                     }
-                    Refused::PositionTooOld { position } => {
+                    KeyspaceError::PositionTooOld { position } => {
                         (ProblemKind::ConditionTooOld, "position", position.get())
                     }
-                    Refused::RecordExists { position } | Refused::RecordMatches { position } => {
+                    KeyspaceError::RecordExists { position }
+                    | KeyspaceError::RecordMatches { position } => {
                         (ProblemKind::ConflictingEvent, "position", position.get())
                     }
-                    Refused::RecordsDropped { oldest } => {
+                    KeyspaceError::RecordsDropped { oldest } => {
                         (ProblemKind::EventsGone, "oldest", oldest.get())
                     }
-                    Refused::StreamRevision { found, .. } => {
+                    KeyspaceError::StreamRevision { found, .. } => {
                         (ProblemKind::StreamChanged, "revision", found.get())
                     }
-                    Refused::TooManyOps { max } => {
+                    KeyspaceError::TooManyOps { max } => {
                         let detail = format!(
                             "a request may contain at most {max} events, or half as many delayed \
                              events; split it"
                         );
                         return Problem::new(ProblemKind::TooLarge, detail);
                     }
-                    Refused::TooManyTags { max } => {
+                    KeyspaceError::TooManyTags { max } => {
                         let detail =
                             format!("an event may have at most {max} tags, including its subject");
                         return Problem::new(ProblemKind::InvalidEvent, detail);
                     }
-                    Refused::DuplicateKey => {
+                    KeyspaceError::DuplicateKey => {
                         return Problem::new(ProblemKind::InvalidBody, rejection.to_string());
                     }
                     _ => return StoreError::Rejected(rejection).into(),

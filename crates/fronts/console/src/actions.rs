@@ -3,8 +3,8 @@
 use axum::Extension;
 use axum::extract::{Path, State};
 use http::{StatusCode, Uri};
-use synod_events::DeadLetterResolution as OfLetter;
-use synod_sagas::DecisionRequest as OfSaga;
+use synod_events::DeadLetterResolution;
+use synod_sagas::DecisionRequest;
 use synod_store::Position;
 use synod_sys::clock::now_us;
 use synod_telemetry::TimelineEvent;
@@ -74,8 +74,8 @@ async fn perform(console: &Console, action: &str, url: &PageUrl) -> Result<Strin
                 return Ok(format!("skipped event {position} of subscription {name}"));
             }
             let (decision, verb) = match action {
-                "retry-letter" => (OfLetter::Retry, "retried"),
-                _ => (OfLetter::Skip, "discarded"),
+                "retry-letter" => (DeadLetterResolution::Retry, "retried"),
+                _ => (DeadLetterResolution::Skip, "discarded"),
             };
             console
                 .deps
@@ -95,14 +95,17 @@ async fn perform(console: &Console, action: &str, url: &PageUrl) -> Result<Strin
     }
 }
 
-fn saga_decision(action: &str, step: Option<String>) -> Result<(OfSaga, &'static str), PageError> {
+fn saga_decision(
+    action: &str,
+    step: Option<String>,
+) -> Result<(DecisionRequest, &'static str), PageError> {
     Ok(match action {
-        "approve" => (OfSaga::Approve { step, response: None }, "approved"),
-        "give-up" => (OfSaga::GiveUp, "gave up"),
-        "refuse" => (OfSaga::Refuse { step, reason: None }, "refused"),
-        "retry" => (OfSaga::Retry { step, input: None }, "retried"),
-        "skip" => (OfSaga::Skip { step }, "skipped"),
-        "undo" => (OfSaga::Undo, "undid"),
+        "approve" => (DecisionRequest::Approve { step, response: None }, "approved"),
+        "give-up" => (DecisionRequest::GiveUp, "gave up"),
+        "refuse" => (DecisionRequest::Refuse { step, reason: None }, "refused"),
+        "retry" => (DecisionRequest::Retry { step, input: None }, "retried"),
+        "skip" => (DecisionRequest::Skip { step }, "skipped"),
+        "undo" => (DecisionRequest::Undo, "undid"),
         _ => return Err(PageError::not_found(format!("There is no action `{action}`."))),
     })
 }

@@ -5,7 +5,7 @@
 
 use synod_access::{AccessError, AdminError, LoginError};
 use synod_coordination::QueueError;
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{ClusterChangeError, Error as StoreError};
 use tonic::{Code, Status};
 
@@ -191,35 +191,37 @@ impl From<StoreError> for Error {
     }
 }
 
-impl From<Refusal> for Error {
-    fn from(error: Refusal) -> Self {
+impl From<KeyspaceError> for Error {
+    fn from(error: KeyspaceError) -> Self {
         match error {
-            Refusal::Compacted { .. } => Self::Compacted,
-            Refusal::DuplicateKey => Self::DuplicateKey,
-            Refusal::EmptyKey => Self::EmptyKey,
-            Refusal::FeatureLevel { .. } => Self::NotCapable,
-            Refusal::FutureRevision { .. } => Self::FutureRevision,
-            Refusal::KeyNotFound => Self::KeyNotFound,
-            Refusal::LeaseExists(_) => Self::LeaseExists,
-            Refusal::LeaseNotFound(_) => Self::LeaseNotFound,
-            Refusal::LeaseTtlOutOfRange => Self::LeaseTtlTooLarge,
-            Refusal::NestedTooDeep { .. } | Refusal::TooManyOps { .. } => Self::TooManyOps,
-            Refusal::QuotaExceeded { .. } => Self::NoSpace,
+            KeyspaceError::Compacted { .. } => Self::Compacted,
+            KeyspaceError::DuplicateKey => Self::DuplicateKey,
+            KeyspaceError::EmptyKey => Self::EmptyKey,
+            KeyspaceError::FeatureLevel { .. } => Self::NotCapable,
+            KeyspaceError::FutureRevision { .. } => Self::FutureRevision,
+            KeyspaceError::KeyNotFound => Self::KeyNotFound,
+            KeyspaceError::LeaseExists(_) => Self::LeaseExists,
+            KeyspaceError::LeaseNotFound(_) => Self::LeaseNotFound,
+            KeyspaceError::LeaseTtlOutOfRange => Self::LeaseTtlTooLarge,
+            KeyspaceError::NestedTooDeep { .. } | KeyspaceError::TooManyOps { .. } => {
+                Self::TooManyOps
+            }
+            KeyspaceError::QuotaExceeded { .. } => Self::NoSpace,
             // These concern sessions, streams and keyspaces, which the etcd API does not expose.
-            Refusal::EmptyStreamName
-            | Refusal::FuturePosition { .. }
-            | Refusal::InvalidName
-            | Refusal::PositionTooOld { .. }
-            | Refusal::RecordExists { .. }
-            | Refusal::RecordMatches { .. }
-            | Refusal::RecordsFull { .. }
-            | Refusal::RecordsDropped { .. }
-            | Refusal::ResponseEvicted { .. }
-            | Refusal::SessionExpired { .. }
-            | Refusal::StreamRevision { .. }
-            | Refusal::TooManyKeyspaces { .. }
-            | Refusal::TooManyTags { .. }
-            | Refusal::UnknownKeyspace(_) => Self::Internal,
+            KeyspaceError::EmptyStreamName
+            | KeyspaceError::FuturePosition { .. }
+            | KeyspaceError::InvalidName
+            | KeyspaceError::PositionTooOld { .. }
+            | KeyspaceError::RecordExists { .. }
+            | KeyspaceError::RecordMatches { .. }
+            | KeyspaceError::RecordsFull { .. }
+            | KeyspaceError::RecordsDropped { .. }
+            | KeyspaceError::ResponseEvicted { .. }
+            | KeyspaceError::SessionExpired { .. }
+            | KeyspaceError::StreamRevision { .. }
+            | KeyspaceError::TooManyKeyspaces { .. }
+            | KeyspaceError::TooManyTags { .. }
+            | KeyspaceError::UnknownKeyspace(_) => Self::Internal,
         }
     }
 }
@@ -311,57 +313,57 @@ mod tests {
         for (error, code, expected) in [
             (StoreError::Busy, Code::Unavailable, "etcdserver: no leader".to_owned()),
             (
-                Refusal::Compacted { requested: revision, compacted: revision }.into(),
+                KeyspaceError::Compacted { requested: revision, compacted: revision }.into(),
                 Code::OutOfRange,
                 format!("{mvcc}required revision has been compacted"),
             ),
             (
-                Refusal::FutureRevision { requested: revision, newest: revision }.into(),
+                KeyspaceError::FutureRevision { requested: revision, newest: revision }.into(),
                 Code::OutOfRange,
                 format!("{mvcc}required revision is a future revision"),
             ),
             (
-                Refusal::QuotaExceeded { keyspace, used: 2, quota: 1 }.into(),
+                KeyspaceError::QuotaExceeded { keyspace, used: 2, quota: 1 }.into(),
                 Code::ResourceExhausted,
                 format!("{mvcc}database space exceeded"),
             ),
             (
-                Refusal::DuplicateKey.into(),
+                KeyspaceError::DuplicateKey.into(),
                 Code::InvalidArgument,
                 "etcdserver: duplicate key given in txn request".into(),
             ),
             (
-                Refusal::EmptyKey.into(),
+                KeyspaceError::EmptyKey.into(),
                 Code::InvalidArgument,
                 "etcdserver: key is not provided".into(),
             ),
             (
-                Refusal::KeyNotFound.into(),
+                KeyspaceError::KeyNotFound.into(),
                 Code::InvalidArgument,
                 "etcdserver: key not found".into(),
             ),
             (
-                Refusal::LeaseExists(lease).into(),
+                KeyspaceError::LeaseExists(lease).into(),
                 Code::FailedPrecondition,
                 "etcdserver: lease already exists".into(),
             ),
             (
-                Refusal::LeaseNotFound(lease).into(),
+                KeyspaceError::LeaseNotFound(lease).into(),
                 Code::NotFound,
                 "etcdserver: requested lease not found".into(),
             ),
             (
-                Refusal::LeaseTtlOutOfRange.into(),
+                KeyspaceError::LeaseTtlOutOfRange.into(),
                 Code::OutOfRange,
                 "etcdserver: too large lease TTL".into(),
             ),
             (
-                Refusal::TooManyOps { max: 1 }.into(),
+                KeyspaceError::TooManyOps { max: 1 }.into(),
                 Code::InvalidArgument,
                 "etcdserver: too many operations in txn request".into(),
             ),
             (
-                Refusal::FeatureLevel { needed: 2, level: 1 }.into(),
+                KeyspaceError::FeatureLevel { needed: 2, level: 1 }.into(),
                 Code::FailedPrecondition,
                 "etcdserver: not capable".into(),
             ),

@@ -11,7 +11,7 @@ use synod_etcd_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use synod_keyspace::{Command, CommandOutcome, Error as Refusal, RequestOrigin};
+use synod_keyspace::{Command, CommandOutcome, Error as KeyspaceError, RequestOrigin};
 use synod_store::{Error as StoreError, KeyRange, LeaseId};
 use tonic::Status;
 
@@ -76,7 +76,7 @@ async fn revoke(ctx: &CallContext, id: LeaseId) -> Result<(), Error> {
             Ok(CommandOutcome::LeaseRevoked(_)) => return Ok(()),
             Ok(_) => {}
             // Some members still run a release that can only revoke without a condition.
-            Err(StoreError::Rejected(Refusal::FeatureLevel { .. })) => break,
+            Err(StoreError::Rejected(KeyspaceError::FeatureLevel { .. })) => break,
             Err(error) => return Err(error.into()),
         }
         let access = RequiredAccess::Keys(vec![KeyAccess::WriteAttached(id)]);
@@ -204,7 +204,7 @@ async fn renew(ctx: &CallContext, number: i64) -> Result<LeaseKeepAliveResponse,
 fn none_if_missing<T>(result: Result<T, StoreError>) -> Result<Option<T>, Error> {
     match result {
         Ok(found) => Ok(Some(found)),
-        Err(StoreError::Rejected(Refusal::LeaseNotFound(_))) => Ok(None),
+        Err(StoreError::Rejected(KeyspaceError::LeaseNotFound(_))) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Consistency, Error, KeyRange, KeyspaceId, Position, RangeRequest, RecordSelector,
     RecordsRequest, RecordsResponse, Revision, Store, StoredRecord,
@@ -107,7 +107,7 @@ pub(crate) async fn fetch_event(
     let pick = RecordSelector::After(Position::new(position.get().saturating_sub(1)));
     let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
     let result = match store.records(request, Consistency::Linearizable).await {
-        Err(Error::Rejected(Refused::RecordsDropped { .. })) => None,
+        Err(Error::Rejected(KeyspaceError::RecordsDropped { .. })) => None,
         result => result?.records.into_iter().next(),
     };
     let record = result.filter(|record| record.position == position);

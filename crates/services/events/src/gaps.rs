@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, Store,
 };
@@ -64,7 +64,9 @@ async fn first_after(
         let request =
             RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
         match store.records(request, Consistency::Linearizable).await {
-            Err(Error::Rejected(Refused::RecordsDropped { oldest })) => after = oldest.get() - 1,
+            Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
+                after = oldest.get() - 1
+            }
             page => return Ok(page?.records.first().map(|record| record.position.get())),
         }
     }

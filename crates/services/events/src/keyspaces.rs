@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_controller::list;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Error, KeyRange, KeyspaceId, Op, Put, SYNOD, Store, ValueChange};
 use tokio::sync::watch;
 
@@ -85,7 +85,7 @@ impl AppKeyspaces {
         }
         let used = self.store.stats(keyspace).await?.live_bytes;
         if used + bytes > ADMISSION_LIMIT {
-            let error = Refused::QuotaExceeded { keyspace, used, quota: ADMISSION_LIMIT };
+            let error = KeyspaceError::QuotaExceeded { keyspace, used, quota: ADMISSION_LIMIT };
             return Err(Error::Rejected(error));
         }
         // Other writers may use the free space too, so check again after half of it.

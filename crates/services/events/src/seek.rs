@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_controller::list;
 use synod_delivery::{Checkpoint, OpenRecord};
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_spec::Subscription;
 use synod_store::{
     Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId, Op, Position, Put,
@@ -176,7 +176,7 @@ impl Subscriptions {
             let request =
                 RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
             let response = match self.store.records(request, Consistency::Linearizable).await {
-                Err(StoreError::Rejected(Refused::RecordsDropped { oldest })) => {
+                Err(StoreError::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                     before = before.max((oldest.get() - 1).min(high - 1));
                     continue;
                 }

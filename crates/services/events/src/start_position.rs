@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use synod_controller::list;
 use synod_delivery::Checkpoint;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_spec::{App, StartAt};
 use synod_store::{
     Compare, Consistency, Error, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put, RecordSelector,
@@ -62,8 +62,8 @@ pub(crate) async fn oldest_retained(
     let pick = RecordSelector::BackwardFrom(FIRST_POSITION);
     let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {
-        Err(Error::Rejected(Refused::RecordsDropped { oldest })) => Ok(Some(oldest)),
-        Err(Error::Rejected(Refused::FuturePosition { .. })) | Ok(_) => Ok(None),
+        Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => Ok(Some(oldest)),
+        Err(Error::Rejected(KeyspaceError::FuturePosition { .. })) | Ok(_) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -77,7 +77,7 @@ pub async fn last_position(store: &dyn Store, keyspace: KeyspaceId) -> Result<Po
     let pick = RecordSelector::BackwardFrom(Position::new(u64::MAX));
     let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {
-        Err(Error::Rejected(Refused::FuturePosition { newest, .. })) => Ok(newest),
+        Err(Error::Rejected(KeyspaceError::FuturePosition { newest, .. })) => Ok(newest),
         Err(error) => Err(error),
         Ok(page) => Ok(page.records.first().map_or(Position::ZERO, |record| record.position)),
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_controller::{CorruptValueError, list};
 use synod_delivery::{Checkpoint, RemovedRange};
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_spec::{App, Subscription};
 use synod_store::{
     BoxFuture, Compare, CompareOp, Consistency, DeleteRange, Error as StoreError, KeyCheck,
@@ -456,7 +456,7 @@ impl Subscriptions {
         let (pick, wait) = (RecordSelector::After(done), Duration::ZERO);
         let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
         match self.store.records(request, Consistency::Linearizable).await {
-            Err(StoreError::Rejected(Refused::RecordsDropped { oldest })) => Ok(oldest),
+            Err(StoreError::Rejected(KeyspaceError::RecordsDropped { oldest })) => Ok(oldest),
             result => Ok(result?.records.first().map_or(done.next(), |record| record.position)),
         }
     }

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::fmt::temporal::Pieces;
 use synod_controller::{StoreBackoff, list};
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Append, AppendCondition, Compare, CompareOp, Consistency, DeleteRange, Error, KeyCheck,
     KeyRange, KeyValue, KeyspaceId, Op, Put, RangeRequest, Store, Txn, WatchRequest,
@@ -222,9 +222,11 @@ async fn publish(
 }
 
 /// Returns whether a retry would fail in the same way.
-fn is_permanent(error: &Refused) -> bool {
+fn is_permanent(error: &KeyspaceError) -> bool {
     matches!(
         error,
-        Refused::EmptyStreamName | Refused::RecordExists { .. } | Refused::TooManyTags { .. }
+        KeyspaceError::EmptyStreamName
+            | KeyspaceError::RecordExists { .. }
+            | KeyspaceError::TooManyTags { .. }
     )
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use synod_controller::list;
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_placement::{DataDirectories, Job, JobState};
 use synod_spec::App;
 use synod_store::{
@@ -108,7 +108,7 @@ impl Jobs {
                 match self.commit(change).await {
                     Ok(true) => return Ok(diff.plan),
                     Ok(false) => {}
-                    Err(StoreError::Rejected(Refusal::TooManyOps { max })) => {
+                    Err(StoreError::Rejected(KeyspaceError::TooManyOps { max })) => {
                         return Err(ApplyError::TooLarge { app: apply.app.name.clone(), max });
                     }
                     Err(error) => return Err(error.into()),

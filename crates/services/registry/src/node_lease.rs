@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_controller::{StoreBackoff, renew};
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Error as StoreError, LeaseId, Store};
 use tokio::sync::watch;
 
@@ -78,7 +78,7 @@ impl NodeLease {
     /// Fails if the store fails. An expired lease is not an error.
     pub async fn revoke(&self) -> Result<(), Error> {
         match self.store.lease_revoke(self.id()).await {
-            Err(StoreError::Rejected(Refusal::LeaseNotFound(_))) => Ok(()),
+            Err(StoreError::Rejected(KeyspaceError::LeaseNotFound(_))) => Ok(()),
             revoked => Ok(revoked?),
         }
     }

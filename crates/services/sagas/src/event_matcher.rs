@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use synod_controller::StoreBackoff;
 use synod_events::CloudEvent;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, RecordsResponse,
     Store, StoredRecord,
@@ -32,7 +32,7 @@ pub(crate) async fn read_events(
             RecordsRequest { keyspace, selector: pick, bytes_max, wait: LONG_POLL_TIMEOUT };
         match store.records(request, Consistency::Linearizable).await {
             Ok(response) => return response,
-            Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
+            Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                 after = Position::new(oldest.get() - 1);
             }
             Err(error) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use synod_events::{AppKeyspaces, last_position};
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_saga::{SagaInput, StepDirection};
 use synod_store::{
     Compare, Error as StoreError, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn,
@@ -87,7 +87,7 @@ pub(crate) async fn insert_record(
     };
     match result {
         Ok(response) => Ok(SagaPresence::Running { is_new: response.succeeded }),
-        Err(StoreError::Rejected(Refused::StreamRevision { .. })) => {
+        Err(StoreError::Rejected(KeyspaceError::StreamRevision { .. })) => {
             let ended = end_event::read(store, keyspace, id).await?;
             ended.map(SagaPresence::Ended).ok_or_else(|| SagaError::Expired { id: id.to_owned() })
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use synod_controller::StoreBackoff;
 use synod_events::{AppKeyspaces, LocalApp};
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_spec::{App, Retention};
 use synod_store::{
     Consistency, Error, KeyspaceId, Op, Position, RecordSelector, RecordsRequest, RecordsResponse,
@@ -140,7 +140,7 @@ impl TriggerConsumer {
             let (keyspace, pick) = (self.keyspace, RecordSelector::After(Position::new(after)));
             let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
             match self.store.records(request, Consistency::Linearizable).await {
-                Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
+                Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                     tracing::warn!(
                         app = self.app_name,
                         first = after + 1,
@@ -215,7 +215,7 @@ impl TriggerConsumer {
         triggers.advance(to);
         triggers.is_paused = false;
         match checkpoint.commit(store, triggers.clone(), Txn::new(ops.clone())).await {
-            Err(Error::Rejected(Refused::StreamRevision { .. })) => {}
+            Err(Error::Rejected(KeyspaceError::StreamRevision { .. })) => {}
             result => return result,
         }
         // A saga of the batch has already ended, and the error does not identify it.
@@ -223,7 +223,7 @@ impl TriggerConsumer {
         let singles: Vec<_> = ops.into_iter().map(start).collect();
         for result in join_all(singles).await {
             match result {
-                Ok(_) | Err(Error::Rejected(Refused::StreamRevision { .. })) => {}
+                Ok(_) | Err(Error::Rejected(KeyspaceError::StreamRevision { .. })) => {}
                 Err(error) => return Err(error),
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 use synod_events::AppKeyspaces;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_saga::{self as core, AbortReason, SagaInput};
 use synod_spec::SagaSpec;
 use synod_store::{
@@ -63,7 +63,7 @@ pub(crate) async fn undo_saga(
             Ok(response) if response.succeeded => {
                 return Ok(SagaPresence::Running { is_new: false });
             }
-            Ok(_) | Err(StoreError::Rejected(Refused::StreamRevision { .. })) => {}
+            Ok(_) | Err(StoreError::Rejected(KeyspaceError::StreamRevision { .. })) => {}
             Err(error) => return Err(error.into()),
         }
     }

@@ -41,8 +41,11 @@ fn links_resolve() {
 #[test]
 fn readme_links_every_page() {
     let links = DocPage::read("docs/README.md").links();
-    let is_linked = |path: &Path| links.iter().any(|(_, target)| path == Path::new("docs").join(target));
-    let pages = files("md").into_iter().filter(|path| path.starts_with("docs") && !path.starts_with("docs/errors") && path.iter().count() > 2);
+    let is_linked =
+        |path: &Path| links.iter().any(|(_, target)| path == Path::new("docs").join(target));
+    let pages = files("md").into_iter().filter(|path| {
+        path.starts_with("docs") && !path.starts_with("docs/errors") && path.iter().count() > 2
+    });
     assert_no_errors(pages.filter(|path| !is_linked(path)).map(|path| path.display().to_string()));
 }
 
@@ -125,6 +128,8 @@ fn cli_page_lists_every_env_var() {
     let sources = ["rs", "py", "sh", "js"].into_iter().flat_map(files);
     let known: BTreeSet<String> = sources.flat_map(|path| in_file(&path)).collect();
     let listed = names(&DocPage::read("docs/reference/cli.md").text);
-    assert_no_errors(known.difference(&listed).map(|name| format!("docs/reference/cli.md lacks {name}")));
+    assert_no_errors(
+        known.difference(&listed).map(|name| format!("docs/reference/cli.md lacks {name}")),
+    );
     assert_no_errors(listed.difference(&known).map(|name| format!("no code uses {name}")));
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use synod_datadir::access::{ClusterAccess, is_tls};
 use synod_etcd_store::{EtcdStore, EtcdStoreOptions, StorageUsage};
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_operation::{Failure, FailureKind};
 use synod_store::{
     Consistency, Error, KeyRange, LeaseId, RangeRequest, RangeResponse, Revision, SYNOD, Store,
@@ -36,10 +36,10 @@ pub(crate) enum MigrationError {
 impl From<Error> for MigrationError {
     fn from(error: Error) -> Self {
         match error {
-            Error::Rejected(Refusal::Compacted { .. }) => {
+            Error::Rejected(KeyspaceError::Compacted { .. }) => {
                 Self::CopyAgain("the source has compacted a revision that was still needed")
             }
-            Error::Rejected(Refusal::LeaseNotFound(_)) => {
+            Error::Rejected(KeyspaceError::LeaseNotFound(_)) => {
                 Self::CopyAgain("a lease expired at the target, which deleted its keys")
             }
             error => Self::Failed(error.into()),
@@ -168,7 +168,7 @@ impl MigrationClient {
 pub(crate) fn none_if_missing<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Ok(result) => Ok(Some(result)),
-        Err(Error::Rejected(Refusal::LeaseNotFound(_))) => Ok(None),
+        Err(Error::Rejected(KeyspaceError::LeaseNotFound(_))) => Ok(None),
         Err(error) => Err(error),
     }
 }

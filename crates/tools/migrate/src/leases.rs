@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Error, LeaseId, Store};
 
 use crate::client::{MigrationClient, MigrationError, none_if_missing, with_retries};
@@ -65,7 +65,7 @@ impl LeaseMirror {
             let grant = async || self.target.store.lease_grant(Some(id), ttl).await;
             match with_retries(grant).await {
                 // The lease exists if an interrupted migration copied it, or a response was lost.
-                Ok(_) | Err(Error::Rejected(Refusal::LeaseExists(_))) => {}
+                Ok(_) | Err(Error::Rejected(KeyspaceError::LeaseExists(_))) => {}
                 Err(error) => return Err(error),
             }
             self.copied.borrow_mut().insert(id, Instant::now() + ttl / 3);

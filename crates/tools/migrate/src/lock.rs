@@ -8,7 +8,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Error, LeaseId, Store};
 use tokio::time::sleep;
 
@@ -42,7 +42,7 @@ impl MigrationLock {
     pub(crate) async fn acquire(&self) -> Result<(), Error> {
         match with_retries(async || self.target.store.lease_grant(Some(self.id), TTL).await).await {
             // The lease exists if the response to an earlier attempt was lost.
-            Ok(_) | Err(Error::Rejected(Refusal::LeaseExists(_))) => {}
+            Ok(_) | Err(Error::Rejected(KeyspaceError::LeaseExists(_))) => {}
             Err(error) => return Err(error),
         }
         let is_other = |id: &LeaseId| *id != self.id && has_same_prefix(*id, self.id);

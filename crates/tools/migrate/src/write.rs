@@ -1,7 +1,7 @@
 //! Writes changes to the target, in transactions that fit the default limits.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_operation::{Failure, FailureKind};
 use synod_store::{
     Bytes, Compare, CompareOp, DeleteRange, Error, KeyCheck, KeyRange, KeyValue, LeaseAttachment,
@@ -240,7 +240,7 @@ fn write_error(target: &MigrationClient, key: &Bytes, error: Error) -> Migration
             key.to_text_lossy(),
             len.next_multiple_of(1 << 20)
         ),
-        Error::Rejected(Refusal::QuotaExceeded { .. }) => format!(
+        Error::Rejected(KeyspaceError::QuotaExceeded { .. }) => format!(
             "{target} is full ({error}); to raise the quota, run its members under the name etcd \
              with --quota-backend-bytes"
         ),

@@ -16,8 +16,11 @@ fn tutorial_works() {
     }
     let home = TestHome::new();
     home.run(["daemon", "start"]).expect_code(0);
-    let script: String =
-        DocPage::read("docs/start/first-app.md").code().iter().filter_map(CodeSnippet::script).collect();
+    let script: String = DocPage::read("docs/start/first-app.md")
+        .code()
+        .iter()
+        .filter_map(CodeSnippet::script)
+        .collect();
     let script = script.replace(":8080", &format!(":{}", home.daemon_gateway_port()));
     let output = home.shell(&script);
     output.expect_code(0);

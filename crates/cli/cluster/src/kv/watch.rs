@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_operation::{Failure, FailureKind};
 use synod_store::{Error as StoreError, Event, EventKind, KeyRange, Revision};
 use synod_term::OutputFormat;
@@ -85,7 +85,7 @@ fn is_transient(error: &StoreError) -> bool {
 
 fn watch_error(error: &StoreError) -> Failure {
     match error {
-        StoreError::Rejected(Refusal::Compacted { .. }) => {
+        StoreError::Rejected(KeyspaceError::Compacted { .. }) => {
             let advice = "read the keys with `synod kv get`, and watch from their revision";
             Failure::new(FailureKind::Failed, format!("{error}; {advice}"))
         }

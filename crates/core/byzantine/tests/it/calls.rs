@@ -7,7 +7,7 @@ use synod_byzantine::{
     CallResult, KEYSPACE, PbftCall, PbftCallError, PbftReplicaInput, PbftResponse,
 };
 use synod_keyspace::{Command, CommandOutcome, DeleteRange, KeyRange, Op, RangeRequest, Txn};
-use synod_machine::{Error, MachineQuery, MachineResponse as Replied, ReadConsistency};
+use synod_machine::{Error, MachineQuery, MachineResponse, ReadConsistency};
 use synod_pbft::{PbftOperation, PbftRequestError, SignedRequest};
 
 use crate::cluster::{KEYS, READER, ReplicaCluster, WRITER, XorKey, apply, put, range};
@@ -98,14 +98,14 @@ fn local_writes_need_access_and_reads_are_linearizable() {
     cluster.enqueue(1, PbftReplicaInput::Call { token: allowed, call: put("a", "1") });
     cluster.enqueue(2, PbftReplicaInput::Call { token: denied, call: put("a", "2") });
     cluster.run(usize::MAX);
-    assert!(matches!(cluster.local_results[&allowed], Ok(Replied::Applied(_))));
+    assert!(matches!(cluster.local_results[&allowed], Ok(MachineResponse::Applied(_))));
     assert!(matches!(cluster.local_results[&denied], Err(Error::Denied { .. })));
 
     cluster.filter = Box::new(|_, _, message| Some(message));
     let (query, consistency) = (MachineQuery::Range(range("a")), ReadConsistency::Linearizable);
     cluster.enqueue(3, PbftReplicaInput::Query { token: read, query, consistency });
     cluster.run_until("the read", |cluster| cluster.local_results.contains_key(&read));
-    let Ok(Replied::Range(found)) = &cluster.local_results[&read] else { panic!() };
+    let Ok(MachineResponse::Range(found)) = &cluster.local_results[&read] else { panic!() };
     assert_eq!(found.kvs[0].value, Bytes::from("1"));
 }
 

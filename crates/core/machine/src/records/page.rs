@@ -7,7 +7,7 @@ use core::mem;
 
 use synod_base::{Bytes, Decode, KeyspaceId, Position, Revision, Ticket, decode_all, mark};
 use synod_keyspace::{
-    Error as Refusal, Keyspaces, RecordSelector, StoredRecord, StoredRecordHeader,
+    Error as KeyspaceError, Keyspaces, RecordSelector, StoredRecord, StoredRecordHeader,
 };
 use synod_wal::{FileName, FrameCodec, FrameKind};
 
@@ -173,7 +173,7 @@ impl<M> PageReader<'_, M> {
         keyspace: KeyspaceId,
         selector: &RecordSelector,
         remaining_bytes: usize,
-    ) -> Result<PageRead, Refusal> {
+    ) -> Result<PageRead, KeyspaceError> {
         let newest = self.keyspaces.position(keyspace)?;
         let oldest = self.keyspaces.oldest_record(keyspace)?;
         let mut revision = Revision::ZERO;
@@ -183,14 +183,14 @@ impl<M> PageReader<'_, M> {
                 (ReadDirection::KeyspaceForward, oldest.max(Position::new(1)))
             }
             RecordSelector::After(after) if after.next() < oldest => {
-                return Err(Refusal::RecordsDropped { oldest });
+                return Err(KeyspaceError::RecordsDropped { oldest });
             }
             RecordSelector::After(after) => (ReadDirection::KeyspaceForward, after.next()),
             RecordSelector::BackwardFrom(from) if *from > Position::ZERO && *from < oldest => {
-                return Err(Refusal::RecordsDropped { oldest });
+                return Err(KeyspaceError::RecordsDropped { oldest });
             }
             RecordSelector::BackwardFrom(from) if *from > newest => {
-                return Err(Refusal::FuturePosition { requested: *from, newest });
+                return Err(KeyspaceError::FuturePosition { requested: *from, newest });
             }
             RecordSelector::BackwardFrom(from) => {
                 let exists = self.records.next_from(keyspace, *from) == Some(*from);
@@ -208,7 +208,7 @@ impl<M> PageReader<'_, M> {
                     // The stream has no retained records.
                     Position::ZERO if *after == Revision::ZERO => revision,
                     Position::ZERO if *after < revision => {
-                        return Err(Refusal::RecordsDropped { oldest });
+                        return Err(KeyspaceError::RecordsDropped { oldest });
                     }
                     _ => *after,
                 };
@@ -339,7 +339,7 @@ impl<M> PageReader<'_, M> {
                 Error::Unknown { reason }
             }
             RecordReadError::Dropped | RecordReadError::Unreadable => {
-                Error::Rejected(Refusal::RecordsDropped { oldest })
+                Error::Rejected(KeyspaceError::RecordsDropped { oldest })
             }
         };
         self.out.reply(page.token, Err(error));

@@ -1,7 +1,7 @@
 //! Tests that a cluster of mixed releases never logs an entry that a member cannot decode.
 
 use synod_base::Revision;
-use synod_keyspace::{Command, Error as Refusal};
+use synod_keyspace::{Command, Error as KeyspaceError};
 use synod_replica::{Error, MachineResponse};
 
 use crate::cluster::{ReplicaCluster, cluster_options, member};
@@ -14,7 +14,7 @@ fn level_2_command() -> Command {
 }
 
 fn is_feature_level_error(response: &Result<MachineResponse, Error>) -> bool {
-    matches!(response, Err(Error::Rejected(Refusal::FeatureLevel { needed: 2, level: 1 })))
+    matches!(response, Err(Error::Rejected(KeyspaceError::FeatureLevel { needed: 2, level: 1 })))
 }
 
 #[test]

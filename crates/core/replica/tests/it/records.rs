@@ -1,7 +1,9 @@
 //! Tests of stream record files, which must be identical on all members.
 
 use synod_base::{MemberId, Position, Revision};
-use synod_keyspace::{Command, Error as Refusal, RecordRetention, RecordSelector, StoredRecord};
+use synod_keyspace::{
+    Command, Error as KeyspaceError, RecordRetention, RecordSelector, StoredRecord,
+};
 use synod_replica::{
     Error, MachineOpenError, MachineResponse, MachineWarning, ReadConsistency, ReplicaInput,
     ReplicaOptions,
@@ -396,7 +398,7 @@ fn removes_old_record_files_once_no_snapshot_needs_them() {
                 consistency,
             });
             node.finish_reads();
-            let expected = Error::Rejected(Refusal::RecordsDropped { oldest });
+            let expected = Error::Rejected(KeyspaceError::RecordsDropped { oldest });
             assert_eq!(node.replies.remove(&token), Some(Err(expected)));
         }
     }

@@ -10,7 +10,7 @@ use synod_routing::{
     ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
     RoutingConfig, UnreadyInstance, UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
 };
-use synod_spec::{App, Port, Protocol as Spoken, ROUTE_TIMEOUT, Service};
+use synod_spec::{App, Port, Protocol as PortProtocol, ROUTE_TIMEOUT, Service};
 
 use super::RejectedObject;
 use super::mirror::StoreMirror;
@@ -103,8 +103,8 @@ impl<'a> ConfigCompiler<'a> {
     fn add_port_listener(&mut self, app: &App, service: &Service, name: &str, port: &Port) {
         let id = self.cluster_ids[&(&*app.name, &*service.name, &*port.name)];
         let listener = match port.protocol {
-            Spoken::Tcp => ListenerConfig::Tcp(id),
-            Spoken::Grpc | Spoken::Http => {
+            PortProtocol::Tcp => ListenerConfig::Tcp(id),
+            PortProtocol::Grpc | PortProtocol::Http => {
                 ListenerConfig::Http(RouteTable::new([catch_all_route(id)]))
             }
         };
@@ -211,7 +211,7 @@ fn catch_all_route(cluster: ClusterIndex) -> HttpRoute {
 /// Returns the port for browsers: the first HTTP port, or else the first gRPC port.
 fn web_port(service: &Service) -> Option<&str> {
     let first = |protocol| service.ports.iter().find(|port| port.protocol == protocol);
-    first(Spoken::Http).or_else(|| first(Spoken::Grpc)).map(|port| &*port.name)
+    first(PortProtocol::Http).or_else(|| first(PortProtocol::Grpc)).map(|port| &*port.name)
 }
 
 fn build_cluster(
@@ -248,9 +248,9 @@ fn build_cluster(
     let mut unready_reasons = unready_reasons(mirror, app, service, &serving);
     unready_reasons.extend(unreachable);
     let protocol = match port.protocol {
-        Spoken::Grpc => UpstreamProtocol::Http2,
-        Spoken::Http => UpstreamProtocol::Http1,
-        Spoken::Tcp => UpstreamProtocol::Tcp,
+        PortProtocol::Grpc => UpstreamProtocol::Http2,
+        PortProtocol::Http => UpstreamProtocol::Http1,
+        PortProtocol::Tcp => UpstreamProtocol::Tcp,
     };
     UpstreamCluster {
         service: format!("{}/{}", app.name, service.name),

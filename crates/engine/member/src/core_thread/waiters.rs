@@ -8,7 +8,7 @@ use std::collections::hash_map::Entry;
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision};
 use synod_keyspace::{ApplyEffects, AttachedKey, RangeResponse};
-use synod_replica::{Error, LeaseStatus, MachineResponse as Replied, RequestToken, WatchId};
+use synod_replica::{Error, LeaseStatus, MachineResponse, RequestToken, WatchId};
 use synod_store::{RecordsResponse, WatchBatch};
 use tokio::sync::{mpsc, watch};
 
@@ -61,7 +61,7 @@ impl Waiters {
     pub(crate) fn reply(
         &mut self,
         token: RequestToken,
-        result: Result<Replied, Error>,
+        result: Result<MachineResponse, Error>,
         mailbox: &Mailbox,
         slow_writes: &mut SlowWriteTracker,
     ) {
@@ -133,13 +133,13 @@ impl Waiters {
     }
 }
 
-fn respond<T: FromResponse>(responder: Responder<T>, result: Result<Replied, Error>) {
+fn respond<T: FromResponse>(responder: Responder<T>, result: Result<MachineResponse, Error>) {
     let _ = responder.send(extract(result));
 }
 
 /// Extracts the expected response type. A mismatch is a bug in the replica, and fails only this
 /// request.
-fn extract<T: FromResponse>(result: Result<Replied, Error>) -> Result<T, Error> {
+fn extract<T: FromResponse>(result: Result<MachineResponse, Error>) -> Result<T, Error> {
     T::from_response(result?).ok_or_else(|| {
         let expected = std::any::type_name::<T>();
         tracing::error!(expected, "the replica returned an unexpected response type");
@@ -149,14 +149,14 @@ fn extract<T: FromResponse>(result: Result<Replied, Error>) -> Result<T, Error> 
 
 /// A value that can be extracted from a replica response.
 trait FromResponse: Sized {
-    fn from_response(response: Replied) -> Option<Self>;
+    fn from_response(response: MachineResponse) -> Option<Self>;
 }
 
 /// Implements [`FromResponse`] from rows of `type: pattern => value`.
 macro_rules! answers {
     ($($kind:ty: $answer:pat => $value:expr,)*) => {$(
         impl FromResponse for $kind {
-            fn from_response(answer: Replied) -> Option<Self> {
+            fn from_response(answer: MachineResponse) -> Option<Self> {
                 if let $answer = answer { Some($value) } else { None }
             }
         }
@@ -164,17 +164,17 @@ macro_rules! answers {
 }
 
 answers! {
-    (): Replied::MembershipChanged => (),
-    ApplyEffects: Replied::Applied(applied) => applied,
-    LeaseStatus: Replied::Lease(status) => status,
-    LogIndex: Replied::Snapshot { index } => index,
-    MemberId: Replied::LeadershipTransferred { to } => to,
-    RangeResponse: Replied::Range(range) => range,
-    RecordsResponse: Replied::Records { records, next, revision } =>
+    (): MachineResponse::MembershipChanged => (),
+    ApplyEffects: MachineResponse::Applied(applied) => applied,
+    LeaseStatus: MachineResponse::Lease(status) => status,
+    LogIndex: MachineResponse::Snapshot { index } => index,
+    MemberId: MachineResponse::LeadershipTransferred { to } => to,
+    RangeResponse: MachineResponse::Range(range) => range,
+    RecordsResponse: MachineResponse::Records { records, next, revision } =>
         Self { records, next, revision },
-    Revision: Replied::WatchOpened { start } => start,
-    Vec<AttachedKey>: Replied::LeaseKeys(keys) => keys,
-    Vec<LeaseId>: Replied::Leases(leases) => leases,
+    Revision: MachineResponse::WatchOpened { start } => start,
+    Vec<AttachedKey>: MachineResponse::LeaseKeys(keys) => keys,
+    Vec<LeaseId>: MachineResponse::Leases(leases) => leases,
 }
 
 #[cfg(test)]
@@ -184,9 +184,9 @@ mod tests {
     #[test]
     fn unexpected_response_type_fails_request() {
         let index = LogIndex::new(7);
-        assert_eq!(extract(Ok(Replied::Snapshot { index })), Ok(index));
+        assert_eq!(extract(Ok(MachineResponse::Snapshot { index })), Ok(index));
         assert_eq!(extract::<LogIndex>(Err(Error::Busy)), Err(Error::Busy));
-        let other = extract::<LogIndex>(Ok(Replied::MembershipChanged));
+        let other = extract::<LogIndex>(Ok(MachineResponse::MembershipChanged));
         assert!(matches!(other, Err(Error::Unknown { .. })), "{other:?}");
     }
 }

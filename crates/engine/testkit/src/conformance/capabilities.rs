@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_keyspace::{Command, CommandOutcome, Error as Refusal, RequestOrigin};
+use synod_keyspace::{Command, CommandOutcome, Error as KeyspaceError, RequestOrigin};
 use synod_store::{
     Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, KeySuffix, LeaseAttachment,
     LeaseChange, OnExpiry, Op, OpResponse, Put, SYNOD, Txn, ValueChange,
@@ -81,7 +81,7 @@ pub(super) async fn enforces_max_ops(fixture: StoreFixture) {
         let check = KeyCheck::Version(CompareOp::Equal, 0);
         vec![Compare { keyspace: SYNOD, range: KeyRange::key("missing"), check }; count]
     };
-    let expected = Refusal::TooManyOps { max };
+    let expected = KeyspaceError::TooManyOps { max };
     for txn in [
         Txn::new(puts(max + 1)),
         Txn { otherwise: puts(max + 1), ..Txn::default() },
@@ -109,14 +109,14 @@ pub(super) async fn sessions_match_capability(fixture: StoreFixture) {
     };
     let first = apply(1, put("key", "1")).await.expect("the session is open");
     let keep = || Op::Put(Put { value: ValueChange::Keep, ..Put::new(SYNOD, "late", "") });
-    assert_eq!(expect_rejected(apply(2, keep()).await), Refusal::KeyNotFound);
+    assert_eq!(expect_rejected(apply(2, keep()).await), KeyspaceError::KeyNotFound);
     fixture.put("key", "2").await;
     fixture.put("late", "2").await;
     let again = apply(1, put("key", "1")).await.expect("the retry succeeds");
     assert_eq!(again, first, "a retry returns the original response");
     assert_eq!(
         expect_rejected(apply(2, keep()).await),
-        Refusal::KeyNotFound,
+        KeyspaceError::KeyNotFound,
         "a retry returns the original error"
     );
     assert_eq!(fixture.value("key").await.as_deref(), Some("2"));
@@ -125,6 +125,6 @@ pub(super) async fn sessions_match_capability(fixture: StoreFixture) {
     assert_eq!(close.expect("the session is open"), CommandOutcome::SessionClosed(client));
     assert_eq!(
         expect_rejected(apply(3, put("key", "4")).await),
-        Refusal::SessionExpired { client }
+        KeyspaceError::SessionExpired { client }
     );
 }

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Bytes, Consistency, DeleteRange, Error, Event, KeyRange, KeyValue, KeyspaceId, Op, Put,
     RangeRequest, RangeResponse, Revision, SYNOD, Store, Txn, TxnResponse, Watch, WatchRequest,
@@ -146,7 +146,7 @@ pub(super) fn text(bytes: &Bytes) -> String {
 
 /// Returns the error with which the store rejected a request. Panics on any other result.
 #[track_caller]
-pub(super) fn expect_rejected<T: Debug>(result: Result<T, Error>) -> Refusal {
+pub(super) fn expect_rejected<T: Debug>(result: Result<T, Error>) -> KeyspaceError {
     match result {
         Err(Error::Rejected(error)) => error,
         other => panic!("expected a rejection, got {other:?}"),

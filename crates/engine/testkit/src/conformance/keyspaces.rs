@@ -1,6 +1,6 @@
 //! Keyspace creation, isolation and quotas.
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, Put, RangeRequest, Revision, SYNOD,
     Txn, WatchRequest,
@@ -79,7 +79,7 @@ pub(super) async fn keyspaces_have_independent_revisions(fixture: StoreFixture) 
 
 pub(super) async fn rejects_unknown_keyspace(fixture: StoreFixture) {
     let unknown = KeyspaceId::new(4_000_000);
-    let expected = Refusal::UnknownKeyspace(unknown);
+    let expected = KeyspaceError::UnknownKeyspace(unknown);
     let put = Op::Put(Put::new(unknown, "key", "value"));
     assert_eq!(expect_rejected(fixture.store.txn(Txn::new(vec![put])).await), expected);
     let range = RangeRequest::new(unknown, KeyRange::all());
@@ -108,7 +108,7 @@ pub(super) async fn full_keyspace_rejects_puts_but_not_deletes(fixture: StoreFix
         }
     };
     assert!(fitted > 0, "an empty keyspace accepts a put");
-    let Refusal::QuotaExceeded { keyspace: full, quota, .. } = rejected else {
+    let KeyspaceError::QuotaExceeded { keyspace: full, quota, .. } = rejected else {
         panic!("expected QuotaExceeded, got {rejected:?}");
     };
     assert_eq!((full, quota), (keyspace, QUOTA_BYTES));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     AttachedKey, EventKind, KeyRange, LeaseAttachment, LeaseChange, LeaseId, LeaseStatus, OnExpiry,
     Op, Put, SYNOD,
@@ -55,9 +55,9 @@ pub(super) async fn grants_chosen_and_generated_ids(fixture: StoreFixture) {
 pub(super) async fn rejects_duplicate_or_missing_lease(fixture: StoreFixture) {
     let taken = grant(&fixture, 7, LONG_TTL).await;
     let again = fixture.store.lease_grant(Some(taken), LONG_TTL).await;
-    assert_eq!(expect_rejected(again), Refusal::LeaseExists(taken));
+    assert_eq!(expect_rejected(again), KeyspaceError::LeaseExists(taken));
     let missing = LeaseId::new(8);
-    let expected = Refusal::LeaseNotFound(missing);
+    let expected = KeyspaceError::LeaseNotFound(missing);
     assert_eq!(expect_rejected(fixture.store.lease_keep_alive(missing).await), expected);
     assert_eq!(expect_rejected(fixture.store.lease_revoke(missing).await), expected);
     assert_eq!(expect_rejected(fixture.store.lease_status(missing).await), expected);
@@ -71,7 +71,7 @@ pub(super) async fn rejects_ttl_out_of_range(fixture: StoreFixture) {
         [Duration::ZERO, second - Duration::from_nanos(1), second * 9_000_000 * 1000 + second]
     {
         let rejected = fixture.store.lease_grant(None, ttl).await;
-        assert_eq!(expect_rejected(rejected), Refusal::LeaseTtlOutOfRange, "{ttl:?}");
+        assert_eq!(expect_rejected(rejected), KeyspaceError::LeaseTtlOutOfRange, "{ttl:?}");
     }
 }
 
@@ -125,7 +125,7 @@ pub(super) async fn lists_leases_and_keys(fixture: StoreFixture) {
     fixture.store.lease_revoke(first).await.expect("was granted");
     assert_eq!(fixture.store.leases().await.expect("can be listed"), [second]);
     let gone = fixture.store.lease_keys(first).await;
-    assert_eq!(expect_rejected(gone), Refusal::LeaseNotFound(first));
+    assert_eq!(expect_rejected(gone), KeyspaceError::LeaseNotFound(first));
 }
 
 pub(super) async fn put_without_lease_detaches_key(fixture: StoreFixture) {
@@ -159,9 +159,13 @@ pub(super) async fn expiry_deletes_or_detaches_keys(fixture: StoreFixture) {
     let left = Some("value").filter(|_| detaching == OnExpiry::Detach);
     assert_eq!(fixture.value("detached").await.as_deref(), left);
     let gone = fixture.store.lease_status(lease).await;
-    assert_eq!(expect_rejected(gone), Refusal::LeaseNotFound(lease));
+    assert_eq!(expect_rejected(gone), KeyspaceError::LeaseNotFound(lease));
     let late = fixture.store.lease_keep_alive(lease).await;
-    assert_eq!(expect_rejected(late), Refusal::LeaseNotFound(lease), "a renewal does not revive");
+    assert_eq!(
+        expect_rejected(late),
+        KeyspaceError::LeaseNotFound(lease),
+        "a renewal does not revive"
+    );
 }
 
 pub(super) async fn keep_alive_prevents_expiry(fixture: StoreFixture) {

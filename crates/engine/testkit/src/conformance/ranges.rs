@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Consistency, KeyRange, RangeRequest, RangeSort, Revision, RevisionFilter, SYNOD, SortDirection,
     SortTarget,
@@ -37,7 +37,7 @@ pub(super) async fn ranges_select_adjacent_keys(fixture: StoreFixture) {
         assert_eq!((response.count, response.more), (expected.len(), false), "{range:?}");
     }
     let empty = fixture.store.range(request(KeyRange::key("")), Consistency::Linearizable).await;
-    assert_eq!(expect_rejected(empty), Refusal::EmptyKey);
+    assert_eq!(expect_rejected(empty), KeyspaceError::EmptyKey);
 }
 
 pub(super) async fn limit_truncates_and_sets_more(fixture: StoreFixture) {
@@ -131,7 +131,7 @@ pub(super) async fn old_revisions_stay_readable_until_compacted(fixture: StoreFi
         "the compaction revision stays readable"
     );
     let rejected = fixture.store.range(read(Some(first)), Consistency::Linearizable).await;
-    let compacted = Refusal::Compacted { requested: first, compacted: second };
+    let compacted = KeyspaceError::Compacted { requested: first, compacted: second };
     assert_eq!(expect_rejected(rejected), compacted);
     let again = expect_rejected(fixture.store.compact(SYNOD, first).await);
     assert_eq!(again, compacted, "a compaction never goes back");
@@ -142,7 +142,7 @@ pub(super) async fn old_revisions_stay_readable_until_compacted(fixture: StoreFi
 pub(super) async fn rejects_future_revision(fixture: StoreFixture) {
     let newest = fixture.put("key", "1").await;
     let requested = after(newest, 1);
-    let expected = Refusal::FutureRevision { requested, newest };
+    let expected = KeyspaceError::FutureRevision { requested, newest };
     let ahead = RangeRequest { revision: Some(requested), ..request(KeyRange::all()) };
     let range = fixture.store.range(ahead, Consistency::Linearizable).await;
     assert_eq!(expect_rejected(range), expected);

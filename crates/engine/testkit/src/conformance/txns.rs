@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyspaceId, LeaseAttachment, LeaseChange,
     LeaseId, OnExpiry, Op, OpResponse, Put, Revision, SYNOD, Txn, ValueChange,
@@ -149,7 +149,7 @@ pub(super) async fn rejected_txn_changes_nothing(fixture: StoreFixture) {
         Op::Txn(Txn::new(vec![Op::Put(no_lease)])),
     ]);
     let rejected = expect_rejected(fixture.store.txn(bad).await);
-    assert_eq!(rejected, Refusal::LeaseNotFound(LeaseId::new(404)));
+    assert_eq!(rejected, KeyspaceError::LeaseNotFound(LeaseId::new(404)));
     assert_eq!(fixture.value("kept").await.as_deref(), Some("old"));
     assert_eq!(fixture.revision().await, before);
 }
@@ -162,7 +162,7 @@ pub(super) async fn rejects_duplicate_key(fixture: StoreFixture) {
         vec![put("b/1", "1"), delete(KeyRange::prefix("b/"))],
     ] {
         let rejected = expect_rejected(fixture.store.txn(Txn::new(twice)).await);
-        assert_eq!(rejected, Refusal::DuplicateKey);
+        assert_eq!(rejected, KeyspaceError::DuplicateKey);
     }
     assert_eq!(fixture.range(request(KeyRange::all())).await.count, 0);
     // Two branches never run together.
@@ -177,8 +177,11 @@ pub(super) async fn rejects_empty_key(fixture: StoreFixture) {
         // The branch that would not run is validated too, because validation does not depend on the
         // state.
         let rejected = fixture.store.txn(Txn { otherwise: vec![op.clone()], ..Txn::default() });
-        assert_eq!(expect_rejected(rejected.await), Refusal::EmptyKey, "{op:?}");
-        assert_eq!(expect_rejected(fixture.store.txn(Txn::new(vec![op])).await), Refusal::EmptyKey);
+        assert_eq!(expect_rejected(rejected.await), KeyspaceError::EmptyKey, "{op:?}");
+        assert_eq!(
+            expect_rejected(fixture.store.txn(Txn::new(vec![op])).await),
+            KeyspaceError::EmptyKey
+        );
     }
     assert_eq!(fixture.revision().await, before);
 }
@@ -188,7 +191,7 @@ pub(super) async fn keep_requires_existing_key(fixture: StoreFixture) {
     let lease = Put { lease: LeaseChange::Keep, ..Put::new(SYNOD, "missing", "") };
     for put in [value, lease] {
         let rejected = expect_rejected(fixture.store.txn(Txn::new(vec![Op::Put(put)])).await);
-        assert_eq!(rejected, Refusal::KeyNotFound);
+        assert_eq!(rejected, KeyspaceError::KeyNotFound);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Error, EventKind, KeyRange, Revision, SYNOD, WatchRequest};
 use tokio::task::JoinSet;
 
@@ -154,11 +154,14 @@ pub(super) async fn watch_rejects_compacted_start(fixture: StoreFixture) {
         Ok(mut watch) => expect_rejected(watch.next().await),
         Err(error) => expect_rejected::<()>(Err(error)),
     };
-    assert_eq!(rejected, Refusal::Compacted { requested: first, compacted: second });
+    assert_eq!(rejected, KeyspaceError::Compacted { requested: first, compacted: second });
     let mut events = fixture.watch(KeyRange::all(), Some(third)).await;
     assert_eq!(events.take(1).await, [format!("{third} key=3")]);
     let empty = WatchRequest { keyspace: SYNOD, range: KeyRange::key(""), from: None };
-    assert_eq!(expect_rejected(fixture.store.watch(empty).await.map(|_| ())), Refusal::EmptyKey);
+    assert_eq!(
+        expect_rejected(fixture.store.watch(empty).await.map(|_| ())),
+        KeyspaceError::EmptyKey
+    );
 }
 
 pub(super) async fn compaction_never_skips_events_silently(fixture: StoreFixture) {
@@ -200,7 +203,9 @@ pub(super) async fn compaction_never_skips_events_silently(fixture: StoreFixture
     };
     match ended {
         None => assert_eq!(count as usize, PUTS),
-        Some(Error::Rejected(Refusal::Compacted { compacted, .. })) => assert_eq!(compacted, last),
+        Some(Error::Rejected(KeyspaceError::Compacted { compacted, .. })) => {
+            assert_eq!(compacted, last)
+        }
         Some(other) => panic!("expected Compacted, got {other:?}"),
     }
 }

@@ -13,7 +13,7 @@ use synod_events::{
     CloudEvent, last_position, not_before_ms, timer_index_put, timer_is_absent, timer_put,
     with_batch_index,
 };
-use synod_keyspace::{Command, Error as Refused, OPS_MAX, RequestLimits};
+use synod_keyspace::{Command, Error as KeyspaceError, OPS_MAX, RequestLimits};
 use synod_rest::{Problem, ProblemKind};
 use synod_store::{
     Append, AppendCondition, Bytes, Compare, Error as StoreError, Op, OpResponse, StreamRecord,
@@ -84,7 +84,7 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Pro
 /// Rejects a request with more events or operations than any transaction can hold, before they are processed.
 pub(super) fn check_count(scope: &AppScope, count: usize) -> Result<(), Problem> {
     if count > OPS_MAX {
-        return Err(scope.store_problem(Refused::TooManyOps { max: OPS_MAX }.into()));
+        return Err(scope.store_problem(KeyspaceError::TooManyOps { max: OPS_MAX }.into()));
     }
     Ok(())
 }
@@ -238,7 +238,7 @@ impl RequestTxn {
         }
         // A retry must be recognized even if its first attempt invalidated its own conditions.
         let may_be_retry = match &result {
-            Ok(_) | Err(StoreError::Rejected(Refused::RecordExists { .. })) => true,
+            Ok(_) | Err(StoreError::Rejected(KeyspaceError::RecordExists { .. })) => true,
             Err(StoreError::Rejected(_)) => !self.markers.is_empty(),
             Err(_) => false,
         };

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use futures_util::future::try_join_all;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Append, AppendCondition, BoxFuture, Bytes, Error, KeyspaceId, Op, OpResponse, Position,
     Revision, StreamRecord, Txn, TxnResponse,
@@ -82,18 +82,18 @@ async fn probe(
                 _ => Err(unexpected_response()),
             };
         }
-        Err(Error::Rejected(Refused::StreamRevision { .. })) if names.len() == 1 => {
+        Err(Error::Rejected(KeyspaceError::StreamRevision { .. })) if names.len() == 1 => {
             return Ok(LookupResult::None);
         }
-        Err(Error::Rejected(Refused::StreamRevision { .. })) => {}
+        Err(Error::Rejected(KeyspaceError::StreamRevision { .. })) => {}
         Err(error) => return Err(error),
     }
     // The store reports the first check that fails, and the second append always fails.
     match run(Txn::new(vec![append(AppendCondition::New, names), append(IMPOSSIBLE, &[])])).await {
-        Err(Error::Rejected(Refused::RecordExists { .. })) => Ok(LookupResult::Some),
-        Err(Error::Rejected(Refused::RecordsFull { .. } | Refused::StreamRevision { .. })) => {
-            Ok(LookupResult::None)
-        }
+        Err(Error::Rejected(KeyspaceError::RecordExists { .. })) => Ok(LookupResult::Some),
+        Err(Error::Rejected(
+            KeyspaceError::RecordsFull { .. } | KeyspaceError::StreamRevision { .. },
+        )) => Ok(LookupResult::None),
         Err(error) => Err(error),
         Ok(_) => Err(unexpected_response()),
     }

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 use synod_api::EventParams;
 use synod_events::{last_position, write_record_json};
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_rest::{Problem, ProblemKind, QueryParams, WAIT_MAX, json_response, parse_wait};
 use synod_store::{
     Bytes, Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, Revision,
@@ -152,7 +152,7 @@ pub(crate) async fn event(
         wait: Duration::ZERO,
     };
     let found = match api.store().records(request, Consistency::Linearizable).await {
-        Err(StoreError::Rejected(Refused::FuturePosition { .. })) => None,
+        Err(StoreError::Rejected(KeyspaceError::FuturePosition { .. })) => None,
         found => found.map_err(|error| scope.store_problem(error))?.records.into_iter().next(),
     };
     let mut body = Vec::new();

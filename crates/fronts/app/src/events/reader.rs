@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::maybe_done;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_rest::Problem;
 use synod_store::{
     Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, StoredRecord, batch,
@@ -128,7 +128,7 @@ impl EventReader {
             }
             let page = match page.take_output().expect("the read has completed") {
                 // A read from the start skips to the oldest retained event.
-                Err(StoreError::Rejected(Refused::RecordsDropped { oldest }))
+                Err(StoreError::Rejected(KeyspaceError::RecordsDropped { oldest }))
                     if self.after == Position::ZERO && oldest > Position::new(1) =>
                 {
                     self.after = Position::new(oldest.get() - 1);

@@ -10,7 +10,7 @@ use synod_events::{
     CloudEvent, ProjectionStatus, Projections, SubscriptionStatus, TypeFilter, last_position,
     position_at_or_before, write_record_json,
 };
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Consistency, KeyspaceId, Position, RecordSelector, RecordsRequest, RecordsResponse,
     StoredRecord,
@@ -259,7 +259,9 @@ async fn read_window(
 /// Returns the oldest retained position, if the error is that the requested records were removed.
 fn oldest_retained(error: &synod_store::Error) -> Option<u64> {
     match error {
-        synod_store::Error::Rejected(Refused::RecordsDropped { oldest }) => Some(oldest.get()),
+        synod_store::Error::Rejected(KeyspaceError::RecordsDropped { oldest }) => {
+            Some(oldest.get())
+        }
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
 //! The keys page, which lists a keyspace and shows the history of one key.
 
 use askama::Template;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision, SYNOD};
 
 use crate::console::Console;
@@ -91,7 +91,7 @@ async fn history(
         let request =
             RangeRequest { revision, ..RangeRequest::new(keyspace, KeyRange::key(key.to_owned())) };
         let kv = match console.deps.store.range(request, Consistency::Serializable).await {
-            Err(Error::Rejected(Refused::Compacted { .. })) => {
+            Err(Error::Rejected(KeyspaceError::Compacted { .. })) => {
                 break "Earlier values were compacted.";
             }
             found => found?.kvs.pop(),

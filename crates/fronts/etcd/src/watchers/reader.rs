@@ -11,7 +11,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_keyspace::Error as Refusal;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Error as StoreError, KeyRange, KeyspaceId, Revision, Store, Watch, WatchRequest,
 };
@@ -84,7 +84,7 @@ async fn read_head(hub: Arc<WatchHub>, store: Arc<dyn Store>, mut watch: Watch) 
             }
             // This reader missed events, but they may affect no watcher. The history reader decides
             // that for each watcher.
-            Err(StoreError::Rejected(Refusal::Compacted { .. })) => {
+            Err(StoreError::Rejected(KeyspaceError::Compacted { .. })) => {
                 match hub.watch(&*store, None).await {
                     Ok(new_watch) => {
                         hub.skip_to(new_watch.start());
@@ -130,7 +130,7 @@ async fn read_history(hub: Arc<WatchHub>, store: Arc<dyn Store>) {
             };
             match catch_up.await {
                 Ok(()) => {}
-                Err(StoreError::Rejected(Refusal::Compacted { compacted, .. })) => {
+                Err(StoreError::Rejected(KeyspaceError::Compacted { compacted, .. })) => {
                     hub.cancel_compacted(compacted);
                 }
                 Err(error) => close_and_park(&hub, error).await,

@@ -30,51 +30,55 @@ fn store_kind(error: &StoreError) -> ProblemKind {
 /// Classifies a keyspace error. Only limits can affect any request; other errors that reach this
 /// point are bugs in the calling layer.
 fn keyspace_error_kind(rejection: &synod_keyspace::Error) -> ProblemKind {
-    use synod_keyspace::Error as Refused;
+    use synod_keyspace::Error as KeyspaceError;
     match rejection {
-        Refused::FeatureLevel { .. } => ProblemKind::Unsupported,
-        Refused::QuotaExceeded { .. } | Refused::RecordsFull { .. } => ProblemKind::StoreFull,
-        Refused::TooManyOps { .. } => ProblemKind::TooLarge,
-        Refused::Compacted { .. }
-        | Refused::DuplicateKey
-        | Refused::EmptyKey
-        | Refused::EmptyStreamName
-        | Refused::FuturePosition { .. }
-        | Refused::FutureRevision { .. }
-        | Refused::InvalidName
-        | Refused::KeyNotFound
-        | Refused::LeaseExists(_)
-        | Refused::LeaseNotFound(_)
-        | Refused::LeaseTtlOutOfRange
-        | Refused::NestedTooDeep { .. }
-        | Refused::PositionTooOld { .. }
-        | Refused::RecordExists { .. }
-        | Refused::RecordMatches { .. }
-        | Refused::RecordsDropped { .. }
-        | Refused::ResponseEvicted { .. }
-        | Refused::SessionExpired { .. }
-        | Refused::StreamRevision { .. }
-        | Refused::TooManyKeyspaces { .. }
-        | Refused::TooManyTags { .. }
-        | Refused::UnknownKeyspace(_) => ProblemKind::Internal,
+        KeyspaceError::FeatureLevel { .. } => ProblemKind::Unsupported,
+        KeyspaceError::QuotaExceeded { .. } | KeyspaceError::RecordsFull { .. } => {
+            ProblemKind::StoreFull
+        }
+        KeyspaceError::TooManyOps { .. } => ProblemKind::TooLarge,
+        KeyspaceError::Compacted { .. }
+        | KeyspaceError::DuplicateKey
+        | KeyspaceError::EmptyKey
+        | KeyspaceError::EmptyStreamName
+        | KeyspaceError::FuturePosition { .. }
+        | KeyspaceError::FutureRevision { .. }
+        | KeyspaceError::InvalidName
+        | KeyspaceError::KeyNotFound
+        | KeyspaceError::LeaseExists(_)
+        | KeyspaceError::LeaseNotFound(_)
+        | KeyspaceError::LeaseTtlOutOfRange
+        | KeyspaceError::NestedTooDeep { .. }
+        | KeyspaceError::PositionTooOld { .. }
+        | KeyspaceError::RecordExists { .. }
+        | KeyspaceError::RecordMatches { .. }
+        | KeyspaceError::RecordsDropped { .. }
+        | KeyspaceError::ResponseEvicted { .. }
+        | KeyspaceError::SessionExpired { .. }
+        | KeyspaceError::StreamRevision { .. }
+        | KeyspaceError::TooManyKeyspaces { .. }
+        | KeyspaceError::TooManyTags { .. }
+        | KeyspaceError::UnknownKeyspace(_) => ProblemKind::Internal,
     }
 }
 
 impl From<synod_store::ClusterChangeError> for Problem {
     fn from(error: synod_store::ClusterChangeError) -> Self {
-        use synod_store::ClusterChangeError as Refused;
+        use synod_store::ClusterChangeError as KeyspaceError;
         let detail = error.to_string();
         let kind = match error {
-            Refused::Busy | Refused::NotLeader | Refused::TransferTimedOut(_) => ProblemKind::Busy,
-            Refused::InvalidUrl { .. } => ProblemKind::InvalidBody,
-            Refused::MemberExists(_)
-            | Refused::NotLearner(_)
-            | Refused::NotReady(_)
-            | Refused::PeerUrlExists(_)
-            | Refused::TooManyLearners(_) => ProblemKind::MemberConflict,
-            Refused::MemberNotFound(_) => ProblemKind::MemberNotFound,
-            Refused::QuorumAtRisk => ProblemKind::QuorumAtRisk,
-            Refused::Store(error) => return error.into(),
+            KeyspaceError::Busy | KeyspaceError::NotLeader | KeyspaceError::TransferTimedOut(_) => {
+                ProblemKind::Busy
+            }
+            KeyspaceError::InvalidUrl { .. } => ProblemKind::InvalidBody,
+            KeyspaceError::MemberExists(_)
+            | KeyspaceError::NotLearner(_)
+            | KeyspaceError::NotReady(_)
+            | KeyspaceError::PeerUrlExists(_)
+            | KeyspaceError::TooManyLearners(_) => ProblemKind::MemberConflict,
+            KeyspaceError::MemberNotFound(_) => ProblemKind::MemberNotFound,
+            KeyspaceError::QuorumAtRisk => ProblemKind::QuorumAtRisk,
+            KeyspaceError::Store(error) => return error.into(),
         };
         Self::new(kind, detail)
     }
@@ -140,13 +144,15 @@ impl From<AppChangeError> for Problem {
 
 impl From<synod_registry::Error> for Problem {
     fn from(error: synod_registry::Error) -> Self {
-        use synod_registry::Error as Refused;
+        use synod_registry::Error as KeyspaceError;
         match error {
-            Refused::Corrupt(error) => Self::new(ProblemKind::UnreadableValue, error.to_string()),
-            Refused::Store(error) => error.into(),
+            KeyspaceError::Corrupt(error) => {
+                Self::new(ProblemKind::UnreadableValue, error.to_string())
+            }
+            KeyspaceError::Store(error) => error.into(),
             // The API only reads the registry. These errors come from writes, which only agents
             // make.
-            Refused::InvalidName { .. } | Refused::NotRegistered(_) => {
+            KeyspaceError::InvalidName { .. } | KeyspaceError::NotRegistered(_) => {
                 Self::new(ProblemKind::Internal, error.to_string())
             }
         }
@@ -203,7 +209,7 @@ impl From<SubscriptionError> for Problem {
 mod tests {
     use std::time::Duration;
 
-    use synod_keyspace::Error as Refusal;
+    use synod_keyspace::Error as KeyspaceError;
     use synod_store::KeyspaceId;
 
     use super::*;
@@ -215,10 +221,13 @@ mod tests {
         for (error, kind) in [
             (StoreError::Busy, ProblemKind::Busy),
             (StoreError::Denied { reason: text() }, ProblemKind::StoreDenied),
-            (Refusal::EmptyKey.into(), ProblemKind::Internal),
-            (Refusal::FeatureLevel { needed: 2, level: 1 }.into(), ProblemKind::Unsupported),
-            (Refusal::QuotaExceeded { keyspace, used: 2, quota: 1 }.into(), ProblemKind::StoreFull),
-            (Refusal::TooManyOps { max: 128 }.into(), ProblemKind::TooLarge),
+            (KeyspaceError::EmptyKey.into(), ProblemKind::Internal),
+            (KeyspaceError::FeatureLevel { needed: 2, level: 1 }.into(), ProblemKind::Unsupported),
+            (
+                KeyspaceError::QuotaExceeded { keyspace, used: 2, quota: 1 }.into(),
+                ProblemKind::StoreFull,
+            ),
+            (KeyspaceError::TooManyOps { max: 128 }.into(), ProblemKind::TooLarge),
             (StoreError::Stopped { reason: text() }, ProblemKind::StoreStopped),
             (StoreError::TooLarge { len: 2, max: 1 }, ProblemKind::TooLarge),
             (StoreError::TooStale { age: Duration::ZERO }, ProblemKind::Busy),

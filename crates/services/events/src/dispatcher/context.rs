@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use synod_controller::StoreBackoff;
 use synod_delivery::DeliveryAttempt;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_spec::{App, Retention, Subscription};
 use synod_store::{
     BoxFuture, Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest,
@@ -139,7 +139,7 @@ impl DispatchContext {
         self.pending.push(Box::pin(async move {
             let result = store.records(request, Consistency::Linearizable).await;
             let oldest = match &result {
-                Err(Error::Rejected(Refused::RecordsDropped { oldest })) => Ok(Some(*oldest)),
+                Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => Ok(Some(*oldest)),
                 // A read from position zero succeeds even if records were removed.
                 Ok(result) if page.after == Position::ZERO && starts_after_first(result) => {
                     oldest_retained(&*store, keyspace).await

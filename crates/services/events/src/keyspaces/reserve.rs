@@ -4,7 +4,7 @@
 //! so no fixed reserve is enough for all of them. The store's quota is therefore raised when such a
 //! write does not fit.
 
-use synod_keyspace::{Command, Error as Refused, RequestOrigin};
+use synod_keyspace::{Command, Error as KeyspaceError, RequestOrigin};
 use synod_store::{Error, KeyspaceId, Store, Txn, TxnResponse};
 
 use super::{ADMISSION_LIMIT, AppKeyspaces, QUOTA_BYTES};
@@ -32,7 +32,7 @@ impl AppKeyspaces {
     pub async fn commit_reserved(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
         for _ in 0..RAISES_MAX {
             match store.txn(txn.clone()).await {
-                Err(Error::Rejected(Refused::QuotaExceeded { keyspace, used, .. })) => {
+                Err(Error::Rejected(KeyspaceError::QuotaExceeded { keyspace, used, .. })) => {
                     let quota_bytes = Some(used + RESERVE_BYTES);
                     let raise = Command::SetBudgets { keyspace, quota_bytes, history: None };
                     store.apply_once(RequestOrigin::default(), raise).await?;

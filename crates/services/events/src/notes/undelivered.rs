@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use synod_delivery::Checkpoint;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_spec::Subscription;
 use synod_store::{
     Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, Revision,
@@ -146,7 +146,7 @@ impl Subscriptions {
             let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
             let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
             let page = match self.store.records(request, Consistency::Linearizable).await {
-                Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
+                Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);
                     continue;
                 }

@@ -1,7 +1,7 @@
 //! An app whose keyspace is full.
 
 use synod_events::{AppKeyspaces, SeekTarget};
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Bytes, DeleteRange, Error, KeyRange, Op, Position, Put, Txn};
 
 use crate::harness::{EventsHarness, http_status};
@@ -22,7 +22,7 @@ async fn full_app_still_delivers_each_event_once() {
         harness.store.txn(Txn::new(put.into())).await.unwrap();
         count += 1;
     };
-    assert!(matches!(full, Error::Rejected(Refused::QuotaExceeded { .. })), "{full}");
+    assert!(matches!(full, Error::Rejected(KeyspaceError::QuotaExceeded { .. })), "{full}");
     assert!(count > 50, "{count}");
     // Dead letters must not use the space that is reserved for checkpoints.
     let more = Put::new(keyspace, "keys/more", value);

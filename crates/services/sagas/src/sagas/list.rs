@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 use synod_events::{CloudEvent, EventData, last_position, position_at_or_before};
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     BoxFuture, Consistency, Error as StoreError, KeyRange, KeyValue, KeyspaceId, Position,
     RangeRequest, RecordSelector, RecordsRequest, StoredRecord,
@@ -216,7 +216,7 @@ impl Sagas {
                         page.records.into_iter().filter(|record| record.position.get() <= end),
                     );
                 }
-                Err(StoreError::Rejected(Refused::RecordsDropped { oldest })) => {
+                Err(StoreError::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);
                 }
                 Err(error) => return Err(error),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_events::last_position;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, Store,
 };
@@ -34,7 +34,7 @@ pub(crate) async fn count(
         let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
         let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
         let page = match store.records(request, Consistency::Linearizable).await {
-            Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
+            Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                 after = Position::new(oldest.get() - 1);
                 continue;
             }

@@ -9,8 +9,8 @@ use synod_lab::KillMatrix;
 fn mutants_page_is_up_to_date() {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let kills = fs::read_to_string(crate_dir.join("testdata/kills.json")).expect("read kills.json");
-    let page =
-        fs::read_to_string(crate_dir.join("../../../docs/internals/mutants.md")).expect("read mutants.md");
+    let page = fs::read_to_string(crate_dir.join("../../../docs/internals/mutants.md"))
+        .expect("read mutants.md");
     let matrix = KillMatrix::parse(&kills).expect("parse kills.json");
     assert!(
         matrix.to_markdown() == page,

@@ -1,7 +1,7 @@
 //! The event loop of a PBFT run.
 
 use synod_pbft::EpochChain;
-use synod_record::{EndState, Fault, NodeId, OperatorAction as Order, Script, TraceEventKind};
+use synod_record::{EndState, Fault, NodeId, OperatorAction, Script, TraceEventKind};
 
 use super::adversary::Adversary;
 use super::clients::HonestClients;
@@ -49,7 +49,8 @@ impl<'r> PbftCluster<'r> {
     fn new(script: &'r Script, is_tracing: bool) -> Self {
         let initial_epochs = EpochChain::new(settings::initial_roster(script));
         let count = initial_epochs.first().roster.members().len();
-        let adds = script.faults.iter().filter(|it| it.item == Fault::Operator(Order::Add));
+        let adds =
+            script.faults.iter().filter(|it| it.item == Fault::Operator(OperatorAction::Add));
         let members_max = count + adds.count();
         let mut ctx = PbftSimContext::new(script, members_max, is_tracing);
         if let Some(recorded) = ctx.recorder.recorded_mut() {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use synod_pbft::{Committee, PbftInput, PbftOperation, Roster, RosterMember, SignedRequest};
-use synod_record::{CrashRetention, NodeId, OperatorAction as Order, TraceEventKind};
+use synod_record::{CrashRetention, NodeId, OperatorAction, TraceEventKind};
 
 use super::cluster::PbftCluster;
 use super::context::{HostJob, PbftSimContext, PbftSimEvent};
@@ -16,19 +16,19 @@ use super::twins::TwinSide;
 
 #[derive(Default)]
 pub(super) struct RosterOperator {
-    waiting: VecDeque<Order>,
+    waiting: VecDeque<OperatorAction>,
     change: Option<PendingRosterChange>,
 }
 
 struct PendingRosterChange {
-    action: Order,
+    action: OperatorAction,
     before: Committee,
     roster: Roster,
     endorsements: BTreeMap<NodeId, SignedRequest>,
 }
 
 impl RosterOperator {
-    pub(super) fn enqueue(&mut self, ctx: &mut PbftSimContext<'_>, action: Order) {
+    pub(super) fn enqueue(&mut self, ctx: &mut PbftSimContext<'_>, action: OperatorAction) {
         if self.is_idle() {
             ctx.schedule_at(ctx.now, PbftSimEvent::Operator);
         }
@@ -60,19 +60,19 @@ impl PbftCluster<'_> {
     }
 
     /// Returns `None` if the action yields an invalid roster, or one with more than f liars.
-    fn plan(&mut self, action: Order) -> Option<PendingRosterChange> {
+    fn plan(&mut self, action: OperatorAction) -> Option<PendingRosterChange> {
         let before = self.oracles.committee().clone();
         let mut members = before.roster.members().to_vec();
         let added = self.hosts.iter().map(|host| host.number).max()? + 1;
         let index_of =
             |number| before.roster.members().iter().position(|it| it.id == settings::id(number));
         match action {
-            Order::Add => members.push(settings::member(added, FakeKey::new(added, 0))),
-            Order::Rekey { member } => {
+            OperatorAction::Add => members.push(settings::member(added, FakeKey::new(added, 0))),
+            OperatorAction::Rekey { member } => {
                 let key = FakeKey::new(member, before.epoch.next().get() as u32);
                 members[index_of(member)?] = settings::member(member, key);
             }
-            Order::Remove { member } => drop(members.remove(index_of(member)?)),
+            OperatorAction::Remove { member } => drop(members.remove(index_of(member)?)),
             _ => return None,
         }
         let is_liar = |member: &&RosterMember| self.adversary.controls(settings::number(member.id));
@@ -80,7 +80,7 @@ impl PbftCluster<'_> {
         let (cluster, clients) = (before.roster.cluster().into(), before.roster.clients().to_vec());
         let roster =
             Roster::new(cluster, members, clients).ok().filter(|it| liars <= it.max_faulty())?;
-        if action == Order::Add {
+        if action == OperatorAction::Add {
             self.add_host(added);
         }
         Some(PendingRosterChange { action, before, roster, endorsements: BTreeMap::new() })
@@ -107,7 +107,10 @@ impl PbftCluster<'_> {
     }
 
     fn complete(&mut self, change: &PendingRosterChange) {
-        let (Order::Rekey { member } | Order::Remove { member }) = change.action else { return };
+        let (OperatorAction::Rekey { member } | OperatorAction::Remove { member }) = change.action
+        else {
+            return;
+        };
         let listed = change.roster.member(settings::id(member));
         let label = if listed.is_some() { "crash for a new key" } else { "crash (permanent)" };
         self.ctx.trace(member, || TraceEventKind::Fault { label: label.into() });

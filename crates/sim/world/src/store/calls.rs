@@ -219,22 +219,24 @@ fn count(key: Key) -> Op {
 
 /// Converts a response to the call's outcome.
 pub(crate) fn outcome(call: &StoreCall, response: MachineResponse) -> CallOutcome {
-    use synod_keyspace::CommandOutcome as Done;
+    use synod_keyspace::CommandOutcome;
 
     match response {
         MachineResponse::Applied(ApplyEffects { outcome, .. }) => match outcome {
-            Done::Compacted => CallOutcome::Written {
+            CommandOutcome::Compacted => CallOutcome::Written {
                 // The caller fills in the requested revision.
                 revision: Revision::ZERO,
                 succeeded: true,
                 found: None,
             },
-            Done::LeaseGranted(lease) => {
+            CommandOutcome::LeaseGranted(lease) => {
                 CallOutcome::Lease { id: lease.id.get(), ttl_ms: millis(lease.ttl) }
             }
-            Done::LeaseRevoked(lease) => CallOutcome::Lease { id: lease.get(), ttl_ms: 0 },
-            Done::Noop => CallOutcome::Failed("the lease's keys have changed"),
-            Done::Txn(response) => match response.responses.first() {
+            CommandOutcome::LeaseRevoked(lease) => {
+                CallOutcome::Lease { id: lease.get(), ttl_ms: 0 }
+            }
+            CommandOutcome::Noop => CallOutcome::Failed("the lease's keys have changed"),
+            CommandOutcome::Txn(response) => match response.responses.first() {
                 Some(OpResponse::Append { revision, positions }) => {
                     CallOutcome::Appended { revision: *revision, positions: positions.clone() }
                 }

@@ -15,7 +15,7 @@ use synod_jobs::{AppStatus, ServiceStatus};
 use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
 use synod_placement::{JobSummary, Phase, ServiceState};
-use synod_spec::{Kind, Service as Applied, TemplateSegment};
+use synod_spec::{Kind, Service as ServiceSpec, TemplateSegment};
 
 use super::history::AppHistory;
 use super::log_text::{self, line_text};
@@ -60,7 +60,7 @@ pub(super) async fn collect(
 
 /// Returns the other services that `service` refers to in `run` or `env`.
 fn referenced_services<'a>(
-    service: &Applied,
+    service: &ServiceSpec,
     others: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
     let templates = service.run.iter().chain(service.env.values());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_delivery::Checkpoint;
-use synod_keyspace::Error as Refused;
+use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
     Compare, CompareOp, DeleteRange, Error, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put,
     Revision, Store, Txn,
@@ -50,7 +50,7 @@ impl CheckpointCommit {
                 Err(error) => Some(Err(error)),
             };
             match version {
-                None | Some(Err(Error::Rejected(Refused::QuotaExceeded { .. }))) => {}
+                None | Some(Err(Error::Rejected(KeyspaceError::QuotaExceeded { .. }))) => {}
                 Some(version) => {
                     return SaveResult {
                         dead_letters: dead_letters.len(),
