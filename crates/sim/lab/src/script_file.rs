@@ -20,7 +20,7 @@ pub enum ScriptFileError {
         source: io::Error,
     },
     /// The file is not a valid script.
-    #[error("{path}, line {line}, column {column}: invalid script ({what}); fix it, or create one \
+    #[error("{path}, line {line}, column {column}: invalid script ({reason}); fix it, or create one \
          with `synod lab run --save`", path = path.display())]
     Malformed {
         path: PathBuf,
@@ -28,7 +28,7 @@ pub enum ScriptFileError {
         line: usize,
         /// 1-based.
         column: usize,
-        what: String,
+        reason: String,
     },
     /// The script has an unsupported version.
     #[error("{path} is a script of version {found}, and this build reads version {VERSION}; replay it with the build that wrote it, or find the failure again from its seed", path = path.display())]
@@ -91,7 +91,7 @@ fn parse_script(path: &Path, text: &str) -> Result<Script, ScriptFileError> {
             path: path.to_path_buf(),
             line: error.line(),
             column: error.column(),
-            what: error.to_string().replace(&position, ""),
+            reason: error.to_string().replace(&position, ""),
         }
     };
     let head: VersionHeader = serde_json::from_str(text).map_err(|error| malformed(&error))?;

@@ -91,28 +91,28 @@ macro_rules! oracles {
     ($($field:ident: $oracle:ty, $letter:ident;)*) => {
         /// One instance of each oracle. Dispatch is static, so unused hooks cost nothing.
         #[derive(Debug)]
-        struct All {
+        struct OracleSet {
             $($field: $oracle,)*
         }
 
-        impl All {
+        impl OracleSet {
             fn observe(&mut self, cx: &OracleContext<'_>, seen: &Observation<'_>) -> Result<(), Violation> {
                 $(self.$field.observe(cx, seen).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
 
-            fn glimpse(&mut self, cx: &OracleContext<'_>, glimpse: &MemberView<'_>) -> Result<(), Violation> {
-                $(self.$field.glimpse(cx, glimpse).map_err(violation::<$oracle>)?;)*
+            fn check_member(&mut self, cx: &OracleContext<'_>, view: &MemberView<'_>) -> Result<(), Violation> {
+                $(self.$field.check_member(cx, view).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
 
-            fn change(&mut self, cx: &OracleContext<'_>, change: &RevisionChange) -> Result<(), Violation> {
-                $(self.$field.change(cx, change).map_err(violation::<$oracle>)?;)*
+            fn check_revision(&mut self, cx: &OracleContext<'_>, change: &RevisionChange) -> Result<(), Violation> {
+                $(self.$field.check_revision(cx, change).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
 
-            fn record(&mut self, cx: &OracleContext<'_>, written: &RecordFrameWrite<'_>) -> Result<(), Violation> {
-                $(self.$field.record(cx, written).map_err(violation::<$oracle>)?;)*
+            fn check_record(&mut self, cx: &OracleContext<'_>, written: &RecordFrameWrite<'_>) -> Result<(), Violation> {
+                $(self.$field.check_record(cx, written).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
 
@@ -172,7 +172,7 @@ pub struct Oracles {
     truth: GroundTruth,
     records: RecordHistory,
     cluster: ClusterTracker,
-    all: All,
+    all: OracleSet,
 }
 
 impl Oracles {
@@ -184,7 +184,7 @@ impl Oracles {
 
     #[must_use]
     pub fn with_options(script: &Script, options: OracleOptions) -> Self {
-        let all = All {
+        let all = OracleSet {
             disk_order: DiskOrderOracle::default(),
             durability: DurabilityOracle,
             acknowledged: AcknowledgedOracle,
@@ -253,7 +253,7 @@ impl Oracles {
         }
     }
 
-    fn parts(&mut self) -> (OracleContext<'_>, &mut All) {
+    fn parts(&mut self) -> (OracleContext<'_>, &mut OracleSet) {
         let cx = OracleContext {
             now: self.now,
             script: &self.script,
@@ -281,7 +281,7 @@ impl Oracles {
         let is_damaged = self.cluster.is_damaged(member);
         let view = MemberView { member, state: &state, before: None, is_damaged, log };
         let (cx, all) = self.parts();
-        all.glimpse(&cx, &view)?;
+        all.check_member(&cx, &view)?;
         self.cluster.start(member, cluster, log, state);
         self.cluster.update(&view);
         Ok(())
@@ -308,7 +308,7 @@ impl Oracles {
     ) -> Result<(), Violation> {
         let view = MemberView { member, state, before, is_damaged: false, log };
         let (cx, all) = self.parts();
-        all.glimpse(&cx, &view)?;
+        all.check_member(&cx, &view)?;
         self.cluster.update(&view);
         Ok(())
     }
@@ -331,7 +331,7 @@ impl Oracles {
 
     fn on_written(&mut self, written: &RecordFrameWrite<'_>) -> Result<(), Violation> {
         let (cx, all) = self.parts();
-        all.record(&cx, written)?;
+        all.check_record(&cx, written)?;
         if let Some(record) = written.record {
             self.records.push(record);
         }
@@ -340,7 +340,7 @@ impl Oracles {
 
     fn record_revision(&mut self, change: RevisionChange) -> Result<(), Violation> {
         let (cx, all) = self.parts();
-        all.change(&cx, &change)?;
+        all.check_revision(&cx, &change)?;
         self.truth.push(change);
         Ok(())
     }
