@@ -41,16 +41,16 @@ macro_rules! id {
             type Err = ParseIdError;
 
             fn from_str(text: &str) -> Result<Self, ParseIdError> {
-                let wrong = || ParseIdError { text: text.chars().take(80).collect(), digits: 2 * $bytes };
+                let invalid = || ParseIdError { text: text.chars().take(80).collect(), digits: 2 * $bytes };
                 if text.len() != 2 * $bytes || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-                    return Err(wrong());
+                    return Err(invalid());
                 }
                 let mut bytes = [0; $bytes];
                 for (number, byte) in bytes.iter_mut().enumerate() {
                     let digits = &text[2 * number..2 * number + 2];
-                    *byte = u8::from_str_radix(digits, 16).map_err(|_| wrong())?;
+                    *byte = u8::from_str_radix(digits, 16).map_err(|_| invalid())?;
                 }
-                Self::from_bytes(&bytes).ok_or_else(wrong)
+                Self::from_bytes(&bytes).ok_or_else(invalid)
             }
         }
 
@@ -83,10 +83,10 @@ mod tests {
     fn id_round_trips() {
         let text = "4bf92f3577b34da6a3ce929d0e0e4736";
         assert_eq!(text.parse::<TraceId>().unwrap().to_string(), text);
-        for wrong in
+        for invalid in
             ["", "4bf9", "00000000000000000000000000000000", "4bf92f3577b34da6a3ce929d0e0e473é"]
         {
-            assert!(wrong.parse::<TraceId>().is_err(), "{wrong}");
+            assert!(invalid.parse::<TraceId>().is_err(), "{invalid}");
         }
     }
 }

@@ -22,14 +22,14 @@ pub struct ApplyBody {
     /// The format that a daemon must understand to run the app. The default is the first.
     pub format: Option<u32>,
     #[serde(with = "synod_jobs::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "synod_jobs::format::FormOf<App>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "synod_jobs::format::ReprOf<App>"))]
     pub app: App,
     #[serde(default)]
     pub builds: BTreeMap<String, String>,
     #[serde(default, with = "synod_jobs::format")]
     #[cfg_attr(
         feature = "schema",
-        schemars(with = "synod_jobs::format::FormOf<BTreeMap<String, Sources>>")
+        schemars(with = "synod_jobs::format::ReprOf<BTreeMap<String, Sources>>")
     )]
     pub sources: BTreeMap<String, Sources>,
     #[serde(default)]
@@ -73,7 +73,7 @@ pub struct AffectedServices {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AppliedManifest {
     #[serde(with = "synod_jobs::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "synod_jobs::format::FormOf<App>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "synod_jobs::format::ReprOf<App>"))]
     pub app: App,
 }
 
@@ -86,7 +86,7 @@ pub struct RestartBody {
     #[serde(default, with = "synod_jobs::format")]
     #[cfg_attr(
         feature = "schema",
-        schemars(with = "synod_jobs::format::FormOf<BTreeMap<String, Sources>>")
+        schemars(with = "synod_jobs::format::ReprOf<BTreeMap<String, Sources>>")
     )]
     pub sources: BTreeMap<String, Sources>,
 }

@@ -27,7 +27,7 @@ pub struct EventParams {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Events"))]
 pub struct EventPage {
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<synod_events::Event>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<synod_events::CloudEvent>"))]
     pub events: Vec<RawEvent>,
     /// The last position that was scanned. Pass it as `after` for the next page.
     pub position: u64,
@@ -37,7 +37,7 @@ pub struct EventPage {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Timers"))]
 pub struct TimerPage {
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<synod_events::Event>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<synod_events::CloudEvent>"))]
     pub events: Vec<RawEvent>,
     /// Set if there may be more. Pass it as `after` for the next page.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -28,7 +28,7 @@ pub struct SagaListParams {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Sagas"))]
 pub struct SagaList {
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<synod_sagas::View>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<synod_sagas::SagaView>"))]
     pub sagas: Vec<Box<RawValue>>,
 }
 

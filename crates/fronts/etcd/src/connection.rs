@@ -17,8 +17,8 @@ use futures_util::stream::FuturesUnordered;
 use synod_store::batch;
 use tokio::io::AsyncWrite;
 
+use crate::buffered_socket::BufferedSocket;
 use crate::sync::{AtomicU8, AtomicWaker, Mutex};
-use crate::wire::BufferedSocket;
 
 /// The maximum number of polling rounds before the task yields.
 const ROUNDS_MAX: usize = 32;

@@ -20,13 +20,13 @@ use tonic::body::Body;
 
 use crate::alarm::NoSpaceAlarm;
 use crate::authority::LenientAuthority;
+use crate::buffered_socket::BufferedSocket;
 use crate::call::{CallContext, FrontState};
 use crate::caller::CertifiedName;
 use crate::connection::{ConnectionDriver, SpawnQueue};
 use crate::metrics::GrpcMetrics;
 use crate::status_cache::StatusCache;
 use crate::watchers::WatchHub;
-use crate::wire::BufferedSocket;
 use crate::{EtcdFrontOptions, admin_auth, gzip, http_api, json_api, routes, unverified};
 
 const STATUS_POLLER: TaskKind = TaskKind::long_running("etcd-standing");

@@ -12,6 +12,7 @@ mod admin_auth;
 mod alarm;
 mod auth;
 mod authority;
+mod buffered_socket;
 mod call;
 mod caller;
 mod cluster;
@@ -40,7 +41,6 @@ mod sync;
 mod unverified;
 mod watch;
 mod watchers;
-mod wire;
 
 pub use error::Error;
 pub use front::EtcdFront;

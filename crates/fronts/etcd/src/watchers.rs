@@ -14,15 +14,15 @@
 //! receive nothing until it drains, and then catch up from history. A slow client therefore does
 //! not delay other clients.
 
-mod change;
 mod hub;
 mod outbox;
 mod reader;
+mod shared_event;
 #[cfg(test)]
 mod tests;
-mod waiting;
+mod waiter;
 
-pub(crate) use change::SharedEvent;
 pub(crate) use hub::{HubSubscription, RangeWatcher, WatchHub};
 pub(crate) use outbox::{OutboxItem, WatchOutbox};
-pub(crate) use waiting::ChangeWaiter;
+pub(crate) use shared_event::SharedEvent;
+pub(crate) use waiter::ChangeWaiter;

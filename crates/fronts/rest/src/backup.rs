@@ -88,12 +88,12 @@ mod tests {
 
     /// Returns the response for a four-byte snapshot that is ready after a delay and claims to be
     /// `len` bytes long.
-    async fn delayed_backup(pending: Duration, len: u64) -> Response {
+    async fn delayed_backup(delay: Duration, len: u64) -> Response {
         let (sender, parts) = mpsc::channel(1);
         sender.send(Ok(b"data".to_vec().into())).await.unwrap();
         drop(sender);
         let pending = Box::pin(async move {
-            sleep(pending).await;
+            sleep(delay).await;
             Ok(SnapshotStream { len, parts })
         });
         start_response(pending).await.unwrap()

@@ -92,8 +92,8 @@ macro_rules! plain {
                 self.clone()
             }
 
-            fn from_repr(form: Self) -> Self {
-                form
+            fn from_repr(repr: Self) -> Self {
+                repr
             }
         }
     )*};
@@ -164,8 +164,8 @@ macro_rules! fields {
                     Repr { $($field: $crate::format::HasRepr::to_repr($field),)* }
                 }
 
-                fn from_repr(form: Repr) -> Self {
-                    let Repr { $($field,)* } = form;
+                fn from_repr(repr: Repr) -> Self {
+                    let Repr { $($field,)* } = repr;
                     Self { $($field: $crate::format::HasRepr::from_repr($field),)* }
                 }
             }
@@ -193,8 +193,8 @@ macro_rules! words {
                     }
                 }
 
-                fn from_repr(form: Repr) -> Self {
-                    match form {
+                fn from_repr(repr: Repr) -> Self {
+                    match repr {
                         $(Repr::$variant => Self::$variant,)*
                     }
                 }

@@ -58,7 +58,7 @@ pub struct SagaView {
     /// The steps, in the order of the definition.
     pub steps: Vec<StepView>,
     /// The stored definition. A saga keeps the definition that it started with.
-    #[cfg_attr(feature = "schema", schemars(with = "crate::definition::Form"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::definition::StoredDefinition"))]
     pub definition: Box<RawValue>,
 }
 

@@ -117,14 +117,14 @@ async fn truncated_grpc_stream_ends_with_unavailable() {
     );
     let instance = tokio::spawn(async move {
         let (socket, _) = listener.accept().await.unwrap();
-        let response = service_fn(|_: Request<Incoming>| async {
+        let service = service_fn(|_: Request<Incoming>| async {
             let half = Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"half")));
             let body = stream::once(std::future::ready(half)).chain(stream::pending());
             let response = Response::builder().header("content-type", "application/grpc");
             response.body(StreamBody::new(body))
         });
         let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-        server.serve_connection(TokioIo::new(socket), response).await
+        server.serve_connection(TokioIo::new(socket), service).await
     });
     let call = Request::post("http://localhost/pkg.Service/Watch");
     let call = call.body(Full::<Bytes>::default()).unwrap();

@@ -28,7 +28,7 @@ pub(crate) struct ReplyParams {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Answered"))]
 pub(crate) struct ReplyResponse {
-    #[cfg_attr(feature = "schema", schemars(with = "Option<synod_events::Event>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<synod_events::CloudEvent>"))]
     #[serde(rename = "answer")]
     reply: Option<Value>,
 }

@@ -21,8 +21,8 @@ use synod_keyspace::WatchIndex;
 use synod_store::{Event, EventKind, KeyRange, KeyspaceId, Revision, WatchBatch};
 use tokio::sync::{Notify, watch};
 
-use super::change::SharedEvent;
 use super::outbox::WatchOutbox;
+use super::shared_event::SharedEvent;
 use crate::Error;
 use crate::convert::{revision, revision_number};
 use crate::status_cache::StatusCache;

@@ -11,7 +11,7 @@ use synod_etcd_proto::etcdserverpb::WatchResponse;
 use synod_store::Revision;
 use tokio::sync::Notify;
 
-use super::change::SharedEvent;
+use super::shared_event::SharedEvent;
 use crate::Error;
 use crate::sync::{Mutex, MutexGuard};
 

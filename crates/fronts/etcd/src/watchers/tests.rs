@@ -7,8 +7,8 @@ use futures_util::FutureExt;
 use synod_etcd_proto::etcdserverpb::WatchResponse;
 use synod_store::{Event, KeyValue, LogIndex, Revision};
 
-use super::change::SharedEvent;
 use super::outbox::{OutboxItem, WatchOutbox};
+use super::shared_event::SharedEvent;
 
 fn event_at(revision: u64) -> Arc<SharedEvent> {
     let kv = KeyValue {

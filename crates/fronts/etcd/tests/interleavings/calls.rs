@@ -8,9 +8,9 @@ use shuttle::future::{block_on, spawn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::buffered_socket::BufferedSocket;
 use crate::connection::{ConnectionDriver, SpawnQueue};
 use crate::explore;
-use crate::wire::BufferedSocket;
 
 #[test]
 fn wake_from_other_thread_sends_responses() {

@@ -15,6 +15,8 @@ mod sync;
 mod watchers;
 mod watches;
 
+#[path = "../../src/buffered_socket.rs"]
+mod buffered_socket;
 #[path = "../../src/connection.rs"]
 mod connection;
 #[path = "../../src/convert.rs"]
@@ -23,8 +25,6 @@ mod convert;
 mod error;
 #[path = "../../src/queue.rs"]
 mod queue;
-#[path = "../../src/wire.rs"]
-mod wire;
 
 use error::Error;
 

@@ -1,7 +1,7 @@
 //! Tests of the front at `$SYNOD_URL`.
 
 use axum::Router;
-use axum::extract::Request as Asked;
+use axum::extract::Request as AxumRequest;
 use axum::routing::get;
 use bytes::Bytes;
 use http::Request;
@@ -14,7 +14,7 @@ use synod_telemetry::TelemetrySource;
 
 use crate::fixture::ApiFixture;
 
-async fn caller_app(request: Asked) -> String {
+async fn caller_app(request: AxumRequest) -> String {
     request.extensions().get::<TelemetrySource>().map(|from| from.app.clone()).unwrap_or_default()
 }
 

@@ -4,7 +4,7 @@
 use synod_events::{ProjectionError, SubscriptionError};
 use synod_jobs::{AppChangeError, AppReadError, ApplyError, NotFoundError};
 use synod_sagas::SagaError;
-use synod_store::Error as StoreError;
+use synod_store::{ClusterChangeError, Error as StoreError};
 
 use crate::problem::{Problem, ProblemKind};
 
@@ -62,23 +62,22 @@ fn keyspace_error_kind(rejection: &synod_keyspace::Error) -> ProblemKind {
     }
 }
 
-impl From<synod_store::ClusterChangeError> for Problem {
-    fn from(error: synod_store::ClusterChangeError) -> Self {
-        use synod_store::ClusterChangeError as KeyspaceError;
+impl From<ClusterChangeError> for Problem {
+    fn from(error: ClusterChangeError) -> Self {
         let detail = error.to_string();
         let kind = match error {
-            KeyspaceError::Busy | KeyspaceError::NotLeader | KeyspaceError::TransferTimedOut(_) => {
-                ProblemKind::Busy
-            }
-            KeyspaceError::InvalidUrl { .. } => ProblemKind::InvalidBody,
-            KeyspaceError::MemberExists(_)
-            | KeyspaceError::NotLearner(_)
-            | KeyspaceError::NotReady(_)
-            | KeyspaceError::PeerUrlExists(_)
-            | KeyspaceError::TooManyLearners(_) => ProblemKind::MemberConflict,
-            KeyspaceError::MemberNotFound(_) => ProblemKind::MemberNotFound,
-            KeyspaceError::QuorumAtRisk => ProblemKind::QuorumAtRisk,
-            KeyspaceError::Store(error) => return error.into(),
+            ClusterChangeError::Busy
+            | ClusterChangeError::NotLeader
+            | ClusterChangeError::TransferTimedOut(_) => ProblemKind::Busy,
+            ClusterChangeError::InvalidUrl { .. } => ProblemKind::InvalidBody,
+            ClusterChangeError::MemberExists(_)
+            | ClusterChangeError::NotLearner(_)
+            | ClusterChangeError::NotReady(_)
+            | ClusterChangeError::PeerUrlExists(_)
+            | ClusterChangeError::TooManyLearners(_) => ProblemKind::MemberConflict,
+            ClusterChangeError::MemberNotFound(_) => ProblemKind::MemberNotFound,
+            ClusterChangeError::QuorumAtRisk => ProblemKind::QuorumAtRisk,
+            ClusterChangeError::Store(error) => return error.into(),
         };
         Self::new(kind, detail)
     }
@@ -144,15 +143,15 @@ impl From<AppChangeError> for Problem {
 
 impl From<synod_registry::Error> for Problem {
     fn from(error: synod_registry::Error) -> Self {
-        use synod_registry::Error as KeyspaceError;
+        use synod_registry::Error as RegistryError;
         match error {
-            KeyspaceError::Corrupt(error) => {
+            RegistryError::Corrupt(error) => {
                 Self::new(ProblemKind::UnreadableValue, error.to_string())
             }
-            KeyspaceError::Store(error) => error.into(),
+            RegistryError::Store(error) => error.into(),
             // The API only reads the registry. These errors come from writes, which only agents
             // make.
-            KeyspaceError::InvalidName { .. } | KeyspaceError::NotRegistered(_) => {
+            RegistryError::InvalidName { .. } | RegistryError::NotRegistered(_) => {
                 Self::new(ProblemKind::Internal, error.to_string())
             }
         }

@@ -276,9 +276,9 @@ impl ActiveSaga {
     }
 
     pub(super) fn step(&mut self, now_ms: u64, id: &str, input: SagaInput) {
-        let SagaOutputs { is_changed, requests: request } = self.record.saga.step(now_ms, input);
+        let SagaOutputs { is_changed, requests } = self.record.saga.step(now_ms, input);
         self.is_dirty |= is_changed;
-        for request in request {
+        for request in requests {
             let details = &mut self.record.details[request.step];
             details.started_ms.get_or_insert(now_ms);
             match (&self.record.definition.spec.steps[request.step].action, request.direction) {
