@@ -216,7 +216,7 @@ fn explain_state(id: &str, record: &SagaRecord) -> Option<String> {
                     _ => format!("is still in progress after {limit}"),
                 }
             }
-            (false, 0) => "finds nobody".to_owned(),
+            (false, 0) => "cannot reach its service".to_owned(),
             (false, failures) => format!("has failed {failures} times"),
         };
         return Some(format!("{prefix}{} {problem}{}", name(step), reason_suffix(step)));

@@ -74,7 +74,7 @@ async fn unavailable_service_counts_no_attempts() {
     let reserve = app.expect_request("/reservations").await;
     let view = app.show(&id).await;
     assert_eq!((&view["state"], &view["steps"][0]["attempts"]), (&json!("stuck"), &json!(0)));
-    assert_eq!(view["why"], "reserve finds nobody: no instance of stock is ready");
+    assert_eq!(view["why"], "reserve cannot reach its service: no instance of stock is ready");
     assert_eq!(app.list(Some("stuck")).await, ["checkout.7 stuck"]);
     reserve.respond(200, "");
     app.serve(&["/charges", "/parcels"]).await;

@@ -120,7 +120,10 @@ impl<'a> DrainMonitor<'a> {
             steps.iter().copied().filter(|step| self.has_failed_again(saga, step)).collect();
         // A step that is being retried may still succeed.
         let is_retrying = steps.iter().any(|step| step.next_ms.is_some())
-            || saga.why.as_ref().is_some_and(|reason| reason.contains("finds nobody"));
+            || saga.why.as_ref().is_some_and(|reason| {
+                // A 0.2.0 daemon sends the second text.
+                reason.contains("cannot reach its service") || reason.contains("finds nobody")
+            });
         let is_stuck = saga.state == "stuck" && (!is_retrying || !failing.is_empty());
         // An undo that has not failed is queued behind the undo of a later nested saga, which is
         // listed separately.
