@@ -27,7 +27,7 @@ export async function act(button) {
     const isPage = answer.headers.get("content-type")?.startsWith("text/html");
     say(isPage ? (page.querySelector("p")?.textContent ?? "") : text, !answer.ok);
   } catch {
-    say("The daemon did not answer. It is not known whether that was done.", true);
+    say("The daemon did not respond. The outcome of the action is unknown.", true);
   }
   refresh();
 }

@@ -168,7 +168,7 @@ impl StatusLabel {
             | "held" | "refused" | "silent" | "stuck" | "unknown" | "unready" => "bad",
             "backup" | "current" | "done" | "follower" | "leader" | "primary" | "ready" => "good",
             "behind" | "changing view" | "draining" | "given-up" | "no voter" | "pending"
-            | "running" | "starting" | "stopping" | "undoing" | "updating" | "waiting" => "busy",
+            | "running" | "starting" | "stopping" | "undoing" | "updating" | "no leader" => "busy",
             _ => "idle",
         }
     }

@@ -275,7 +275,7 @@ impl SubscriptionRow {
         let failure = status.failure.as_ref().filter(|failure| failure.position > status.position);
         let label = match &status {
             _ if !status.held.is_empty() => "held",
-            _ if status.wait_reason.is_some() => "waiting",
+            _ if status.wait_reason.is_some() => "pending",
             _ if failure.is_some() && status.open > 0 => "failing",
             _ if status.dead > 0 => "dead letters",
             // A small lag is normal, because some events are always in flight.

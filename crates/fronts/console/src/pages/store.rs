@@ -165,7 +165,7 @@ impl StoreMemberRow {
             None if queried_all => "unreachable",
             _ if newest.is_some_and(|newest| newest.leader.as_ref() == Some(&id)) => "leader",
             None => "not queried",
-            Some(report) if report.leader.is_none() => "waiting",
+            Some(report) if report.leader.is_none() => "no leader",
             Some(_) if info.is_learner => "learner",
             Some(_) => "follower",
         };
