@@ -29,7 +29,7 @@ fn without_revision(mut response: Value) -> Value {
 fn without_retries(mut response: Value) -> Value {
     let rows = response.get_mut("rows").and_then(Value::as_array_mut);
     for row in rows.into_iter().flatten() {
-        if row["change"] == json!({"action": "restart", "why": "it failed, and is tried again"}) {
+        if row["change"] == json!({"action": "restart", "why": "retrying after a failure"}) {
             row["change"] = json!({"action": "unchanged"});
         }
     }

@@ -54,7 +54,7 @@ async fn rejects_oversized_body() {
     ] } });
     let problem =
         fixture.post("/v1/apply", &json!({ "app": app })).await.problem(413, "body-too-large");
-    assert_eq!(problem["detail"], "a body may have 4 MiB");
+    assert_eq!(problem["detail"], "the request body exceeds 4 MiB");
 }
 
 #[tokio::test]

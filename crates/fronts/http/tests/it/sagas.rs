@@ -63,18 +63,22 @@ async fn starts_inline_saga_once_per_key() {
 async fn rejects_invalid_sagas() {
     let fixture = shop_fixture().await;
     for (body, code, part) in [
-        ("{", "malformed-body", "the body is a saga"),
+        ("{", "malformed-body", "the body must be a saga"),
         ("{}", "invalid-body", "steps: is missing"),
         (
             r#"{"steps":[{"name":"a","call":"stok:/x"}]}"#,
             "invalid-body",
             r#"did you mean "stock"?"#,
         ),
-        (r#"{"name":"a b","steps":[{"name":"a","sleep":"1s"}]}"#, "invalid-body", "no saga name"),
+        (
+            r#"{"name":"a b","steps":[{"name":"a","sleep":"1s"}]}"#,
+            "invalid-body",
+            "invalid saga name",
+        ),
         (
             r#"{"on":"a","steps":[{"name":"a","sleep":"1s"}]}"#,
             "invalid-body",
-            "put it into the manifest",
+            "define the saga in the manifest",
         ),
         (r#"{"steps":[{"name":"a","sleep":"1s"}],"input":1,"inputs":2}"#, "invalid-body", "inputs"),
     ] {
@@ -96,7 +100,10 @@ async fn validates_manual_decisions() {
     call(&fixture, "POST ", "1", REFUND).await;
     let problem =
         call(&fixture, "POST /refund.1/approve", "", "{}").await.problem(409, "saga-refuses");
-    assert_eq!(problem["detail"], "no step waits for somebody now; the saga is running");
+    assert_eq!(
+        problem["detail"],
+        "no step waits for an approval or an event now; the saga is running"
+    );
     call(&fixture, "POST /refund.1/undo", "", r#"{"step":"pay"}"#)
         .await
         .problem(422, "invalid-body");
@@ -106,7 +113,7 @@ async fn validates_manual_decisions() {
     call(&fixture, "POST /refund.2/undo", "", "{}").await.problem(404, "saga-not-found");
     assert_eq!(call(&fixture, "POST /refund.1/forget", "", "{}").await.status, 400);
     let undone = call(&fixture, "POST /refund.1/undo", "", "{}").await.json();
-    assert_eq!(undone["why"], "somebody had it undone");
+    assert_eq!(undone["why"], "an undo was requested");
     assert_eq!(
         call(&fixture, "POST /refund.1/undo", "", "{}").await.json(),
         undone,

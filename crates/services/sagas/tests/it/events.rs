@@ -144,7 +144,9 @@ fn rejects_trigger_cycles() {
     let is_rejected = |manifest: &str| {
         let text = format!("app = 'shop'\nservice.stock = {{ run = 'x' }}\n{manifest}");
         let problems = parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).err();
-        problems.inspect(|all| assert!(all[0].message.contains("without end"), "{all:?}")).is_some()
+        problems
+            .inspect(|all| assert!(all[0].message.contains("infinite loop"), "{all:?}"))
+            .is_some()
     };
     let saga = |name: &str, on: &str, step: &str| {
         format!("[saga.{name}]\non = '{on}'\nsteps = [{{ name = 's', {step} }}]\n")
