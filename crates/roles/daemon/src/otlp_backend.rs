@@ -114,7 +114,7 @@ mod tests {
             fs::metadata(dir.path().join("otlp.backend")).expect("a file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let error = choose(Some("backend:4318"), None).expect_err("it has no scheme").to_string();
-        assert!(error.contains("begins with http://"), "{error}");
+        assert!(error.contains("must start with http://"), "{error}");
         assert_eq!(choose(None, None).expect("the same"), configured);
         assert_eq!(choose(Some(""), None).expect("none"), None);
         assert_eq!(choose(None, None).expect("none"), None);

@@ -44,7 +44,7 @@ mod tests {
         assert!(trusts(Some("127.0.0.1")));
         assert!(trusts(None));
         let error = choose(&data_dir, Some("localhost")).expect_err("a name").to_string();
-        assert!(error.contains("`localhost` is no address"), "{error}");
+        assert!(error.contains("`localhost` is not an IP address"), "{error}");
         assert!(!trusts(Some("")));
         assert!(!trusts(None));
     }

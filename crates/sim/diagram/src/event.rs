@@ -67,9 +67,9 @@ impl MessageOutcome {
     pub(crate) fn remark(self) -> Option<&'static str> {
         match self {
             Self::Delivered => None,
-            Self::Duplicate => Some("again"),
+            Self::Duplicate => Some("duplicate"),
             Self::Lost(reason) => Some(reason),
-            Self::InFlight => Some("on its way"),
+            Self::InFlight => Some("in flight"),
         }
     }
 }
@@ -92,12 +92,12 @@ impl DiagramEvent<'_> {
         let remark = self.remark().map(|remark| format!(" ({remark})")).unwrap_or_default();
         match self.kind {
             DiagramEventKind::Fault { .. } => format!("{location}: fault: {label}"),
-            DiagramEventKind::Invoked => format!("{location} asks: {label}"),
+            DiagramEventKind::Invoked => format!("{location} request: {label}"),
             DiagramEventKind::Message(MessageArrow { to, outcome, .. }) => {
                 let lost = if matches!(outcome, MessageOutcome::Lost(_)) { " lost" } else { "" };
                 format!("{location} → {}{lost}: {label}{remark}", name(to))
             }
-            DiagramEventKind::Returned => format!("{location} is answered: {label}"),
+            DiagramEventKind::Returned => format!("{location} response: {label}"),
             DiagramEventKind::Violation => format!("violation: {label}"),
             DiagramEventKind::Disk | DiagramEventKind::State | DiagramEventKind::Timer => {
                 format!("{location}: {label}")

@@ -63,7 +63,7 @@ pub(crate) fn draw(model: &DiagramModel<'_>, caption: &Caption, options: TextOpt
         out.push('\n');
     }
     if let Some(replay) = &caption.replay {
-        out.push_str(&format!("again: {replay}\n"));
+        out.push_str(&format!("replay: {replay}\n"));
     }
     out
 }

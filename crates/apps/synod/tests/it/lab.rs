@@ -93,7 +93,7 @@ fn violation_fails_and_writes_diagrams() {
     output.expect_code(1);
     let text = stdout(&output);
     assert!(text.contains("VIOLATION") && text.contains("liveness"), "{text}");
-    assert!(text.contains("again: synod lab replay partitioned.json"), "{text}");
+    assert!(text.contains("replay: synod lab replay partitioned.json"), "{text}");
     let file = |name: &str| fs::read_to_string(home.path(name)).expect("the diagram was written");
     assert!(file("a.svg").starts_with("<svg "));
     assert!(file("a.html").starts_with("<!doctype html>"));

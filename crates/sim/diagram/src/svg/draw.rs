@@ -361,7 +361,7 @@ impl<'a> SvgWriter<'a> {
             lines.push(format!("{} of {total} events are shown", self.model.shown_count));
         }
         lines.extend(caption.notes.iter().cloned());
-        lines.extend(caption.replay.as_ref().map(|replay| format!("again: {replay}")));
+        lines.extend(caption.replay.as_ref().map(|replay| format!("replay: {replay}")));
         for line in lines {
             self.line(&format!("<text class=\"note\" x=\"16\" y=\"{y}\">{}</text>", escape(&line)));
             y += LINE_HEIGHT;

@@ -46,20 +46,20 @@ fn meaning(event: &DiagramEvent<'_>, symbols: Symbols) -> String {
             mark if mark == symbols.pause => format!("{mark} paused"),
             mark => format!("{mark} fault"),
         },
-        DiagramEventKind::Invoked => format!("{mark} a client asks"),
+        DiagramEventKind::Invoked => format!("{mark} client request"),
         DiagramEventKind::Message(MessageArrow { outcome: MessageOutcome::Lost(_), .. }) => {
             format!("o{dash}{dash}x lost")
         }
         DiagramEventKind::Message(MessageArrow { outcome: MessageOutcome::InFlight, .. }) => {
-            format!("o{dash}{dash}. on its way")
+            format!("o{dash}{dash}. in flight")
         }
         DiagramEventKind::Message(MessageArrow { is_late: true, .. }) => {
             format!("o{late}{late}> late")
         }
         DiagramEventKind::Message(_) => format!("o{dash}{dash}> delivered"),
-        DiagramEventKind::Returned => format!("{mark} is answered"),
+        DiagramEventKind::Returned => format!("{mark} response"),
         DiagramEventKind::State => format!("{mark} state"),
         DiagramEventKind::Timer => format!("{mark} timer"),
-        DiagramEventKind::Violation => format!("{mark} what must not happen"),
+        DiagramEventKind::Violation => format!("{mark} violation"),
     }
 }

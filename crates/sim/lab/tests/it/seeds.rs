@@ -41,7 +41,7 @@ fn byzantine_seeds_exercise_every_defence() {
 #[test]
 fn rejects_only_stale_copies_and_clones() {
     let swarm = Swarm { operations: Some(100), ..Swarm::new(Profile::Copies) };
-    let mut unseen = vec!["a new cluster has begun", "clone is refused", "ends: Replaced"];
+    let mut unseen = vec!["a new cluster has started", "clone is refused", "exits: Replaced"];
     for seed in 1..=24 {
         let (result, run) = run_script(&swarm.script(seed), RecordingMode::Trace);
         assert_eq!(result.violation, None, "seed {seed}");

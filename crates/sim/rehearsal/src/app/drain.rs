@@ -274,7 +274,7 @@ fn replace_relay_name(reason: &str, to: Option<&Listener>) -> String {
     let Some(Listener { service, .. }) = to else { return reason.to_owned() };
     let relay = relay::SERVICE;
     reason
-        .replace(&format!("does {relay} take"), &format!("does {service} take"))
+        .replace(&format!("does {relay} accept"), &format!("does {service} accept"))
         .replace(&format!("instance of {relay} "), &format!("instance of {service} "))
 }
 

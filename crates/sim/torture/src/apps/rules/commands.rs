@@ -16,13 +16,13 @@ pub(super) fn check(intents: &ProjectIntents<'_>, now: Millis) -> Vec<RuleViolat
     let project_commands = commands.filter(|(_, command)| command.project == intents.project);
     let check_command = |(index, command): (usize, &CommandRecord)| {
         let problem = if is_late(command, now) {
-            "does not end".to_owned()
+            "does not exit".to_owned()
         } else if command.ended == NEVER {
             return None;
         } else if !allowed_codes(intents, index, command).contains(&command.code) {
-            format!("ends with the wrong code: {}", describe_exit(command.code))
+            format!("exits with the wrong code: {}", describe_exit(command.code))
         } else if command.code == Some(0) && !postcondition_holds(intents, index, command) {
-            "succeeds before it is true".to_owned()
+            "succeeds before it has taken effect".to_owned()
         } else {
             return None;
         };

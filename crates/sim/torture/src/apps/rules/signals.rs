@@ -15,10 +15,10 @@ pub(super) fn check_signals(intents: &ProjectIntents<'_>) -> Vec<RuleViolation> 
             violations.push(format!("{component} gets TERM more than once"));
         }
         if process.sigterms.first().is_some_and(|&at| !is_term_intended(intents, process, at)) {
-            violations.push(format!("{component} gets a TERM that no command meant"));
+            violations.push(format!("{component} gets an unexpected TERM"));
         }
         if process.ended != NEVER && process.code.is_none() && !is_kill_intended(intents, process) {
-            violations.push(format!("{component} is killed, which no command meant"));
+            violations.push(format!("{component} is killed unexpectedly"));
         }
     }
     violations
@@ -41,7 +41,7 @@ pub(super) fn check_availability(intents: &ProjectIntents<'_>) -> Vec<RuleViolat
     };
     let gaps = project_processes(intents).filter(is_gap);
     gaps.map(|process| {
-        format!("the last ready {} goes before its successor can run", process.start.component)
+        format!("the last ready {} stops before its replacement can run", process.start.component)
     })
     .collect()
 }

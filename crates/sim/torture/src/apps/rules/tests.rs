@@ -99,8 +99,7 @@ fn rejects_unintended_and_repeated_signals() {
     push_command(&mut history, Beta, CliCommand::Down, LATER, 3);
     term(&mut history, Db, LATER + 100);
     first_process(&mut history, Api).ended = LATER;
-    let expected =
-        ["api is killed, which no command meant", "db gets a TERM that no command meant"];
+    let expected = ["api is killed unexpectedly", "db gets an unexpected TERM"];
     assert_eq!(check_invariants(&history, END), expected);
 }
 
@@ -120,7 +119,7 @@ fn old_instance_must_wait_for_migration() {
         history
     };
     check(&deployed(LATER + 300), &[]);
-    check(&deployed(LATER + 700), &["the last ready web goes before its successor can run"]);
+    check(&deployed(LATER + 700), &["the last ready web stops before its replacement can run"]);
 }
 
 #[test]
@@ -133,9 +132,9 @@ fn checks_exit_time_and_code() {
         history
     };
     check(&stopped(0, LATER + 300), &[]);
-    check(&stopped(0, LATER + 150), &["`stop db` succeeds before it is true"]);
-    check(&stopped(1, LATER + 300), &["`stop db` ends with the wrong code: exit 1"]);
-    check(&stopped(0, LATER + COMMAND_TIMEOUT_MS + 1), &["`stop db` does not end"]);
+    check(&stopped(0, LATER + 150), &["`stop db` succeeds before it has taken effect"]);
+    check(&stopped(1, LATER + 300), &["`stop db` exits with the wrong code: exit 1"]);
+    check(&stopped(0, LATER + COMMAND_TIMEOUT_MS + 1), &["`stop db` does not exit"]);
 }
 
 #[test]
