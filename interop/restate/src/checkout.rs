@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket};
 
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\n{\"id\":1}";
+const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\n{\"id\":1}";
 
 struct Checkout {
     client: reqwest::Client,
-    asked: SocketAddr,
+    service: SocketAddr,
 }
 
 #[service]
@@ -23,33 +23,33 @@ impl Checkout {
         context: Context<'_>,
         input: Json<Value>,
     ) -> Result<Json<BTreeMap<String, Value>>, HandlerError> {
-        let (input, mut answers) = (input.into_inner(), BTreeMap::new());
+        let (input, mut responses) = (input.into_inner(), BTreeMap::new());
         for step in ["a", "b", "c"] {
-            let body = json!({ "input": input, "steps": answers }).to_string();
+            let body = json!({ "input": input, "steps": responses }).to_string();
             let call = || async move {
-                let url = format!("http://{}/{step}", self.asked);
-                let answer = self.client.post(url).body(body).send().await?.error_for_status()?;
-                Ok(Json::from(serde_json::from_slice::<Value>(&answer.bytes().await?)?))
+                let url = format!("http://{}/{step}", self.service);
+                let response = self.client.post(url).body(body).send().await?.error_for_status()?;
+                Ok(Json::from(serde_json::from_slice::<Value>(&response.bytes().await?)?))
             };
-            let answer = context.run(call).name(step).await?.into_inner();
-            answers.insert(step.to_owned(), answer);
+            let response = context.run(call).name(step).await?.into_inner();
+            responses.insert(step.to_owned(), response);
         }
-        Ok(Json::from(answers))
+        Ok(Json::from(responses))
     }
 }
 
 /// Serves the saga and returns its address.
-pub async fn serve(asked: SocketAddr) -> SocketAddr {
+pub async fn serve(service: SocketAddr) -> SocketAddr {
     let listener = listen();
     let address = listener.local_addr().expect("a listener");
-    let checkout = Checkout { client: reqwest::Client::new(), asked };
+    let checkout = Checkout { client: reqwest::Client::new(), service };
     let server = HttpServer::new(Endpoint::builder().bind(checkout).build());
     tokio::spawn(server.serve(listener));
     address
 }
 
 /// Starts a service that responds 200 to every request.
-pub async fn answer_everything() -> SocketAddr {
+pub async fn start_service() -> SocketAddr {
     let listener = listen();
     let address = listener.local_addr().expect("a listener");
     tokio::spawn(async move {
@@ -57,7 +57,7 @@ pub async fn answer_everything() -> SocketAddr {
             tokio::spawn(async move {
                 let mut stream = BufReader::new(stream);
                 while read_message(&mut stream).await.is_some() {
-                    if stream.write_all(ANSWER).await.is_err() {
+                    if stream.write_all(RESPONSE).await.is_err() {
                         return;
                     }
                 }

@@ -20,7 +20,7 @@ use server::Server;
 #[tokio::main]
 async fn main() {
     let program = env::args().nth(1).expect("the path of restate-server");
-    let service = checkout::answer_everything().await;
+    let service = checkout::start_service().await;
     let checkout = checkout::serve(service).await;
     let server = Server::start(&program).await;
     server.register(checkout).await;

@@ -34,7 +34,7 @@ impl Server {
             .spawn()
             .expect("restate-server starts");
         let health = format!("http://{admin}/health");
-        while !reqwest::get(&health).await.is_ok_and(|answer| answer.status().is_success()) {
+        while !reqwest::get(&health).await.is_ok_and(|response| response.status().is_success()) {
             sleep(Duration::from_millis(50)).await;
         }
         Self { admin, ingress, process, _dir: dir }
@@ -46,8 +46,8 @@ impl Server {
             .post(format!("http://{}/deployments", self.admin))
             .header("content-type", "application/json")
             .body(format!(r#"{{"uri":"http://{checkout}"}}"#));
-        let answer = request.send().await.and_then(|answer| answer.error_for_status());
-        answer.expect("register deployment");
+        let response = request.send().await.and_then(|response| response.error_for_status());
+        response.expect("register deployment");
     }
 
     pub fn ingress(&self) -> SocketAddr {

@@ -7,14 +7,14 @@
 //!   runs, for instances that are created one at a time by scaling a service up.
 //! - `second up`: `synod up` with nothing changed, from start to exit.
 
-mod house;
+mod harness;
 
 use std::fs;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use house::{BenchHarness, path, report};
+use harness::{BenchHarness, path, report};
 
 const STARTS: usize = 100;
 const INSTANCES: usize = 100;

@@ -9,7 +9,7 @@
 //! This program also acts as the service, and responds 200 to every request.
 
 mod client;
-mod house;
+mod harness;
 
 use std::io::{BufReader, Write};
 use std::net::TcpListener;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 use client::{cpu_time, read_message};
-use house::{BenchHarness, find_pid, path, report};
+use harness::{BenchHarness, find_pid, path, report};
 
 const SEQUENTIAL_SAGAS: usize = 2_000;
 const CONCURRENCY: usize = 64;

@@ -7,7 +7,7 @@
 //! - `trace by id`, `errors of an operation`: query latencies after the soak.
 
 mod client;
-mod house;
+mod harness;
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
@@ -28,7 +28,7 @@ use synod_otlp_proto::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 
 use client::{cpu_time, read_message};
-use house::{BenchHarness, path, report};
+use harness::{BenchHarness, path, report};
 
 const DAYS: u64 = 2;
 const SPANS_PER_DAY: u64 = 200 * 24 * 60 * 60;
