@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::home::{CliOutput, TestHome};
 
-/// An app that charges for orders. The variable `heeds` controls whether `payment` honours
+/// An app that charges for orders. The variable `idempotent` controls whether `payment` honours
 /// idempotency keys.
 const MANIFEST: &str = include_str!("rehearse/app.toml");
 const PROGRAMS: &str = include_str!("rehearse/bank.py");
@@ -23,7 +23,7 @@ fn rehearse(home: &TestHome, args: &[&str]) -> CliOutput {
 }
 
 const LOAD: [&str; 4] = ["--", "python3", "bank.py", "load"];
-const DOUBLE_CHARGE_ARGS: [&str; 4] = ["--var", "heeds=no", "--faults", "send-twice"];
+const DOUBLE_CHARGE_ARGS: [&str; 4] = ["--var", "idempotent=no", "--faults", "send-twice"];
 
 #[track_caller]
 fn report(output: &CliOutput) -> Value {
