@@ -167,7 +167,7 @@ impl BatchContext<'_> {
         calls: &[Bytes],
     ) -> Vec<CallResult> {
         let mut bytes = 0;
-        let result = |call: &Bytes| {
+        let execute = |call: &Bytes| {
             if bytes > PbftResponse::BYTES_MAX {
                 return Err(PbftCallError::TooLong);
             }
@@ -185,7 +185,7 @@ impl BatchContext<'_> {
             usage.bytes += size;
             Ok(result)
         };
-        calls.iter().map(result).map(|result| result.unwrap_or_else(CallResult::Failed)).collect()
+        calls.iter().map(execute).map(|result| result.unwrap_or_else(CallResult::Failed)).collect()
     }
 
     fn execute_call(

@@ -11,9 +11,7 @@ use synod_machine::{
     DirectoryImage, DiskLane, Error, Machine, MachineNotice, ReadConsistency, RecoveryReport,
     StoreIdentity,
 };
-use synod_pbft::{
-    BatchExecution, Pbft, PbftEvent, PbftInput as Told, PbftMessage, PbftOutput as Wanted,
-};
+use synod_pbft::{BatchExecution, Pbft, PbftEvent, PbftInput, PbftMessage, PbftOutput};
 
 use crate::executor::{BatchExecutor, BatchOutcome};
 use crate::input::PbftReplicaInput;
@@ -183,11 +181,11 @@ impl PbftReplica {
                     self.machine.reply(token, Err(error));
                 }
             }
-            PbftReplicaInput::Clock { wall } => self.pbft.handle(now, Told::Clock { wall }),
+            PbftReplicaInput::Clock { wall } => self.pbft.handle(now, PbftInput::Clock { wall }),
             PbftReplicaInput::DiskDone { lane: DiskLane::Log, ticket } => {
                 self.machine.on_log_done(now, ticket);
                 if let Some(ticket) = self.journal.on_durable(ticket) {
-                    self.pbft.handle(now, Told::Durable { ticket });
+                    self.pbft.handle(now, PbftInput::Durable { ticket });
                 }
                 if self.journal.last_removable() > removable {
                     self.remove_old_files(now);
@@ -209,7 +207,7 @@ impl PbftReplica {
             }
             PbftReplicaInput::Order { token, request } => {
                 if self.replies.on_request(token, &request, &mut self.outputs) {
-                    self.pbft.handle(now, Told::Request(request));
+                    self.pbft.handle(now, PbftInput::Request(request));
                 }
             }
             PbftReplicaInput::Query {
@@ -221,7 +219,7 @@ impl PbftReplica {
             }
             PbftReplicaInput::Query { token, query, .. } => self.machine.serve(now, token, query),
             PbftReplicaInput::Receive { from, message } => {
-                self.pbft.handle(now, Told::Receive { from, message });
+                self.pbft.handle(now, PbftInput::Receive { from, message });
             }
             PbftReplicaInput::SnapshotFailed { ticket, failure } => {
                 self.machine.on_job_failed(now, ticket, failure, &|_| removable);
@@ -239,7 +237,7 @@ impl PbftReplica {
         if self.pbft.next_timeout() > now {
             return;
         }
-        self.pbft.handle(now, Told::Timeout);
+        self.pbft.handle(now, PbftInput::Timeout);
         self.local_client.expire(
             now,
             &mut self.machine,
@@ -262,7 +260,7 @@ impl PbftReplica {
                 executions += 1;
             }
             if let Some(request) = self.local_client.next_request(&self.options, now, &self.pbft) {
-                self.pbft.handle(now, Told::Submit(request));
+                self.pbft.handle(now, PbftInput::Submit(request));
             }
             let outputs = self.pbft.flush(now);
             let is_done = outputs.is_empty();
@@ -294,57 +292,58 @@ impl PbftReplica {
             Some(ExecutionPause::Yield(_)) => {}
         }
         self.pause = None;
-        self.pbft.handle(now, Told::Executed);
+        self.pbft.handle(now, PbftInput::Executed);
         true
     }
 
-    fn handle_output(&mut self, now: Time, output: Wanted) {
+    fn handle_output(&mut self, now: Time, output: PbftOutput) {
         match output {
-            Wanted::Event(PbftEvent::Diverged { sequence }) => self.halt(
+            PbftOutput::Event(PbftEvent::Diverged { sequence }) => self.halt(
                 now,
                 &format!(
                     "this member's history up to batch {sequence} differs from the one that a \
                      quorum signed: either its data is corrupt, or more than f members are faulty"
                 ),
             ),
-            Wanted::Event(event) => {
+            PbftOutput::Event(event) => {
                 // Emit earlier messages first: those sent before an epoch change must use the old
                 // roster.
                 self.drain_machine_outputs();
                 self.outputs.push(PbftReplicaOutput::Event(event));
             }
-            Wanted::Execute(execution) => self.execute(now, execution),
-            Wanted::Compact { before } => self.journal.compact(before),
-            Wanted::InstallSnapshot(_) => {
+            PbftOutput::Execute(execution) => self.execute(now, execution),
+            PbftOutput::Compact { before } => self.journal.compact(before),
+            PbftOutput::InstallSnapshot(_) => {
                 let metadata = self.snapshots.install(now, &mut self.machine);
                 self.executor = BatchExecutor::new(metadata.deadlines);
                 self.pause = self.pause.take().map(|_| ExecutionPause::Yield(now));
                 self.remove_old_files(now);
             }
             // The machine has already verified the digest and persisted the file.
-            Wanted::PersistSnapshot(snapshot) => {
+            PbftOutput::PersistSnapshot(snapshot) => {
                 self.pbft.handle(
                     now,
-                    Told::SnapshotPersisted { sequence: snapshot.sequence, is_durable: true },
+                    PbftInput::SnapshotPersisted { sequence: snapshot.sequence, is_durable: true },
                 );
             }
-            Wanted::Append { ticket, record } => {
+            PbftOutput::Append { ticket, record } => {
                 self.journal.append(&mut self.machine, ticket, &record)
             }
-            Wanted::ReadSnapshot { to, sequence, offset, len } => {
+            PbftOutput::ReadSnapshot { to, sequence, offset, len } => {
                 match self.snapshots.position(sequence) {
                     Some(position) => self.machine.read_chunk(now, to, position, offset, len),
-                    None => self
-                        .pbft
-                        .handle(now, Told::SnapshotChunk { to, sequence, offset, bytes: None }),
+                    None => self.pbft.handle(
+                        now,
+                        PbftInput::SnapshotChunk { to, sequence, offset, bytes: None },
+                    ),
                 }
             }
-            Wanted::Rejected { request, reason } => {
+            PbftOutput::Rejected { request, reason } => {
                 self.local_client.on_rejected(&mut self.machine, &request, reason);
                 self.replies.on_rejected(&request, reason, &mut self.outputs);
             }
-            Wanted::Send { to, message } => self.machine.send(to, message, None),
-            Wanted::WriteSnapshot { snapshot, offset, bytes } => {
+            PbftOutput::Send { to, message } => self.machine.send(to, message, None),
+            PbftOutput::WriteSnapshot { snapshot, offset, bytes } => {
                 let input =
                     self.snapshots.write(now, &mut self.machine, snapshot, (offset, &bytes));
                 self.forward_to_protocol(now, input);
@@ -401,7 +400,7 @@ impl PbftReplica {
                 MachineNotice::SnapshotWritten(meta) => {
                     let offered = self.snapshots.offer(&self.machine, &meta);
                     self.remove_old_files(now);
-                    offered.map(|(snapshot, _)| Told::SnapshotCreated(snapshot))
+                    offered.map(|(snapshot, _)| PbftInput::SnapshotCreated(snapshot))
                 }
                 // There are no streams, and the next snapshot replaces a corrupt one.
                 MachineNotice::IncomingHeld { .. }
@@ -416,7 +415,7 @@ impl PbftReplica {
         }
     }
 
-    fn forward_to_protocol(&mut self, now: Time, input: Option<Told>) {
+    fn forward_to_protocol(&mut self, now: Time, input: Option<PbftInput>) {
         if let Some(input) = input {
             self.pbft.handle(now, input);
         }

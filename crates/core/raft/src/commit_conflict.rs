@@ -25,11 +25,11 @@ impl CommitConflict {
     pub(crate) fn find(
         journal: &RaftJournal,
         leader: MemberId,
-        position: impl IntoIterator<Item = LogPosition>,
+        positions: impl IntoIterator<Item = LogPosition>,
     ) -> Option<Self> {
         let committed = journal.known_committed();
         let mut has_earlier = false;
-        for position in position {
+        for position in positions {
             // Terms never decrease along a log, so conflicts are detectable even for compacted
             // entries.
             if position.index > committed.index {

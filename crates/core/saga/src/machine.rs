@@ -599,12 +599,12 @@ impl SagaMachine {
     fn issue_due_requests(&mut self, now_ms: u64) -> Vec<StepRequest> {
         let due = self.pending_requests().filter(|(step, _)| self.due_ms(*step) <= now_ms);
         let attempt = |step: usize| self.journal.steps[step].failures + 1;
-        let request: Vec<_> = due
+        let requests: Vec<_> = due
             .map(|(step, direction)| StepRequest { step, direction, attempt: attempt(step) })
             .collect();
-        request
+        requests
             .iter()
             .for_each(|request| self.calls[request.step].in_flight = Some(request.direction));
-        request
+        requests
     }
 }

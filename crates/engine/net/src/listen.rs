@@ -437,8 +437,7 @@ impl PeerAcceptor {
             match error.get_ref().and_then(|error| error.downcast_ref::<HandshakeRejection>()) {
                 Some(rejection) if rejection.exclusion_of(self.identity.member).is_some() => {
                     if let Some(more) = self.exclusion_warnings.allow(Instant::now()) {
-                        let says = rejection;
-                        tracing::warn!(%address, %says, more, "a peer rejects this member");
+                        tracing::warn!(%address, %rejection, more, "a peer rejects this member");
                     }
                     return;
                 }

@@ -9,9 +9,7 @@ use synod_byzantine::{
     PbftReplicaOptions, PbftReplicaOutput, PbftResponse,
 };
 use synod_keyspace::{Command, KeyRange, Op, Put, RangeRequest, RequestOrigin, Txn};
-use synod_machine::{
-    DirectoryImage, DiskJob, ImageReadError, MachineOutput as OfMachine, RequestToken,
-};
+use synod_machine::{DirectoryImage, DiskJob, ImageReadError, MachineOutput, RequestToken};
 use synod_pbft::{
     AccessLevel, EpochChain, Hash, PbftMessage, PbftOperation, PbftRequestError, PublicKey,
     ReplyCollector, Roster, RosterClient, RosterMember, Signature, SignatureClaim, SignedReply,
@@ -311,23 +309,23 @@ impl ReplicaCluster {
 
     fn handle_output(&mut self, member: MemberId, output: PbftReplicaOutput) {
         match output {
-            PbftReplicaOutput::Machine(OfMachine::Disk(job)) => {
+            PbftReplicaOutput::Machine(MachineOutput::Disk(job)) => {
                 self.work.push_back((member, QueuedWork::Job(job)))
             }
-            PbftReplicaOutput::Machine(OfMachine::DiskRead { ticket, file, offset, len }) => {
+            PbftReplicaOutput::Machine(MachineOutput::DiskRead { ticket, file, offset, len }) => {
                 let bytes = self.disks[&member].read(file, offset, len).map(Bytes::from);
                 self.work.push_back((
                     member,
                     QueuedWork::Input(PbftReplicaInput::DiskRead { ticket, bytes }),
                 ));
             }
-            PbftReplicaOutput::Machine(OfMachine::Halt { reason }) => {
+            PbftReplicaOutput::Machine(MachineOutput::Halt { reason }) => {
                 panic!("{member} halts: {reason}")
             }
-            PbftReplicaOutput::Machine(OfMachine::Reply { token, result }) => {
+            PbftReplicaOutput::Machine(MachineOutput::Reply { token, result }) => {
                 self.local_results.insert(token, result);
             }
-            PbftReplicaOutput::Machine(OfMachine::Send { to, message, .. }) => {
+            PbftReplicaOutput::Machine(MachineOutput::Send { to, message, .. }) => {
                 let sent = decode_all(&encode_to_vec(&message)).expect("decode message");
                 let input = |message| {
                     QueuedWork::Input(PbftReplicaInput::Receive { from: member, message })

@@ -7,9 +7,7 @@ use std::collections::HashMap;
 use std::mem;
 
 use synod_base::{GroupId, MemberId, Term, Time};
-use synod_byzantine::{
-    PbftCall, PbftReplica, PbftReplicaInput as Told, PbftReplicaOutput as Wanted,
-};
+use synod_byzantine::{PbftCall, PbftReplica, PbftReplicaInput, PbftReplicaOutput};
 use synod_machine::{Error, MachineQuery, OpenWatchRequest, ReadConsistency, RequestToken};
 use synod_net::{PeerFrame, TransportHandle};
 use synod_pbft::{PbftEvent, PbftMessage, PbftRequestError, Roster, SignedReply};
@@ -53,7 +51,7 @@ impl PbftDriver {
 
     pub(crate) fn handle_input(&mut self, now: Time, input: ReplicaInput) {
         if let ReplicaInput::Timeout = input {
-            self.replica.handle(now, Told::Clock { wall: wall_clock() });
+            self.replica.handle(now, PbftReplicaInput::Clock { wall: wall_clock() });
         }
         match translate(input) {
             Ok(translated) => self.replica.handle(now, translated),
@@ -70,7 +68,7 @@ impl PbftDriver {
                 self.last_token += 1;
                 let token = RequestToken::new(self.last_token);
                 self.pending.insert(token, (responder, permit));
-                self.replica.handle(now, Told::Order { token, request });
+                self.replica.handle(now, PbftReplicaInput::Order { token, request });
             }
             PbftCoreMessage::Overview(responder, _permit) => {
                 let pbft = self.replica.pbft();
@@ -79,7 +77,7 @@ impl PbftDriver {
             PbftCoreMessage::Receive(from, messages, _permit) => {
                 for message in messages {
                     self.check_key_reuse(&message);
-                    self.replica.handle(now, Told::Receive { from, message });
+                    self.replica.handle(now, PbftReplicaInput::Receive { from, message });
                 }
             }
             PbftCoreMessage::Status(responder, _permit) => drop(responder.send(Ok(self.status()))),
@@ -91,15 +89,15 @@ impl PbftDriver {
         let mut outputs = mem::take(&mut self.rejections);
         for replica_output in self.replica.flush(now) {
             match replica_output {
-                Wanted::Event(event) => self.on_event(event),
-                Wanted::Machine(output) => match output.without_message() {
+                PbftReplicaOutput::Event(event) => self.on_event(event),
+                PbftReplicaOutput::Machine(output) => match output.without_message() {
                     Ok(output) => outputs.push(output),
                     // The protocol tolerates lost messages, and the transport reports drops.
                     Err((to, message)) => {
                         self.peers.send(to, self.group, PeerFrame::from_value(&message));
                     }
                 },
-                Wanted::Signed { token, result } => {
+                PbftReplicaOutput::Signed { token, result } => {
                     let (responder, _permit) =
                         self.pending.remove(&token).expect("each token gets one reply");
                     let reason = || "this member has not seen the request executed".into();
@@ -197,44 +195,49 @@ impl PbftDriver {
 ///
 /// # Errors
 /// Fails with the request's token, if it has one, when PBFT does not support the input.
-fn translate(input: ReplicaInput) -> Result<Told, Option<RequestToken>> {
-    let linearizable_query =
-        |token, query| Told::Query { token, query, consistency: ReadConsistency::Linearizable };
+fn translate(input: ReplicaInput) -> Result<PbftReplicaInput, Option<RequestToken>> {
+    let linearizable_query = |token, query| PbftReplicaInput::Query {
+        token,
+        query,
+        consistency: ReadConsistency::Linearizable,
+    };
     Ok(match input {
-        ReplicaInput::DiskDone { lane, ticket } => Told::DiskDone { lane, ticket },
-        ReplicaInput::DiskFailed { reason } => Told::DiskFailed { reason },
-        ReplicaInput::DiskRead { ticket, bytes } => Told::DiskRead { ticket, bytes },
+        ReplicaInput::DiskDone { lane, ticket } => PbftReplicaInput::DiskDone { lane, ticket },
+        ReplicaInput::DiskFailed { reason } => PbftReplicaInput::DiskFailed { reason },
+        ReplicaInput::DiskRead { ticket, bytes } => PbftReplicaInput::DiskRead { ticket, bytes },
         ReplicaInput::LeaseKeepAlive { token, lease } => {
-            Told::Call { token, call: PbftCall::LeaseKeepAlive(lease) }
+            PbftReplicaInput::Call { token, call: PbftCall::LeaseKeepAlive(lease) }
         }
         ReplicaInput::LeaseKeys { token, lease } => {
             linearizable_query(token, MachineQuery::LeaseKeys(lease))
         }
         ReplicaInput::LeaseList { token } => linearizable_query(token, MachineQuery::LeaseList),
         ReplicaInput::LeaseStatus { token, lease } => {
-            Told::Call { token, call: PbftCall::LeaseStatus(lease) }
+            PbftReplicaInput::Call { token, call: PbftCall::LeaseStatus(lease) }
         }
-        ReplicaInput::LogFull => Told::LogFull,
-        ReplicaInput::Propose { token, request } => Told::Call {
+        ReplicaInput::LogFull => PbftReplicaInput::LogFull,
+        ReplicaInput::Propose { token, request } => PbftReplicaInput::Call {
             token,
             call: PbftCall::Apply { origin: request.origin, command: request.command },
         },
         ReplicaInput::Read { token, request, consistency } => {
-            Told::Query { token, query: MachineQuery::Range(request), consistency }
+            PbftReplicaInput::Query { token, query: MachineQuery::Range(request), consistency }
         }
         ReplicaInput::SnapshotFailed { ticket, failure } => {
-            Told::SnapshotFailed { ticket, failure }
+            PbftReplicaInput::SnapshotFailed { ticket, failure }
         }
-        ReplicaInput::Timeout => Told::Timeout,
-        ReplicaInput::WatchClose { watch } => Told::WatchClose { watch },
-        ReplicaInput::WatchCredit { watch, batches } => Told::WatchCredit { watch, batches },
+        ReplicaInput::Timeout => PbftReplicaInput::Timeout,
+        ReplicaInput::WatchClose { watch } => PbftReplicaInput::WatchClose { watch },
+        ReplicaInput::WatchCredit { watch, batches } => {
+            PbftReplicaInput::WatchCredit { watch, batches }
+        }
         ReplicaInput::WatchOpen { token, watch, keyspace, range, from, credit } => {
             // A watch from a given revision misses nothing on a member that is behind, and needs no batch.
             let consistency =
                 from.map_or(ReadConsistency::Linearizable, |_| ReadConsistency::Serializable);
             let query =
                 MachineQuery::Watch(OpenWatchRequest { watch, keyspace, range, from, credit });
-            Told::Query { token, query, consistency }
+            PbftReplicaInput::Query { token, query, consistency }
         }
         ReplicaInput::ChangeMembership { token, .. }
         | ReplicaInput::ReadRecords { token, .. }

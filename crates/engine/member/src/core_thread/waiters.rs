@@ -153,17 +153,17 @@ trait FromResponse: Sized {
 }
 
 /// Implements [`FromResponse`] from rows of `type: pattern => value`.
-macro_rules! answers {
-    ($($kind:ty: $answer:pat => $value:expr,)*) => {$(
+macro_rules! impl_from_response {
+    ($($kind:ty: $pattern:pat => $value:expr,)*) => {$(
         impl FromResponse for $kind {
-            fn from_response(answer: MachineResponse) -> Option<Self> {
-                if let $answer = answer { Some($value) } else { None }
+            fn from_response(response: MachineResponse) -> Option<Self> {
+                if let $pattern = response { Some($value) } else { None }
             }
         }
     )*};
 }
 
-answers! {
+impl_from_response! {
     (): MachineResponse::MembershipChanged => (),
     ApplyEffects: MachineResponse::Applied(applied) => applied,
     LeaseStatus: MachineResponse::Lease(status) => status,

@@ -2,12 +2,12 @@
 //!
 //! Missed work shows up as a deadlock, because the core thread exits only after all work is done.
 
+#[expect(dead_code, unreachable_pub, reason = "another crate's interface")]
+#[path = "../../../store/src/batch.rs"]
+mod batch;
 #[path = "../../src/combiner.rs"]
 mod combiner;
 mod sync;
-#[expect(dead_code, unreachable_pub, reason = "another crate's interface")]
-#[path = "../../../store/src/batch.rs"]
-mod together;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use loom::sync::Mutex;
 
+use batch::batch_requests;
 use combiner::{Combiner, Core};
-use together::together;
 
 /// A core that drains a queue, and finishes after a fixed number of items.
 struct QueueCore {
@@ -64,7 +64,7 @@ fn submit_deferred(combiner: &Arc<Combiner<QueueCore>>, queue: &Mutex<VecDeque<u
 }
 
 fn submit_two_batched(combiner: &Arc<Combiner<QueueCore>>, queue: &Mutex<VecDeque<u32>>) {
-    together(|| {
+    batch_requests(|| {
         for _ in 0..2 {
             queue.lock().unwrap().push_back(1);
             combiner.run_inline_batched();
@@ -73,7 +73,7 @@ fn submit_two_batched(combiner: &Arc<Combiner<QueueCore>>, queue: &Mutex<VecDequ
 }
 
 /// Runs each `submit` function on its own thread, while the core thread waits for `total` items.
-fn assert_recovers(total: u32, step_limit: u32, submit: &'static [SubmitFn]) {
+fn check_model(total: u32, step_limit: u32, submit: &'static [SubmitFn]) {
     let mut model = loom::model::Builder::new();
     // Bugs of this kind need only one or two preemptions.
     model.preemption_bound = Some(2);
@@ -98,20 +98,20 @@ fn assert_recovers(total: u32, step_limit: u32, submit: &'static [SubmitFn]) {
 
 #[test]
 fn processes_concurrent_inline_work() {
-    assert_recovers(2, 10, &[submit_inline, submit_inline]);
+    check_model(2, 10, &[submit_inline, submit_inline]);
 }
 
 #[test]
 fn processes_deferred_work() {
-    assert_recovers(2, 10, &[submit_deferred, submit_inline]);
+    check_model(2, 10, &[submit_deferred, submit_inline]);
 }
 
 #[test]
 fn processes_batched_work() {
-    assert_recovers(3, 10, &[submit_two_batched, submit_inline]);
+    check_model(3, 10, &[submit_two_batched, submit_inline]);
 }
 
 #[test]
 fn processes_backlog_in_next_step() {
-    assert_recovers(2, 1, &[submit_two_batched]);
+    check_model(2, 1, &[submit_two_batched]);
 }
