@@ -86,7 +86,7 @@ pub enum RaftError {
     Busy,
     /// Another membership change is in progress, or the leader has not committed an entry of its
     /// own term yet.
-    #[error("a membership change can't start now: one is under way, or the leader is too new")]
+    #[error("a membership change can't start now: one is in progress, or the leader is too new")]
     ChangeInProgress,
     /// The change would leave the cluster without a voter, or changes nothing.
     #[error("invalid membership change: {0}")]

@@ -10,8 +10,8 @@ use synod_raft::{MembershipChange, RaftMessage};
 /// A request, message, timeout or disk completion.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplicaInput {
-    /// Changes the membership. Responds with [`MembershipChanged`](crate::Answer) when the last
-    /// step of the change is committed.
+    /// Changes the membership. Responds with [`MembershipChanged`](crate::MachineResponse) when the
+    /// last step of the change is committed.
     ChangeMembership {
         token: RequestToken,
         change: MembershipChange,
@@ -34,21 +34,21 @@ pub enum ReplicaInput {
         bytes: Option<Bytes>,
     },
     /// Renews a lease to its full time to live. Leader only. Responds with
-    /// [`Lease`](crate::Answer).
+    /// [`Lease`](crate::MachineResponse).
     LeaseKeepAlive {
         token: RequestToken,
         lease: LeaseId,
     },
-    /// Lists the keys attached to a lease. Responds with [`LeaseKeys`](crate::Answer).
+    /// Lists the keys attached to a lease. Responds with [`LeaseKeys`](crate::MachineResponse).
     LeaseKeys {
         token: RequestToken,
         lease: LeaseId,
     },
-    /// Lists all leases. Responds with [`Leases`](crate::Answer).
+    /// Lists all leases. Responds with [`Leases`](crate::MachineResponse).
     LeaseList {
         token: RequestToken,
     },
-    /// Gets a lease's remaining time. Leader only. Responds with [`Lease`](crate::Answer).
+    /// Gets a lease's remaining time. Leader only. Responds with [`Lease`](crate::MachineResponse).
     LeaseStatus {
         token: RequestToken,
         lease: LeaseId,
@@ -56,21 +56,21 @@ pub enum ReplicaInput {
     /// A log job is blocked because the disk has no space for the next segment. Repeats until space
     /// is available.
     LogFull,
-    /// Replicates and applies a request, on any member. Responds with [`Applied`](crate::Answer)
-    /// once the request is committed and applied locally. The request waits through leader changes
-    /// and is applied at most once. Its time is the proposer's wall clock, but the replicated clock
-    /// never goes backward.
+    /// Replicates and applies a request, on any member. Responds with
+    /// [`Applied`](crate::MachineResponse) once the request is committed and applied locally. The
+    /// request waits through leader changes and is applied at most once. Its time is the proposer's
+    /// wall clock, but the replicated clock never goes backward.
     Propose {
         token: RequestToken,
         request: CommandRequest,
     },
-    /// Reads a range of keys. Responds with [`Range`](crate::Answer).
+    /// Reads a range of keys. Responds with [`Range`](crate::MachineResponse).
     Read {
         token: RequestToken,
         request: RangeRequest,
         consistency: ReadConsistency,
     },
-    /// Reads stream records. Responds with [`Records`](crate::Answer).
+    /// Reads stream records. Responds with [`Records`](crate::MachineResponse).
     ReadRecords {
         token: RequestToken,
         keyspace: KeyspaceId,
@@ -85,7 +85,7 @@ pub enum ReplicaInput {
         message: RaftMessage,
     },
     /// Creates a snapshot now, or after the one in progress. Responds with
-    /// [`Snapshot`](crate::Answer) once it is durable.
+    /// [`Snapshot`](crate::MachineResponse) once it is durable.
     Snapshot {
         token: RequestToken,
     },
@@ -97,8 +97,8 @@ pub enum ReplicaInput {
     },
     /// Time has reached [`next_timeout`](crate::Replica::next_timeout).
     Timeout,
-    /// Transfers leadership. Responds with [`LeadershipTransferred`](crate::Answer) once the target
-    /// leads.
+    /// Transfers leadership. Responds with [`LeadershipTransferred`](crate::MachineResponse) once
+    /// the target leads.
     TransferLeadership {
         token: RequestToken,
         /// The target, or `None` for the most up-to-date voter.
@@ -114,7 +114,7 @@ pub enum ReplicaInput {
         batches: u32,
     },
     /// Starts a watch on any member, once its state includes every acknowledged write. Responds
-    /// with [`WatchOpened`](crate::Answer) before the first batch.
+    /// with [`WatchOpened`](crate::MachineResponse) before the first batch.
     WatchOpen {
         token: RequestToken,
         watch: WatchId,

@@ -388,8 +388,8 @@ impl Member {
         self.identity
     }
 
-    /// Returns the member's recent inputs, encoded as a [`synod_replica::Recording`], or `None`
-    /// unless [`flight_recorder_bytes`](MemberOptions::flight_recorder_bytes) is set.
+    /// Returns the member's recent inputs, encoded as a [`synod_replica::FlightRecording`], or
+    /// `None` unless [`flight_recorder_bytes`](MemberOptions::flight_recorder_bytes) is set.
     ///
     /// # Errors
     /// Fails if the member has stopped or is busy.

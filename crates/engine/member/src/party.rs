@@ -1,7 +1,7 @@
 //! A member of a PBFT store. It uses the same threads, files and transport as a Raft member.
 //!
 //! Its [`Store`](synod_store::Store) returns this member's results unverified. Clients that trust
-//! no single member use the [`Party`](synod_party::Party) interface of [`PbftCluster`].
+//! no single member use the [`synod_party::PbftService`] interface of [`PbftCluster`].
 
 mod cluster;
 mod inbound;

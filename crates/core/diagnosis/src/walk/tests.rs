@@ -188,12 +188,12 @@ fn describes_each_exit_cause() {
         assert_eq!((all[0].rule, &*all[0].problem), (rule, problem));
         assert!(!all[0].remedy.is_empty());
     };
-    let reason = "port http (80) is taken by process 7; end what listens there";
+    let reason = "port http (80) is already in use by process 7; stop that process";
     check(
         ExitCause::StartFailed(reason.into()),
         &[],
         "not-started",
-        "shop/api fails: port http (80) is taken by process 7",
+        "shop/api fails: port http (80) is already in use by process 7",
     );
     check(
         ExitCause::OutOfMemory,
@@ -205,7 +205,7 @@ fn describes_each_exit_cause() {
         ExitCause::Signal(11),
         &[],
         "failed",
-        "shop/api fails: it died of signal 11, and printed nothing",
+        "shop/api fails: it was killed by signal 11, and printed nothing",
     );
     check(ExitCause::Code(1), &["KeyError: 'A'"], "failed", "shop/api fails: KeyError: 'A'");
     let recovered = ["connect ECONNREFUSED 127.0.0.1:1, retrying", "connected", "KeyError: 'A'"];
@@ -222,7 +222,7 @@ fn distinguishes_wrong_port_from_slow_start() {
         phase: Phase::Running,
         ready: false,
         standby: None,
-        reason: Some("ready: a connection to port 4000 failed: nobody listens there".into()),
+        reason: Some("ready: a connection to port 4000 failed: connection refused".into()),
         pid: Some(7),
         ports: [("http".into(), 4000)].into(),
         started_ms: Some(1),
@@ -233,7 +233,7 @@ fn distinguishes_wrong_port_from_slow_start() {
     let problem = |web: &ServiceFacts| {
         diagnose_services(&facts_with(vec![web.clone()]), None).remove(0).problem
     };
-    let refused = "a connection to port 4000 failed: nobody listens there";
+    let refused = "a connection to port 4000 failed: connection refused";
     assert_eq!(problem(&web), format!("shop/web is not ready: {refused}"));
     web.unexpected_ports = vec![3000];
     assert_eq!(

@@ -103,7 +103,7 @@ fn corruption_while_loading_halts_until_restart() {
     let token = read(&mut cluster, lagging, ReadConsistency::Serializable);
     let response = cluster.wait_for_response(token);
     let Err(Error::Stopped { reason }) = response else { panic!("{response:?}") };
-    assert!(reason.contains(&format!("{file} was received and can't be loaded")), "{reason}");
+    assert!(reason.contains(&format!("failed to load the received snapshot {file}")), "{reason}");
     cluster.crash(lagging);
     cluster.start(lagging).expect("peers can repair the member");
     cluster.converge();
