@@ -54,7 +54,7 @@ pub(crate) enum StartupReport {
 /// Returns a client for the daemon, starting one if needed.
 ///
 /// # Errors
-/// Fails with [`DaemonUnresponsiveError`] if a daemon exists but does not respond.
+/// Fails with [`synod_operation::DaemonUnresponsiveError`] if a daemon exists but is unresponsive.
 pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
     // Wait for a running `synod daemon restart`, which chooses the next daemon's executable and
     // settings.
@@ -141,7 +141,7 @@ pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminCl
 /// Returns whether a daemon is running. Waits up to `timeout` for one that is starting or stopping.
 ///
 /// # Errors
-/// Fails with [`DaemonUnresponsiveError`] if a daemon exists but does not respond.
+/// Fails with [`synod_operation::DaemonUnresponsiveError`] if a daemon exists but is unresponsive.
 pub async fn is_running(
     client: &AdminClient,
     data_dir: &DataDir,
