@@ -46,7 +46,7 @@ impl Surroundings {
         Self { id: Self::DAEMON.to_owned(), node: node.to_owned() }
     }
 
-    /// Returns whether this came from [`EnvironmentRef::daemon`], and so refers to no saved
+    /// Returns whether this came from [`Self::daemon`], and so refers to no saved
     /// environment.
     #[must_use]
     pub fn is_daemon(&self) -> bool {

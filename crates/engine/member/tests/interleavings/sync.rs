@@ -8,7 +8,7 @@ use std::time::Duration;
 use loom::sync::Condvar;
 pub(crate) use loom::sync::atomic::{AtomicBool, Ordering, fence};
 
-pub(crate) use crate::batch::when_together;
+pub(crate) use crate::batch::run_or_defer;
 
 /// A spin lock whose `try_lock` can fail. Loom does not explore that case for its own mutex.
 #[derive(Debug)]
