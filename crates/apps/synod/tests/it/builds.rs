@@ -269,7 +269,7 @@ fn stops_orphaned_build_before_next_build() {
     let mut up = start_build(&home, &manifest);
     kill(up.id(), "KILL");
     up.wait().expect("wait for exit");
-    home.up(&manifest).expect_stderr("ending the build that an earlier command has left");
+    home.up(&manifest).expect_stderr("stopping a build that an earlier command left");
     assert!(home.path("tidied").exists());
 }
 

@@ -125,7 +125,9 @@ async fn rolling_upgrade_raises_feature_level() {
     let join = ["--join", &cluster.peer_url("n1")];
     let refused = cluster.fail_to_start("n4", &[&OLD[..], &join].concat());
     refused.expect_code(4);
-    refused.expect_stderr(&format!("has feature level {new}, and that release understands 1"));
+    refused.expect_stderr(&format!(
+        "has feature level {new}, and the joining release supports only 1"
+    ));
     // A downgrade is no longer possible.
     cluster.stop("n1");
     cluster.fail_to_start("n1", &OLD).expect_stderr(&format!("has feature level {new}"));
@@ -453,7 +455,7 @@ fn rejects_join_at_client_address() {
     let cluster = ProcessCluster::new(1);
     let refused = cluster.fail_to_start("n2", &["--join", &cluster.client_url("n1")]);
     refused.expect_code(2);
-    refused.expect_stderr("is no peer address");
+    refused.expect_stderr("is not a peer address");
     refused.expect_stderr("usually 2380");
 }
 

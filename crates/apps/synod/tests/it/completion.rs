@@ -33,7 +33,7 @@ fn stop_waits_for_exit() {
     let output = home.run(["stop", "db", "--wait", "10ms"]);
     output.expect_code(5);
     output.expect_stderr("db has not stopped after 10ms");
-    output.expect_stderr("it goes on");
+    output.expect_stderr("the operation continues");
     home.run(["stop", "db", "--no-wait"]).expect_code(0);
     home.run_until_stderr(&["down", "--wait", "10ms"], &["slow is not down after 10ms"])
         .expect_code(5);
@@ -162,7 +162,7 @@ run = ["sh", "-c", "echo no licence; exit 1"]
 health.ready = "log:never"
 restart.backoff = "1h"
 [service.b]
-run = ["sh", "-c", "until grep -q 'lines of bad/a' said; do sleep 0.05; done; echo no licence; exit 1"]
+run = ["sh", "-c", "until grep -q 'lines of bad/a' up.log; do sleep 0.05; done; echo no licence; exit 1"]
 health.ready = "log:never"
 restart.backoff = "10ms"
 "#;
@@ -171,12 +171,12 @@ restart.backoff = "10ms"
 fn prints_each_failure_once() {
     let home = TestHome::new();
     home.manifest("app.toml", FAIL_IN_TURN);
-    let stderr = fs::File::create(home.path("said")).expect("write file");
+    let stderr = fs::File::create(home.path("up.log")).expect("write file");
     let up =
         home.command(["up", "app.toml", "--detach"]).stderr(stderr).status().expect("run command");
-    let stderr = fs::read_to_string(home.path("said")).expect("read stderr");
+    let stderr = fs::read_to_string(home.path("up.log")).expect("read stderr");
     assert_eq!(up.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("`synod up` tries again at once"), "{stderr}");
+    assert!(stderr.contains("then run `synod up` again"), "{stderr}");
     assert_eq!(stderr.matches("no licence").count(), 2, "{stderr}");
 }
 
@@ -187,10 +187,10 @@ fn reports_task_failure_immediately() {
                 restart.backoff = \"1h\"\n";
     let manifest = home.manifest("app.toml", &format!("app = \"bad\"\n{task}"));
     let args = ["up", manifest.to_str().expect("text"), "--detach", "--wait", "2s"];
-    let failed = "bad/init has failed; it is tried again and waited for, up to 2s in all";
+    let failed = "bad/init has failed; retrying for up to 2s";
     let up = home.run_until_stderr(&args, &["no table", failed]);
     up.expect_code(5);
-    up.expect_stderr("`synod down` ends it");
+    up.expect_stderr("`synod down` stops the app");
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn commands_target_only_local_manifest() {
         let output = run(&home, "b", args);
         output.expect_code(3);
         output.expect_stderr("beta, the app of");
-        output.expect_stderr("does not run");
+        output.expect_stderr("is not running");
     }
     assert_eq!(home.instance("db"), db);
     // An explicit app name works from any directory, even if the daemon must be started first.

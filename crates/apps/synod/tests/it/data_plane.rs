@@ -232,7 +232,7 @@ fn connections_queue_while_gateway_restarts() {
     wait_for("a 503 response", || {
         gateway_pids(&home).into_iter().for_each(|pid| kill(pid, "KILL"));
         let (status, body) = get(port, HOST, "/").expect("read response");
-        assert!(status == 200 || body.contains("does not run"), "{status} {body}");
+        assert!(status == 200 || body.contains("is not running"), "{status} {body}");
         status == 503
     });
     wait_for("a gateway that serves", || home.get(HOST, "/").0 == 200);

@@ -49,7 +49,7 @@ fn commands_do_not_bypass_unresponsive_daemon() {
     for (args, command) in commands.iter().zip(running) {
         let output = CliOutput(command.wait_with_output().expect("wait for exit"));
         output.expect_code(5);
-        output.expect_stderr(&format!("the daemon (pid {daemon}) does not answer"));
+        output.expect_stderr(&format!("the daemon (pid {daemon}) is not responding"));
         output.expect_stderr(&format!("kill -CONT {daemon}"));
         assert_eq!(output.stdout().contains(&before.0), args[0] == "ps", "{args:?}");
     }
@@ -137,7 +137,7 @@ fn ctrl_c_message_replaces_table() {
     };
     wait_for("a-0-");
     keys.write_all(b"\x03").expect("send Ctrl-C");
-    wait_for("\x1b[Jwhat runs is still ending; Ctrl-C again kills it");
+    wait_for("\x1b[Jthe app is still stopping; Ctrl-C again kills it");
     keys.write_all(b"\x03").expect("send Ctrl-C");
     wait_for("\x1b[Jkilling");
     wait_for("stubborn is down");
@@ -213,7 +213,7 @@ fn down_rejects_server_data_dir() {
     let dir = dir.to_str().expect("UTF-8 path");
     let output = cluster.synod("n1", &["--data-dir", dir, "down"]);
     output.expect_code(3);
-    output.expect_stderr("no app runs");
+    output.expect_stderr("no app is running");
     output.expect_stderr("synod server");
 }
 
@@ -237,7 +237,7 @@ fn ctrl_c_exits_when_store_is_lost() {
         while !catches_interrupts(command.id()) {}
         kill(command.id(), "INT");
         let mut stderr = BufReader::new(stderr).lines().map_while(Result::ok);
-        assert!(stderr.any(|line| line.contains("Ctrl-C again leaves")), "{args:?}");
+        assert!(stderr.any(|line| line.contains("Ctrl-C again to exit")), "{args:?}");
         kill(command.id(), "INT");
         assert_eq!(command.wait().expect("wait for exit").code(), Some(130), "{args:?}");
     }

@@ -121,7 +121,7 @@ run = ["sh", "-c", "echo other >> ran"]
 
 /// Spawns a foreground `up` that writes its stderr to a file.
 fn spawn_up(home: &TestHome, args: &[&str]) -> Child {
-    let stderr = fs::File::create(home.path("said")).expect("a file");
+    let stderr = fs::File::create(home.path("up.log")).expect("a file");
     let mut command = home.command(["up"].iter().chain(args));
     command.stdout(Stdio::null()).stderr(stderr).spawn().expect("run synod")
 }
@@ -129,7 +129,7 @@ fn spawn_up(home: &TestHome, args: &[&str]) -> Child {
 fn wait_for_stderr(home: &TestHome, needle: &str, times: usize) {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let stderr = fs::read_to_string(home.path("said")).unwrap_or_default();
+        let stderr = fs::read_to_string(home.path("up.log")).unwrap_or_default();
         if stderr.matches(needle).count() >= times {
             return;
         }
@@ -159,9 +159,9 @@ fn watch_applies_edits_and_survives_broken_ones() {
     assert_ne!(second, first);
 
     write(&home, "web.sh", "#!/bin/sh\nif\n");
-    wait_for_stderr(&home, "what runs goes on as it was", 1);
+    wait_for_stderr(&home, "the app keeps running unchanged", 1);
     write(&home, "app.toml", "app = \n");
-    wait_for_stderr(&home, "what runs goes on as it was", 2);
+    wait_for_stderr(&home, "the app keeps running unchanged", 2);
     assert_eq!(home.instance("web"), second);
 
     // Simulate switching to a branch without the manifest and the script.
@@ -176,7 +176,7 @@ fn watch_applies_edits_and_survives_broken_ones() {
     fs::write(&manifest, text).expect("write file");
     wait_for_stderr(&home, "saved is ready", 3);
     home.wait_for("web", "a new instance", |rows| rows.len() == 1 && rows[0]["id"] != *second.0);
-    let stderr = fs::read_to_string(home.path("said")).expect("read stderr");
+    let stderr = fs::read_to_string(home.path("up.log")).expect("read stderr");
     assert_eq!(stderr.matches("app.toml is gone").count(), 1, "{stderr}");
     kill(up.id(), "INT");
     assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
@@ -242,8 +242,8 @@ fn detects_rebuild_loop() {
     let text = format!("app = \"loop\"\n[service.web]\nrun = \"target/web\"\nbuild = {build:?}\n");
     home.manifest("app.toml", &text);
     let mut up = spawn_up(&home, &["--watch"]);
-    wait_for_stderr(&home, "visits.csv changes again and again", 1);
-    let stderr = fs::read_to_string(home.path("said")).expect("read stderr");
+    wait_for_stderr(&home, "visits.csv keeps changing", 1);
+    let stderr = fs::read_to_string(home.path("up.log")).expect("read stderr");
     assert!(stderr.matches("building web").count() <= 3, "{stderr}");
     assert!(!stderr.contains("cache/a"), "{stderr}");
     kill(up.id(), "INT");
@@ -260,15 +260,15 @@ fn foreground_up_survives_daemon_restart() {
     wait_for_stderr(&home, "on is ready", 1);
     wait_for_stderr(&home, "hello", 1);
     home.run(["daemon", "restart"]).expect_code(0);
-    wait_for_stderr(&home, "has taken up on", 1);
+    wait_for_stderr(&home, "has adopted on", 1);
     home.run(["restart", "a"]).expect_code(0);
     wait_for_stderr(&home, "hello", 2);
 
     kill(home.daemon_pid(), "KILL");
-    wait_for_stderr(&home, "on runs on", 2);
+    wait_for_stderr(&home, "on keeps running", 2);
     kill(up.id(), "INT");
     assert_eq!(up.wait().expect("wait for exit").code(), Some(130));
-    let stderr = fs::read_to_string(home.path("said")).expect("read stderr");
+    let stderr = fs::read_to_string(home.path("up.log")).expect("read stderr");
     assert_eq!(
         (stderr.matches("hello").count(), stderr.matches("bye").count()),
         (2, 2),

@@ -117,15 +117,15 @@ fn invalid_restart_keeps_daemon_running() {
     let daemon = home.daemon_pid();
     for (variable, value, code, reason) in [
         ("SYNOD_API_PORT", &*taken, 4, &*taken),
-        ("SYNOD_FLIGHT_RECORDER", "much", 2, "no size"),
+        ("SYNOD_FLIGHT_RECORDER", "much", 2, "not a valid size"),
         ("SYNOD_GATEWAY_PORT", "70000", 2, "SYNOD_GATEWAY_PORT can't be \"70000\""),
         ("SYNOD_GATEWAY_PORT", &taken, 4, &taken),
-        ("SYNOD_TRUSTED_PROXIES", "localhost", 2, "`localhost` is no address"),
+        ("SYNOD_TRUSTED_PROXIES", "localhost", 2, "`localhost` is not an IP address"),
     ] {
         let output = home.command(["daemon", "restart"]).env(variable, value).output();
         let output = CliOutput(output.expect("run synod"));
         output.expect_code(code);
-        output.expect_stderr("the daemon stays as it is");
+        output.expect_stderr("the daemon was not restarted");
         output.expect_stderr(reason);
         assert_eq!(home.daemon_pid(), daemon, "{variable}");
     }
@@ -243,6 +243,6 @@ fn rejects_invalid_flight_recorder_size() {
     };
     let output = start("lots");
     output.expect_code(2);
-    output.expect_stderr("\"lots\" is no size");
+    output.expect_stderr("\"lots\" is not a valid size");
     start("1MiB").expect_code(0);
 }

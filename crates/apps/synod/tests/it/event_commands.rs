@@ -87,13 +87,13 @@ fn publishes_lists_and_redelivers_events() {
     wait_for_dead_letters(&home, &[1, 2]);
     home.run(["subscription", "dead", "deaf", "--skip", "all"]).expect_code(0);
     wait_for_dead_letters(&home, &[]);
-    home.run(["event", "replay", "deaf", "--from", "2"]).expect_stderr("goes on after position 1");
+    home.run(["event", "replay", "deaf", "--from", "2"]).expect_stderr("resumes after position 1");
     wait_for_dead_letters(&home, &[2]);
     home.run(["subscription", "dead", "deaf", "--retry", "2"]).expect_code(0);
     wait_for_dead_letters(&home, &[2]);
     let details = home.run(["subscription", "show", "deaf"]).stdout();
     assert!(
-        details.contains("web:http/env/NOBODY") && details.contains("answered 404"),
+        details.contains("web:http/env/NOBODY") && details.contains("returned 404"),
         "{details}"
     );
     let listed = home.run(["subscription", "ls"]).stdout();
@@ -107,7 +107,7 @@ fn publishes_lists_and_redelivers_events() {
     let dead = run_json(&home, &["subscription", "dead", "deaf", "--app", "bank"]);
     assert_eq!(dead[0]["event"]["type"], "account.closed", "{dead}");
     let retry = home.run(["subscription", "dead", "deaf", "--app", "bank", "--retry", "all"]);
-    retry.expect_stderr("its dead letters stay");
+    retry.expect_stderr("its dead letters cannot be retried");
     retry.expect_code(3);
     home.run(["subscription", "dead", "deaf", "--app", "bank", "--skip", "all"]).expect_code(0);
     let dead = home.run(["subscription", "dead", "deaf", "--app", "bank"]);

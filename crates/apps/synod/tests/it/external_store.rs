@@ -93,7 +93,7 @@ fn remote_password_requires_tls() {
     for (args, remedy) in [(&up[..], "?cacert=FILE"), (&migrate, "--source-cacert")] {
         let output = home.run(args);
         output.expect_code(2);
-        output.expect_stderr("in clear");
+        output.expect_stderr("unencrypted");
         output.expect_stderr(remedy);
     }
 }

@@ -129,7 +129,7 @@ async fn forces_new_cluster_only_once() {
     cluster.wait_until_ready("n1");
     assert_eq!(cluster_id(&cluster, "n1"), forced);
     assert_eq!(member_names(&cluster, "n1"), ["n1", "n2"]);
-    assert!(cluster.logs("n1").contains("has acted here before"));
+    assert!(cluster.logs("n1").contains("was already applied to this directory"));
 
     // Force a new cluster again, as the log advises.
     lose_all_but(&mut cluster, "n1");
@@ -184,7 +184,9 @@ fn both_clusters_warn_when_old_member_returns() {
         cluster.start("n1", &[FORCE]);
         cluster.wait_until_ready("n1");
         cluster.start("n2", &[]);
-        for (name, needle) in [("n1", "another cluster have called"), ("n2", "the address of n1")] {
+        for (name, needle) in
+            [("n1", "another cluster have connected"), ("n2", "the address of n1")]
+        {
             cluster.wait_for_log(name, "[SYN-0019]");
             wait_for_finding(&cluster, name, ["clusters", "bad", needle]);
         }
@@ -233,7 +235,7 @@ fn rejected_without_data_or_under_pbft() {
     let cluster = ProcessCluster::empty();
     let empty = cluster.fail_to_start("n1", &[FORCE]);
     empty.expect_code(3);
-    empty.expect_stderr("nothing to begin with");
+    empty.expect_stderr("nothing to start from");
     fs::create_dir_all(cluster.data_dir("n2").join("pbft")).expect("a directory");
     let pbft = [FORCE, "--consensus", "pbft", "--roster", "roster", "--signing-key", "key"];
     for refused in [cluster.fail_to_start("n2", &[FORCE]), cluster.fail_to_start("n3", &pbft)] {

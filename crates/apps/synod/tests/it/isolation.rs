@@ -365,11 +365,14 @@ fn report_ends_with_diagnosis() {
     output.expect_code(1);
     let report = output.stdout();
     let (_, last) = report.rsplit_once("\n\n").expect("several paragraphs");
-    assert!(last.contains("did it twice: POST /do from step charge of saga checkout"), "{report}");
+    assert!(
+        last.contains("applied the same request twice: POST /do from step charge of saga checkout"),
+        "{report}"
+    );
 }
 
 #[test]
-fn saga_test_reports_undos_as_not_judged() {
+fn saga_test_reports_undos_as_unverified() {
     let report = run(&shop(SAGA), &["test", "--saga", "checkout"]).stdout();
-    assert!(report.contains("the undo of charge was not judged"), "{report}");
+    assert!(report.contains("the undo of charge was not verified"), "{report}");
 }

@@ -132,7 +132,8 @@ fn scenario_reports_isolated_zone() {
     let output = home.run(["lab", "scenario", "two.toml"]);
     output.expect_code(0);
     let table = stdout(&output);
-    for head in ["ZONE", "UNAVAILABLE", "LEADER", "SERIALIZABLE READS", "no promise was broken"] {
+    for head in ["ZONE", "UNAVAILABLE", "LEADER", "SERIALIZABLE READS", "no guarantee was violated"]
+    {
         assert!(table.contains(head), "{head} is missing in\n{table}");
     }
 }
@@ -152,15 +153,15 @@ fn reports_invalid_input_with_location() {
     fs::write(home.path("picture.png"), b"\x89PNG").expect("write file");
     let output = home.run(["lab", "replay", "picture.png"]);
     output.expect_code(2);
-    output.expect_stderr("picture.png is no script");
+    output.expect_stderr("picture.png is neither a script nor a flight recording");
     fs::write(home.path("torn.recording"), b"SYNODFLT and no more").expect("write file");
     let output = home.run(["lab", "replay", "torn.recording"]);
     output.expect_code(2);
-    output.expect_stderr("torn.recording is a flight recording that cannot be read");
+    output.expect_stderr("failed to decode flight recording torn.recording");
     home.run(["lab", "replay", "missing.json"]).expect_code(3);
     let output = home.run(["lab", "replay", "bad.json", "--members", "3"]);
     output.expect_code(2);
-    output.expect_stderr("are for seeds");
+    output.expect_stderr("apply only to seeds");
     let output = home.run(["lab", "run", "--seeds", "9..1"]);
     output.expect_code(2);
     output.expect_stderr("1..9");

@@ -185,7 +185,7 @@ fn logs_work_without_app_or_daemon() {
         "the daemon exits with its last app"
     );
     let (gone, other) = (
-        "pair does not run",
+        "pair is not running",
         "app = \"other\"\n[service.a]\nrun = \"sh -c 'echo there; exec sleep 1000'\"\n",
     );
     assert!(read(&[]).contains(gone));

@@ -155,11 +155,11 @@ fn doctor_authenticates_with_certificate() {
         from_elsewhere(&certificates),
     ] {
         output.expect_code(0);
-        assert!(output.stdout().contains("3 of 3 voters answer"), "{}", output.stdout());
+        assert!(output.stdout().contains("3 of 3 voters respond"), "{}", output.stdout());
     }
     for (extra_args, code, needle) in [
         (&[][..], 6, "--cacert"),
-        (&["--cacert", &ca], 6, "a certificate of your own"),
+        (&["--cacert", &ca], 6, "a client certificate if it requires one"),
         (&["--cacert", &ca, "--cert", &own], 2, "--key"),
     ] {
         let output = from_elsewhere(extra_args);

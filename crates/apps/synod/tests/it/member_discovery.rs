@@ -178,7 +178,7 @@ fn follows_cluster_restored_at_new_address() {
     cluster.wait_until_ready("n2");
     let up = home.run(["up", "--detach", "--store", &SYNOD.url(&cluster, "n2")]);
     up.expect_code(0);
-    up.expect_stderr("the daemon is restarted");
+    up.expect_stderr("restarting the daemon");
     assert_eq!(home.instance("api"), before, "the instance keeps running");
 }
 
@@ -325,7 +325,7 @@ async fn commands_accept_user_and_password() {
     with_password(PASSWORD).expect_code(0);
     let wrong = with_password("wrong");
     wrong.expect_code(6);
-    wrong.expect_stderr("knows no user root with this password");
+    wrong.expect_stderr("as root: invalid user name or password");
     let missing = with_password("");
     missing.expect_code(2);
     missing.expect_stderr("SYNOD_PASSWORD");
@@ -333,7 +333,7 @@ async fn commands_accept_user_and_password() {
     let cleartext =
         home.run([&["member", "list", "--endpoint", "http://0.0.0.0:1"][..], &user].concat());
     cleartext.expect_code(2);
-    cleartext.expect_stderr("in clear");
+    cleartext.expect_stderr("is unencrypted");
 }
 
 /// Sets up a network namespace that drops traffic to the first address of `two.test`.

@@ -170,11 +170,11 @@ async fn migrates_under_write_load() {
     drop(interrupted);
     target.put("before/that was not there".into(), 0).await;
     let mut refused = MigrateProcess::start(&old, &new, &[]);
-    refused.wait_for("with --replace");
+    refused.wait_for("pass --replace");
     assert_eq!(refused.wait_for_exit(), Some(4));
 
     let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
-    migration.wait_for("is in step");
+    migration.wait_for("is in sync");
     source.grant(0x79).await;
     source.put("lock/79".into(), 0x79).await;
     source.put("after".into(), 0).await;
@@ -193,11 +193,11 @@ async fn migrates_under_write_load() {
     let compaction = CompactionRequest { revision, physical: false };
     source.kv.compact(compaction).await.expect("compacted");
     migration.signal("-CONT");
-    migration.wait_for("is copied again");
-    migration.wait_for("is in step");
+    migration.wait_for("copying the differences again");
+    migration.wait_for("is in sync");
 
     migration.signal("-INT");
-    migration.wait_for("is here");
+    migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
 
     let ((expected, newest), (found, _)) = (source.content().await, target.content().await);
@@ -223,7 +223,7 @@ async fn migrates_under_write_load() {
 async fn cutover_fails_fast_if_source_is_down() {
     let (mut old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
     let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
-    migration.wait_for("is in step");
+    migration.wait_for("is in sync");
     old.kill("n1");
     migration.wait_for("source unreachable since");
 
@@ -264,7 +264,7 @@ async fn migrates_with_tls_and_auth() {
 
     let user = ["--source-user", "root", "--source-password-file", &password_file];
     let mut migration = MigrateProcess::with_args(&[&clusters[..], &user].concat());
-    migration.wait_for("is in step");
+    migration.wait_for("is in sync");
     // Setting the password revokes all tokens, even if the password is unchanged.
     let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
     let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
@@ -276,7 +276,7 @@ async fn migrates_with_tls_and_auth() {
     let put = PutRequest { key: "after".into(), value: "v".into(), ..Default::default() };
     source.kv.put(with_token(put, &token)).await.expect("written");
     migration.signal("-INT");
-    migration.wait_for("is here");
+    migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
     let (found, _) = target.content().await;
     let keys: Vec<_> = found.iter().map(|kv| &kv.key[..]).collect();
@@ -296,7 +296,7 @@ async fn migrates_prefix_with_limited_permissions() {
     let prefix_args = ["--prefix", "part/", "--follow"];
     let mut migration =
         MigrateProcess::start(&old.cluster, &new, &[&user[..], &prefix_args].concat());
-    migration.wait_for("is in step");
+    migration.wait_for("is in sync");
     let login = AuthenticateRequest { name: "root".into(), password: PASSWORD.into() };
     let token =
         old.auth_client().authenticate(login).await.expect("authenticate").into_inner().token;
@@ -307,7 +307,7 @@ async fn migrates_prefix_with_limited_permissions() {
     let delete = DeleteRangeRequest { key: "part/key".into(), ..Default::default() };
     source.kv.delete_range(with_token(delete, &token)).await.expect("deleted");
     migration.signal("-INT");
-    migration.wait_for("is here");
+    migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
     let (found, _) = target.content().await;
     let keys: Vec<_> = found.iter().map(|kv| &kv.key[..]).collect();
@@ -335,7 +335,7 @@ async fn follows_new_leases_over_slow_link() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
-    migration.wait_for("is in step");
+    migration.wait_for("is in sync");
     let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
     let written = source.content().await.0.len();
     let followed = async {
@@ -346,7 +346,7 @@ async fn follows_new_leases_over_slow_link() {
     tokio::time::timeout(WAIT_TIMEOUT, followed).await.expect("the migration stalled");
     // The cutover finishes even though new leases keep arriving.
     migration.signal("-INT");
-    migration.wait_for("is here");
+    migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
     let _ = stop.send(());
     writing.await.expect("writer panicked");

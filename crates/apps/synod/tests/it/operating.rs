@@ -50,7 +50,7 @@ pub(crate) fn wait_for_finding(
 
 fn wait_until_healthy(cluster: &ProcessCluster) {
     cluster.eventually("n1", "the doctor finds nothing", || {
-        let findings = wait_for_finding(cluster, "n1", ["quorum", "good", "3 of 3 voters answer"]);
+        let findings = wait_for_finding(cluster, "n1", ["quorum", "good", "3 of 3 voters respond"]);
         findings.iter().all(|found| found["state"] == "good").then_some(())
     });
 }
@@ -258,9 +258,9 @@ fn doctor_warns_of_expiring_certificate() {
         &["--initial-cluster", &initial_cluster, "--client-cert", &file, "--client-key", &file],
     );
     let found = |state, needle| wait_for_finding(&cluster, "n1", ["certificates", state, needle]);
-    found("warning", "the client certificate of n2 ends in 5 days");
+    found("warning", "the client certificate of n2 expires in 5 days");
     write_expiring_cert(&path, SystemTime::now() - DAY * 3);
-    found("bad", "ended 3 days ago");
+    found("bad", "expired 3 days ago");
     write_expiring_cert(&path, SystemTime::now() + DAY * 201 / 2);
     found("good", "100 days");
 }

@@ -80,7 +80,7 @@ fn verified_requests_survive_primary_failure() {
     );
     let findings = pbft.findings();
     assert!(
-        findings["members"].starts_with(&format!("warning: {primary} is silent")),
+        findings["members"].starts_with(&format!("warning: {primary} does not respond")),
         "{findings:#?}"
     );
     assert!(findings["quorum"].contains("no margin is left"), "{findings:#?}");
@@ -90,7 +90,7 @@ fn verified_requests_survive_primary_failure() {
     let survivor = if primary == "n1" { "n2" } else { "n1" };
     let refused = pbft.run(survivor, &add);
     refused.expect_code(4);
-    refused.expect_stderr(&format!("{primary} does not answer"));
+    refused.expect_stderr(&format!("{primary} does not respond"));
     pbft.run_ok(survivor, &format!("{add} --force")).expect_stderr("1 of 3 endorsements");
 }
 

@@ -87,7 +87,7 @@ fn rejects_app_with_external_address() {
     home.manifest("app.toml", &with_bank);
     let output = rehearse(&home, &["--seed", "1"]);
     output.expect_code(6);
-    output.expect_stderr("BANK leads out of the app, to https://bank.test\n");
+    output.expect_stderr("BANK points outside the app, to https://bank.test\n");
     output.expect_stderr("--allow BANK");
     assert!(!home.data_dir().exists(), "nothing was built or started");
 }
@@ -103,7 +103,7 @@ fn rejects_app_that_opens_real_files() {
     fs::write(home.path("bank.py"), opened).expect("a script");
     let output = rehearse(&home, &[&["--faults", "cut", "--seed", "1"], &LOAD[..]].concat());
     output.expect_code(6);
-    output.expect_stderr("own.db, which is no copy");
+    output.expect_stderr("own.db, which is outside the rehearsal's copy");
     assert_eq!(fs::metadata(home.path("own.db")).expect("file metadata").len(), 0);
     let allowed = ["--faults", "cut", "--seed", "1", "--allow", "own.db"];
     rehearse(&home, &[&allowed, &LOAD[..]].concat()).expect_code(0);
@@ -180,7 +180,8 @@ fn stuck_sagas_fail_unless_allowed() {
     let home = sale_app(SALE_SCRIPT);
     let output = rehearse_sales(&home, &["--var", "refund=404"]);
     output.expect_code(2);
-    for needle in ["12 sagas sale are stuck", "does desk take POST /refunds/404?", "Calls of sale."]
+    for needle in
+        ["12 sale sagas are stuck", "does desk accept POST /refunds/404?", "Calls of sale."]
     {
         output.expect_stderr(needle);
     }
@@ -192,7 +193,7 @@ fn stuck_sagas_fail_unless_allowed() {
 fn fails_if_undo_keeps_failing() {
     let output = rehearse_sales(&sale_app(SALE_SCRIPT), &["--var", "refund=500"]);
     output.expect_code(2);
-    output.expect_stderr("12 sagas sale are stuck");
+    output.expect_stderr("12 sale sagas are stuck");
 }
 
 #[test]
@@ -207,11 +208,11 @@ fn fails_if_no_fault_was_injected() {
     let home = sale_app(SALE_SCRIPT);
     let output = rehearse(&home, &["--", "true"]);
     output.expect_code(2);
-    output.expect_stderr("no call was seen");
+    output.expect_stderr("the load made no calls");
     let spared = ["--faults", "kill-caller", "--seed", "1", "--", "python3", "desk.py", "load"];
     let output = rehearse(&home, &spared);
     output.expect_code(2);
-    output.expect_stderr("no call was disturbed");
+    output.expect_stderr("no fault was injected");
 }
 
 #[test]

@@ -200,7 +200,7 @@ async fn backup_after_restart_without_quorum_includes_log() {
     let saved = CliOutput(save.output().expect("run synod"));
     saved.expect_code(0);
     assert_eq!(keys_in_backup(&mut cluster).await, 40);
-    saved.expect_stderr("WARNING: no quorum answered");
+    saved.expect_stderr("WARNING: no quorum responded");
 
     let remote = cluster.synod("n1", &["snapshot", "save", path_str(&file)]);
     remote.expect_code(5);
@@ -215,6 +215,6 @@ async fn backup_without_quorum_warns() {
     let saved =
         cluster.synod("n1", &["--quiet", "snapshot", "save", path_str(&cluster.path("backup"))]);
     saved.expect_code(0);
-    saved.expect_stderr("WARNING: no quorum answered");
+    saved.expect_stderr("WARNING: no quorum responded");
     assert_eq!(keys_in_backup(&mut cluster).await, 5);
 }

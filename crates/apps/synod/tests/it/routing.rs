@@ -122,6 +122,6 @@ fn warns_of_conflicting_route() {
     };
     home.up(&home.manifest("one.toml", &app("one")));
     let output = home.up(&home.manifest("two.toml", &app("two")));
-    output.expect_stderr("the gateway does not apply");
-    home.run(["ps"]).expect_stderr("the gateway does not apply");
+    output.expect_stderr("the gateway rejected");
+    home.run(["ps"]).expect_stderr("the gateway rejected");
 }

@@ -168,11 +168,15 @@ fn reports_non_idempotent_steps() {
     };
     let safe = test(BANK, r#"checkout={"total":9}"#);
     safe.expect_code(0);
-    assert!(safe.stdout().contains("each service answered as if once"), "{}", safe.stdout());
-    assert!(safe.stdout().contains("reserve and pay name nothing"), "{}", safe.stdout());
+    assert!(safe.stdout().contains("each step took effect once"), "{}", safe.stdout());
+    assert!(safe.stdout().contains("reserve and pay contain no id"), "{}", safe.stdout());
     let refused = test(BANK, r#"checkout={"total":900}"#);
     refused.expect_code(1);
-    assert!(refused.stdout().contains("pay can't be tried: answered 402"), "{}", refused.stdout());
+    assert!(
+        refused.stdout().contains("pay cannot be tested: answered 402"),
+        "{}",
+        refused.stdout()
+    );
 
     let careless = BANK.replace(
         "{\"state\": done.get((saga, step))}",
@@ -194,7 +198,7 @@ saga.send = { deadline = "1s", steps = [{ name = "ship", call = "post:/", pivot 
     let home = TestHome::new();
     home.up(&home.manifest("app.toml", app));
     let undone = run_json(&home, &["saga", "start", "send", "--wait", "8s"], 1);
-    assert_eq!(undone["why"], "it was not done within 1s");
+    assert_eq!(undone["why"], "the saga did not finish within 1s");
     assert_eq!(undone["steps"][0]["attempts"], 0);
 }
 

@@ -103,7 +103,7 @@ async fn stale_copy_waits_for_all_voters_and_is_rejected() {
     for name in ["n2", "n3"] {
         assert!(cluster.status(name).expect("the member responds")["leader"].is_null(), "{name}");
     }
-    wait_for_finding(&cluster, "n3", ["copies", "warning", "until it has heard from n1"]);
+    wait_for_finding(&cluster, "n3", ["copies", "warning", "until it has been in contact with n1"]);
     cluster.start("n1", &[]);
     cluster
         .wait_for_log("n2", &format!("the store has stopped: member {second} {ROLLBACK_MESSAGE}"));
@@ -111,7 +111,7 @@ async fn stale_copy_waits_for_all_voters_and_is_rejected() {
     cluster.kill("n2");
     cluster.fail_to_start("n2", &["--moved"]).expect_stderr("was lost or replaced");
     let doctor = cluster.synod("n1", &["doctor", cluster.data_dir("n2").to_str().expect("text")]);
-    assert!(doctor.stdout().contains("does not start from here"), "{}", doctor.stdout());
+    assert!(doctor.stdout().contains("cannot start from this directory"), "{}", doctor.stdout());
     assert!(
         doctor.stdout().contains("old copy") && doctor.stdout().contains("aside"),
         "{}",
@@ -386,7 +386,7 @@ async fn rejects_cloned_member() {
         serde_json::json!([second])
     );
     let doctor = cluster.synod("n1", &["doctor"]).stdout();
-    assert!(doctor.contains("is there twice"), "{doctor}");
+    assert!(doctor.contains("is running twice"), "{doctor}");
     cluster.kill("n6");
     // The quorum needs n2.
     cluster.start("n3", &[]);

@@ -74,7 +74,7 @@ fn lists_and_shows_slow_failed_request() {
     }
     let none = home.run(["trace", "ls", "--min", "10s"]);
     none.expect_code(0);
-    none.expect_stderr("no trace is like that");
+    none.expect_stderr("no matching traces");
     let output = home.run(["trace", "show", TRACE]);
     output.expect_code(0);
     let stdout = output.stdout();
@@ -103,14 +103,14 @@ fn validates_app_and_service_filters() {
     let list = |conditions: &[&str]| home.run([&["trace", "ls"][..], conditions].concat());
     assert!(list(&["--service", "shop/web"]).stdout().contains(TRACE));
     for (conditions, code, message) in [
-        (&["--app", "nope"][..], 3, "there is no app nope"),
-        (&["--service", "nope/web"], 3, "there is no app nope"),
+        (&["--app", "nope"][..], 3, "app nope not found"),
+        (&["--service", "nope/web"], 3, "app nope not found"),
         (&["--service", "shop/wbe"], 3, "shop has no service wbe; it has web"),
         (&["--service", "wbe"], 3, "service wbe"),
-        (&["--app", "shop", "--service", "store"], 3, "write --app ''"),
-        (&["--app", "other", "--service", "shop/web"], 2, "no service of the app other"),
-        (&["--app", "", "--service", "store", "--min", "1h"], 0, "no trace is like that"),
-        (&["--service", "shop/stock", "--min", "1h"], 0, "no trace is like that"),
+        (&["--app", "shop", "--service", "store"], 3, "pass --app ''"),
+        (&["--app", "other", "--service", "shop/web"], 2, "not a service of the app other"),
+        (&["--app", "", "--service", "store", "--min", "1h"], 0, "no matching traces"),
+        (&["--service", "shop/stock", "--min", "1h"], 0, "no matching traces"),
     ] {
         let listed = list(conditions);
         listed.expect_code(code);

@@ -97,12 +97,11 @@ fn failed_update_reports_serving_instances() {
     let (web, _) = home.instance("web");
     write("exit=4");
     let args = ["up", manifest.to_str().expect("text"), "--detach", "--wait", "3s"];
-    let serves = format!("; meanwhile {web} serves");
-    home.run_until_stderr(&args, &[serves.as_str(), "; nothing of it runs meanwhile"])
-        .expect_code(5);
+    let serves = format!("; {web} is still serving");
+    home.run_until_stderr(&args, &[serves.as_str(), "; no instance is running"]).expect_code(5);
     let ps = home.run(["ps"]).stdout();
-    assert!(ps.contains("news/alone fails, and nothing of it runs"), "{ps}");
-    assert!(!ps.contains("news/web fails"), "{ps}");
+    assert!(ps.contains("news/alone is failing and has no running instance"), "{ps}");
+    assert!(!ps.contains("news/web is failing"), "{ps}");
     write("");
     home.up(&manifest);
 }

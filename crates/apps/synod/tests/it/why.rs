@@ -70,13 +70,13 @@ fn diagnoses_services_urls_and_traces() {
         text.contains("$ synod logs shop/api") && text.contains("\n  → put the file"),
         "{text}"
     );
-    assert!(home.run(["why", "site"]).stdout().contains("site is well"));
+    assert!(home.run(["why", "site"]).stdout().contains("site is healthy"));
     home.run(["why", "nosuch"]).expect_code(3);
 
     let port = home.gateway_port();
     let url = |path: &str| format!("http://site.shop.localhost:{port}{path}");
     for (path, rule, symptom) in [
-        ("/a", "endless-redirect", " redirects without end"),
+        ("/a", "endless-redirect", " redirects in a loop"),
         ("/boom", "failed", " gets 500: KeyError: 'card'"),
     ] {
         let found = why(&home, &[&url(path)]).remove(0);
@@ -180,7 +180,7 @@ fn reports_ready_service_that_fails_requests() {
     assert_eq!(home.get("stock.pair.localhost", "/boom").0, 500);
     let cause = wait_for_cause(&home, "stock", "has failed 1 of 1 requests");
     let error = "IndexError: list index out of range";
-    assert_eq!(cause["wrong"], format!("pair/stock runs, and has trouble: {error}"));
+    assert_eq!(cause["wrong"], format!("pair/stock is running with errors: {error}"));
     let command = cause["why"][0]["command"].as_str().expect("suggested command");
     let trace = command.strip_prefix("synod why ").expect("a `synod why` command");
     assert_eq!(why(&home, &[trace])[0]["wrong"], format!("{trace} failed in pair/stock: {error}"));
@@ -198,7 +198,7 @@ fn reports_recent_crash() {
     wait_for_cause(
         &home,
         "stock",
-        "runs, and has trouble: stock/0 exited with code 1: SyntaxError: no JSON",
+        "is running with errors: stock/0 exited with code 1: SyntaxError: no JSON",
     );
 }
 
@@ -216,7 +216,7 @@ fn reports_error_logged_only_by_sdk() {
     let home = pair();
     let url = format!("http://stock.pair.localhost:{}/logged", home.gateway_port());
     wait_for_cause(&home, &url, "gets 500: the file prices.csv is missing");
-    wait_for_cause(&home, "stock", "has trouble: the file prices.csv is missing");
+    wait_for_cause(&home, "stock", "is running with errors: the file prices.csv is missing");
 }
 
 #[test]

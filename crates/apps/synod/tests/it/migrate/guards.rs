@@ -47,7 +47,7 @@ async fn rejects_same_cluster_at_any_address() {
             let to = format!("http://{to}");
             let mut migration =
                 MigrateProcess::with_args(&[&[&*source, "--to", &to], extra_args].concat());
-            migration.wait_for("lead to the same cluster");
+            migration.wait_for("are the same cluster");
             assert_eq!(migration.wait_for_exit(), Some(2), "{to}");
         }
     }
@@ -60,10 +60,10 @@ async fn rejected_migration_keeps_target_data() {
         (ProcessCluster::new(1), ProcessCluster::with_args(1, &["--feature-level", "1"]));
     KvLeaseClient::connect(&old).put("theirs".into(), 0).await;
     KvLeaseClient::connect(&new).put("own".into(), 0).await;
-    expect_rejected(&old, &new, &["--replace"], 2, "its keys are as they were").await;
+    expect_rejected(&old, &new, &["--replace"], 2, "its keys are unchanged").await;
     // Source and target are swapped by mistake, while the new cluster is still empty.
     let empty = ProcessCluster::new(1);
-    expect_rejected(&empty, &old, &["--replace"], 4, "holds no keys there").await;
+    expect_rejected(&empty, &old, &["--replace"], 4, "has no keys in this range").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,7 +88,7 @@ async fn reports_target_size_limits() {
     assert_eq!(migration.wait_for_exit(), Some(1));
 
     source.kv.put(put("longer")).await.expect("written");
-    expect_rejected(&old, &new, &["--replace"], 4, "take 6000010 bytes").await;
+    expect_rejected(&old, &new, &["--replace"], 4, "need 6000010 bytes").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,7 +97,7 @@ async fn keeps_foreign_writes_to_target() {
     let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
     source.put("before".into(), 0).await;
     let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
-    migration.wait_for("is in step");
+    migration.wait_for("is in sync");
     target.put("other".into(), 0).await;
     // Revoking a lease on the target forces a full copy, which finds the foreign key.
     source.grant(0x77).await;
@@ -107,7 +107,7 @@ async fn keeps_foreign_writes_to_target() {
     }
     target.revoke(0x77).await;
     source.put("leased, too".into(), 0x77).await;
-    migration.wait_for("somebody else has written \"other\"");
+    migration.wait_for("another client has written \"other\"");
     assert_eq!(migration.wait_for_exit(), Some(4));
     assert!(sorted_key_values(&mut target).await.iter().any(|(key, _)| key == b"other"));
 }
@@ -119,25 +119,25 @@ async fn reports_conflicting_writes() {
     source.put("shared".into(), 0).await;
     source.put("other".into(), 0).await;
     let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
-    migration.wait_for("let no others write to");
-    migration.wait_for("is in step");
+    migration.wait_for("other clients must not write to");
+    migration.wait_for("is in sync");
     target.write("shared", "theirs").await;
     source.write("other", "later").await;
     while target.value("other").await.as_deref() != Some("later") {
         tokio::task::yield_now().await;
     }
     source.write("shared", "later").await;
-    migration.wait_for("somebody else has written \"shared\"");
+    migration.wait_for("another client has written \"shared\"");
     assert_eq!(migration.wait_for_exit(), Some(4));
     assert_eq!(target.value("shared").await.as_deref(), Some("theirs"));
 
     let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
-    migration.wait_for("is in step");
+    migration.wait_for("is in sync");
     target.write("shared", "theirs again").await;
     source.write("shared", "last").await;
-    migration.wait_for("somebody else has written \"shared\"");
+    migration.wait_for("another client has written \"shared\"");
     migration.signal("-INT");
-    migration.wait_for("is here");
+    migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
     assert_eq!(target.value("shared").await.as_deref(), Some("last"));
 }
@@ -150,13 +150,13 @@ async fn superseded_migration_stops_without_releasing_locks() {
     source.grant(0x77).await;
     source.put("lock/77".into(), 0x77).await;
     let mut forgotten = MigrateProcess::start(&old, &new, &["--follow"]);
-    forgotten.wait_for("is in step");
+    forgotten.wait_for("is in sync");
     let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
-    migration.wait_for("is in step");
+    migration.wait_for("is in sync");
     forgotten.wait_for("has taken over");
     assert_eq!(forgotten.wait_for_exit(), Some(4));
     migration.signal("-INT");
-    migration.wait_for("is here");
+    migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
     assert_eq!(target.leases().await, source.leases().await, "no extra lease remains");
 }
@@ -168,9 +168,9 @@ async fn prefix_migration_keeps_locks_of_other_prefix() {
     source.grant(0x77).await;
     source.put("a/lock/77".into(), 0x77).await;
     let mut other = MigrateProcess::start(&old, &new, &["--follow", "--prefix", "b/"]);
-    other.wait_for("is in step");
+    other.wait_for("is in sync");
     let mut migration = MigrateProcess::start(&old, &new, &["--prefix", "a/"]);
-    migration.wait_for("is here");
+    migration.wait_for("was copied;");
     assert_eq!(migration.wait_for_exit(), Some(0));
     source.revoke(0x77).await;
     source.put("b/later".into(), 0).await;
@@ -179,7 +179,7 @@ async fn prefix_migration_keeps_locks_of_other_prefix() {
     }
     // The cutover compares the leases once more.
     other.signal("-INT");
-    other.wait_for("is here");
+    other.wait_for("was copied;");
     assert_eq!(other.wait_for_exit(), Some(0));
     assert!(target.value("a/lock/77").await.is_some());
 }
