@@ -117,13 +117,13 @@ def from_a_red_edge_to_the_change(stage, watched):
     page.locator(".edge.bad rect").click()
     page.locator("tr:has(.stand.bad) th a").first.click()
     expect(page.locator(".span.failed[aria-current]")).to_contain_text("order-next")
-    expect(page.locator(".waterfall .said.bad")).to_contain_text("127.0.0.1:1 can't be asked")
+    expect(page.locator(".waterfall .said.bad")).to_contain_text("127.0.0.1:1 failed")
     trace = page.url.removeprefix(watched.origin)
     page.locator("#span").get_by_role("link", name="Version 2").click()
     expect(page.locator(".compared dt")).to_have_text(["service.order-next.env.STOCK_URL"])
     page.go_back()
-    page.get_by_role("link", name="Its logs", exact=True).click()
-    expect(page.locator(".rows .bad")).to_contain_text("127.0.0.1:1 can't be asked")
+    page.get_by_role("link", name="View logs", exact=True).click()
+    expect(page.locator(".rows .bad")).to_contain_text("127.0.0.1:1 failed")
     return trace
 
 
@@ -156,7 +156,7 @@ def logs_are_followed_and_stay_text(stage, watched):
     page = watched.open("/logs?service=picky")
     page.locator("#lines[data-read=whole]").wait_for()
     page.get_by_role("searchbox").fill("asked for /one")
-    expect(page.get_by_text("No such line yet")).to_be_visible()
+    expect(page.get_by_text("No matching lines yet")).to_be_visible()
     expect(page).to_have_url(re.compile("text=asked"))
     for path in ["/two", "/one"]:
         assert ask(stage.gateway_port(), "picky.shop.localhost", "GET", path) == 200

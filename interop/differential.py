@@ -94,7 +94,7 @@ def plain(answer, name=None):
         # Those of leases are in no order.
         return sorted(answer, key=str) if name in ("keys", "leases") else answer
     # Who reads JSON has words of its own for what is no message.
-    if name in ("error", "message") and re.match("the body is no |unknown value|json: ", answer):
+    if name in ("error", "message") and re.match("the body is not a valid |unknown value|json: ", answer):
         return "malformed"
     if name == "TTL" and TTL - 100 < int(answer) <= TTL:
         return TTL

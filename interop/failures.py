@@ -25,11 +25,11 @@ EXPECTED = {
     "query": ("slow-query", "longer than `statement_timeout`"),
     "file": ("file-missing", "the file ./missing.conf is missing"),
     "port": ("port-taken", "is taken"),
-    "memory": ("out-of-memory", "more memory than Node.js gives it"),
+    "memory": ("out-of-memory", "Node.js ran out of heap memory"),
     "certificate": ("certificate-expired", "has expired"),
     "dependency": ("file-missing", "trouble/dependency fails, because trouble/cache fails: the file"),
-    "redirect": ("endless-redirect", "redirects without end"),
-    "http://pages.trouble.localhost:{port}/a": ("endless-redirect", "redirects without end"),
+    "redirect": ("endless-redirect", "redirects in a loop"),
+    "http://pages.trouble.localhost:{port}/a": ("endless-redirect", "redirects in a loop"),
     "deploy": ("setting-unknown", "no-such-option"),
 }
 

@@ -99,7 +99,7 @@ def run(synod, etcd):
             moving = subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=log)
         try:
             begun = time.monotonic()
-            wait_until("it is in step", lambda: "is in step" in said.read_text(), seconds=120)
+            wait_until("it is in sync", lambda: "is in sync" in said.read_text(), seconds=120)
             copied = time.monotonic() - begun
             seen = list(counts)
             wait_until("more is written", lambda: all(c > s + 50 for c, s in zip(counts, seen)))
