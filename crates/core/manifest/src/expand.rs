@@ -16,7 +16,8 @@ use crate::data::map_path;
 /// Renders the app as TOML with every default written out.
 ///
 /// Parsing the result at [`App::path`] gives an equal app. Paths under the manifest's directory are
-/// written as relative paths.
+/// written as relative paths. Scripts parse the result, so it keeps the older spellings
+/// `side_by_side` and `"go-on"`.
 #[must_use]
 pub fn expand(app: &App) -> String {
     let mut out = format!("app = {}\n", quote_literal(&app.name));

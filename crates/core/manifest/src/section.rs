@@ -14,6 +14,19 @@ pub(crate) struct SectionKeys {
     pub(crate) planned: &'static [&'static str],
 }
 
+/// Older spellings of keys, each with its current one. Hints list only the current spelling.
+const KEY_ALIASES: [(&str, &str); 1] = [("side_by_side", "concurrency")];
+
+impl SectionKeys {
+    /// Returns the supported key for which `key` is an alias, or else `key` itself.
+    fn canonical<'k>(&self, key: &'k str) -> &'k str {
+        KEY_ALIASES
+            .into_iter()
+            .find(|(alias, current)| *alias == key && self.supported.contains(current))
+            .map_or(key, |(_, current)| current)
+    }
+}
+
 /// A table with its keys checked.
 pub(crate) struct ManifestSection<'a> {
     reader: &'a ManifestReader<'a>,
@@ -24,7 +37,7 @@ pub(crate) struct ManifestSection<'a> {
 }
 
 impl<'a> ManifestSection<'a> {
-    /// Opens a table and reports its unsupported keys.
+    /// Opens a table and reports keys that are unsupported or set in two spellings.
     pub(crate) fn open(
         reader: &'a ManifestReader<'a>,
         node: &'a TomlNode,
@@ -32,14 +45,25 @@ impl<'a> ManifestSection<'a> {
     ) -> Option<Self> {
         let entries = open_map(reader, node)?;
         for entry in entries {
-            check_key(reader, entry, keys);
+            let key = keys.canonical(&entry.key);
+            if key == entry.key {
+                check_key(reader, entry, keys);
+            } else if let Some(current) = entries.iter().find(|other| other.key == key) {
+                let alias = &entry.key;
+                let message = format!("is also set as {alias}, its older spelling");
+                let help = format!("write only {key}, also in profiles");
+                reader.report_at(&current.key_span, &current.node.path, message, Some(help));
+            }
         }
         Some(Self { reader, path: &node.path, span: &node.span, entries, keys })
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&'a TomlNode> {
         assert!(self.keys.supported.contains(&key), "{key} is read but not among the known keys");
-        self.entries.iter().find(|entry| entry.key == key).map(|entry| &entry.node)
+        self.entries
+            .iter()
+            .find(|entry| self.keys.canonical(&entry.key) == key)
+            .map(|entry| &entry.node)
     }
 
     /// Returns the value of `key`, or reports that it is missing.

@@ -17,12 +17,12 @@ use crate::section::{ManifestSection, SectionKeys};
 pub(crate) const SUBSCRIPTION_KEYS: SectionKeys = SectionKeys {
     supported: &[
         "backoff",
+        "concurrency",
         "from",
         "give_up",
         "key",
         "on",
         "on_dead",
-        "side_by_side",
         "timeout",
         "to",
     ],
@@ -48,7 +48,7 @@ pub(crate) fn read_subscription(
         None => Some(StartAt::Now),
     };
     let on_dead = match section.get("on_dead") {
-        Some(node) => read_choice(reader, node, "dead letter policy", &ON_DEAD),
+        Some(node) => read_on_dead(reader, node),
         None => Some(OnDead::Continue),
     };
     let (min, max) = defaults::SUBSCRIPTION_BACKOFF;
@@ -60,7 +60,7 @@ pub(crate) fn read_subscription(
     let timeout =
         duration("timeout", defaults::SUBSCRIPTION_TIMEOUT_RANGE, defaults::SUBSCRIPTION_TIMEOUT);
     let give_up = duration("give_up", defaults::GIVE_UP_RANGE, defaults::GIVE_UP);
-    let concurrency = match section.get("side_by_side") {
+    let concurrency = match section.get("concurrency") {
         Some(node) if section.get("key").is_none() => {
             let message = "requires key; without it, events are delivered one at a time";
             reader.report_help(node, message, KEY_HELP);
@@ -213,7 +213,15 @@ fn read_key(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
 }
 
 const FROM: [(&str, StartAt); 2] = [("now", StartAt::Now), ("start", StartAt::Start)];
-const ON_DEAD: [(&str, OnDead); 2] = [("go-on", OnDead::Continue), ("hold", OnDead::Hold)];
+const ON_DEAD: [(&str, OnDead); 2] = [("continue", OnDead::Continue), ("hold", OnDead::Hold)];
+
+/// Reads `on_dead`. Accepts `"go-on"`, the older spelling of `"continue"`, but never suggests it.
+fn read_on_dead(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<OnDead> {
+    if reader.string(node)? == "go-on" {
+        return Some(OnDead::Continue);
+    }
+    read_choice(reader, node, "dead letter policy", &ON_DEAD)
+}
 
 /// Reads a string that must be one of `choices`. `label` names the setting in errors.
 pub(crate) fn read_choice<T: Copy>(

@@ -1,5 +1,6 @@
 //! Tests of the manifest crate's public API.
 
+mod aliases;
 mod expanding;
 mod parsing;
 mod problems;
