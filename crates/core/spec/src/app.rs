@@ -144,7 +144,7 @@ pub struct Health {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     pub action: ProbeAction,
-    /// The time between checks; see also [`HealthProbes::ready_interval`].
+    /// The time between checks; see also [`Health::ready_interval`].
     pub interval: Duration,
     /// Whether the manifest explicitly sets `every` to its default. The interval then also applies
     /// to healthy instances, as any other explicit value does. Jobs stored by the first release
