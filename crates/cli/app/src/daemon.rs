@@ -27,7 +27,7 @@ use run_args::RunArgs;
 #[derive(Debug, Args)]
 pub struct DaemonArgs {
     #[command(subcommand)]
-    verb: DaemonCommand,
+    command: DaemonCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -53,7 +53,7 @@ enum DaemonCommand {
 }
 
 pub fn run(session: &CliSession, args: &DaemonArgs) -> Result<Exit> {
-    match &args.verb {
+    match &args.command {
         DaemonCommand::Run(args) => {
             synod_daemon::run(&session.data_dir, &args.clone().into()).map(|()| Exit::Success)
         }

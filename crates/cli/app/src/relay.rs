@@ -13,7 +13,7 @@ use synod_term::Exit;
 pub struct RelayArgs {
     /// Forward connections to this port of the instance to this address
     #[arg(value_name = "PORT=ADDRESS", value_parser = parse_forward)]
-    ways: Vec<(String, SocketAddr)>,
+    forwards: Vec<(String, SocketAddr)>,
 }
 
 fn parse_forward(text: &str) -> Result<(String, SocketAddr), String> {
@@ -22,6 +22,6 @@ fn parse_forward(text: &str) -> Result<(String, SocketAddr), String> {
 }
 
 pub fn run(args: &RelayArgs) -> Result<Exit> {
-    block_on(relay::run(&args.ways))?;
+    block_on(relay::run(&args.forwards))?;
     Ok(Exit::Success)
 }

@@ -27,7 +27,7 @@ use crate::{lost_data, watchdog};
 #[derive(Debug, Args)]
 pub struct RestartArgs {
     #[command(flatten)]
-    which: ServiceSelection,
+    selection: ServiceSelection,
 
     /// Wait until standard input closes, then restart, unless the input has cancelled the restart
     #[arg(long, hide = true)]
@@ -38,7 +38,7 @@ pub struct RestartArgs {
 #[derive(Debug, Args)]
 pub struct StopArgs {
     #[command(flatten)]
-    which: ServiceSelection,
+    selection: ServiceSelection,
 }
 
 #[derive(Debug, Args)]
@@ -60,7 +60,7 @@ async fn execute(session: &CliSession, args: &RestartArgs) -> Result<Exit> {
     if args.when_abandoned && !watchdog::wait_until_abandoned()? {
         return Ok(Exit::Success);
     }
-    transition_selected(session, &args.which, ServiceGoal::Replaced).await
+    transition_selected(session, &args.selection, ServiceGoal::Replaced).await
 }
 
 pub fn run_stop(session: &CliSession, args: &StopArgs) -> Result<Exit> {
@@ -68,7 +68,7 @@ pub fn run_stop(session: &CliSession, args: &StopArgs) -> Result<Exit> {
 }
 
 async fn execute_stop(session: &CliSession, args: &StopArgs) -> Result<Exit> {
-    transition_selected(session, &args.which, ServiceGoal::Stopped).await
+    transition_selected(session, &args.selection, ServiceGoal::Stopped).await
 }
 
 async fn transition_selected(

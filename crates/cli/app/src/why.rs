@@ -26,7 +26,7 @@ pub struct WhyArgs {
     /// A service, an app, a trace id, or a gateway URL, which is requested once with GET
     /// [default: everything that is unhealthy]
     #[arg(value_name = "SERVICE|URL|ID")]
-    what: Option<String>,
+    subject: Option<String>,
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
@@ -41,7 +41,7 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let client = AdminClient::new(&data_dir.socket());
     let reader = LogReader::new(data_dir.path());
-    let subject = args.what.as_deref();
+    let subject = args.subject.as_deref();
     if let Some(trace) = subject.and_then(trace_id) {
         let causes = why::diagnose_trace(&client, &reader, &trace).await?;
         return print_causes(terminal, args.output, &causes, &trace);

@@ -32,7 +32,7 @@ pub struct DoctorArgs {
     roster: Option<PathBuf>,
 
     #[command(flatten)]
-    asked: EndpointArgs,
+    endpoint: EndpointArgs,
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
@@ -45,17 +45,17 @@ pub fn run(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
     let default_roster =
-        env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.asked.is_explicit());
+        env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.endpoint.is_explicit());
     let findings =
         match (&args.directory, args.roster.clone().or(default_roster.map(PathBuf::from))) {
             (Some(directory), _) => disk::check(directory)?,
             (None, Some(roster)) => pbft::check(&roster).await?,
-            (None, None) if !args.asked.is_explicit() && session.data_dir.pbft().is_dir() => {
+            (None, None) if !args.endpoint.is_explicit() && session.data_dir.pbft().is_dir() => {
                 return Err(cluster::pbft_error().into());
             }
             (None, None) => {
-                let client_at = |url: &str| args.asked.client_at(url, session);
-                cluster::check(&args.asked.client(session)?, &client_at).await?
+                let client_at = |url: &str| args.endpoint.client_at(url, session);
+                cluster::check(&args.endpoint.client(session)?, &client_at).await?
             }
         };
     if args.output == OutputFormat::Json {

@@ -29,7 +29,7 @@ pub struct EvidenceArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: EvidenceCommand,
+    command: EvidenceCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -53,7 +53,7 @@ pub fn run(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
-    match &args.verb {
+    match &args.command {
         EvidenceCommand::List => {
             list(session, &require_witnesses(args.roster.query_members().await?)?, args.output)?
         }

@@ -39,7 +39,7 @@ pub struct KvArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: KvCommand,
+    command: KvCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -62,7 +62,7 @@ enum KvCommand {
     /// Print the changes of a key as they happen
     Watch {
         #[command(flatten)]
-        chosen: KeySelection,
+        selection: KeySelection,
         /// Begin with this revision [default: the next one]
         #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
         from: Option<u64>,
@@ -94,7 +94,7 @@ async fn execute(session: &CliSession, args: &KvArgs) -> Result<Exit> {
     let (epochs, printer) =
         (args.roster.read()?, KvPrinter { terminal: session.terminal, output: args.output });
     let open = async || VerifiedKvClient::open(args.signing.connect(epochs.clone()).await?).await;
-    match &args.verb {
+    match &args.command {
         KvCommand::Get(selection) => {
             get(printer, selection, selection.range()?, &open().await?).await?
         }
@@ -111,7 +111,7 @@ async fn execute(session: &CliSession, args: &KvArgs) -> Result<Exit> {
             let text = format!("deleted {deleted} {}", if deleted == 1 { "key" } else { "keys" });
             printer.report_write(json!({ "deleted": deleted }), &text, &signers)?;
         }
-        KvCommand::Watch { chosen: selection, from } => {
+        KvCommand::Watch { selection, from } => {
             watch::run(printer, selection.range()?, from.map(Revision::new), &open().await?)
                 .await?;
         }

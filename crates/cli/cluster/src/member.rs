@@ -24,14 +24,14 @@ use crate::endpoint::EndpointArgs;
 #[derive(Debug, Args)]
 pub struct MemberArgs {
     #[command(flatten)]
-    asked: EndpointArgs,
+    endpoint: EndpointArgs,
 
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: MemberCommand,
+    command: MemberCommand,
 }
 
 /// The timeout for a quorum read of the member list. It allows for a quorum that is just
@@ -104,13 +104,13 @@ pub fn run(session: &CliSession, args: &MemberArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &CliSession, args: &MemberArgs) -> Result<Exit> {
-    if let MemberCommand::Readdress { moves } = &args.verb {
+    if let MemberCommand::Readdress { moves } = &args.command {
         return readdress::run(session, moves, args.output);
     }
-    let client = args.asked.client(session)?;
+    let client = args.endpoint.client(session)?;
     let status = client.show_status().await?;
     if status.is_pbft() {
-        check_pbft_command(session, &args.verb)?;
+        check_pbft_command(session, &args.command)?;
     }
     match dispatch(session, args, &client, &status).await {
         Err(error) if kind_of(&error) == FailureKind::Unreachable => {
@@ -156,7 +156,7 @@ async fn dispatch(
     client: &AdminClient,
     status: &MemberStatus,
 ) -> Result<Exit> {
-    let report = match &args.verb {
+    let report = match &args.command {
         MemberCommand::List { local } => {
             return list(session, client, status, args.output, *local).await;
         }

@@ -40,7 +40,7 @@ pub struct ReceiptArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: ReceiptCommand,
+    command: ReceiptCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -84,7 +84,7 @@ async fn execute(session: &CliSession, args: &ReceiptArgs) -> Result<Exit> {
     let roster = RosterFile::read(args.roster.path()?)
         .map_err(|error| Failure::from_error(FailureKind::Usage, error))?;
     let terminal = session.terminal;
-    match &args.verb {
+    match &args.command {
         ReceiptCommand::Get(get_args) => {
             let receipt = get(session, get_args, &roster).await?;
             let verified = receipt.verify(&roster)?;

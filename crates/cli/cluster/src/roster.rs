@@ -42,7 +42,7 @@ pub struct RosterArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: RosterCommand,
+    command: RosterCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -63,7 +63,7 @@ pub fn run(session: &CliSession, args: &RosterArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &CliSession, args: &RosterArgs) -> Result<Exit> {
-    match &args.verb {
+    match &args.command {
         RosterCommand::Show => show::run(session, &args.roster.query_members().await?, args.output),
         RosterCommand::Export { file } => export(session, args, file.as_deref()).await,
         RosterCommand::Change(change) => endorse::run(session, args, change).await,

@@ -28,10 +28,10 @@ use crate::endpoint::EndpointArgs;
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
     #[command(flatten)]
-    asked: EndpointArgs,
+    endpoint: EndpointArgs,
 
     #[command(subcommand)]
-    verb: SnapshotCommand,
+    command: SnapshotCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -97,9 +97,9 @@ pub fn run(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
-    match &args.verb {
+    match &args.command {
         SnapshotCommand::Save { file } => {
-            let client = args.asked.client(session)?;
+            let client = args.endpoint.client(session)?;
             save::run(session, &client, file).await
         }
         SnapshotCommand::Status { file, output } => status(session, file, *output),

@@ -30,7 +30,7 @@ pub struct EventArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: EventCommand,
+    command: EventCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -90,7 +90,7 @@ pub fn run(session: &CliSession, args: &EventArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &EventArgs) -> Result<Exit> {
     let app = args.app.as_deref();
-    let target = match args.verb {
+    let target = match args.command {
         EventCommand::Replay { .. } => TargetApp::find(session, app).await?,
         _ => TargetApp::find_including_stopped(session, app).await?,
     };
@@ -107,7 +107,7 @@ async fn execute(session: &CliSession, args: &EventArgs) -> Result<Exit> {
 
 async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) -> Result<Exit> {
     let terminal = &session.terminal;
-    match &args.verb {
+    match &args.command {
         EventCommand::Publish(event) => {
             let PublishOutcome { response, message } = event.publish(target).await?;
             match args.output {

@@ -29,7 +29,7 @@ pub struct ProjectionArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: ProjectionCommand,
+    command: ProjectionCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -74,7 +74,7 @@ pub fn run(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
-    let (service, route, summary): (_, ProjectionRoute<'_>, _) = match &args.verb {
+    let (service, route, summary): (_, ProjectionRoute<'_>, _) = match &args.command {
         ProjectionCommand::Ls { app } => {
             return list(session, &client, args.output, app.as_deref()).await;
         }
@@ -90,7 +90,7 @@ async fn execute(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
     };
     let target = resolve::service(&client, service).await?;
     resolve::ensure_service_exists(&client, &target).await?;
-    if let ProjectionCommand::Rebuild { yes, .. } = args.verb {
+    if let ProjectionCommand::Rebuild { yes, .. } = args.command {
         confirm_missing_events(session, &client, &target, yes).await?;
     }
     let QualifiedService { app, service } = &target;
@@ -99,7 +99,7 @@ async fn execute(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
         OutputFormat::Json => session.terminal.print(&json!(change).to_string())?,
         OutputFormat::Table => session.terminal.info(&format!("{app}/{service} {summary}")),
     }
-    match args.verb {
+    match args.command {
         ProjectionCommand::Rebuild { wait: true, .. } => {
             wait_for_rebuild(session, &client, &target).await
         }

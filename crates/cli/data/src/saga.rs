@@ -36,7 +36,7 @@ pub struct SagaArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: SagaCommand,
+    command: SagaCommand,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -87,7 +87,7 @@ enum SagaCommand {
     /// Approve a step that waits for approval
     Approve {
         #[command(flatten)]
-        which: SagaStepArgs,
+        step_ref: SagaStepArgs,
         /// The step's response, which later steps receive, as JSON
         #[arg(long, value_name = "JSON", value_parser = parse_json)]
         answer: Option<Box<RawValue>>,
@@ -95,7 +95,7 @@ enum SagaCommand {
     /// Refuse a step that waits for approval; earlier steps are undone
     Refuse {
         #[command(flatten)]
-        which: SagaStepArgs,
+        step_ref: SagaStepArgs,
         /// The reason for refusing the step
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
@@ -117,7 +117,7 @@ enum SagaCommand {
     /// Skip a step or its undo, and continue the saga
     Skip {
         #[command(flatten)]
-        which: SagaStepArgs,
+        step_ref: SagaStepArgs,
     },
     /// Undo all completed steps, if the saga can still be undone
     Undo {
@@ -171,7 +171,7 @@ pub fn run(session: &CliSession, args: &SagaArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &SagaArgs) -> Result<Exit> {
     let app = args.app.as_deref();
-    let target_app = match args.verb {
+    let target_app = match args.command {
         SagaCommand::Start { .. } => TargetApp::find(session, app).await?,
         _ => TargetApp::find_including_stopped(session, app).await?,
     };
@@ -181,7 +181,7 @@ async fn execute(session: &CliSession, args: &SagaArgs) -> Result<Exit> {
 }
 
 async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs) -> Result<Exit> {
-    let (id, decision, details) = match &args.verb {
+    let (id, decision, details) = match &args.command {
         SagaCommand::Ls { state, saga, limit } => {
             let state = state.and_then(|state| state.to_possible_value());
             let params = SagaListParams {
@@ -204,12 +204,12 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
             }
             return print_saga(session, target_app, &saga, args.output).await;
         }
-        SagaCommand::Approve { which: step_ref, answer: response } => (
+        SagaCommand::Approve { step_ref, answer: response } => (
             Some(&step_ref.id),
             SagaDecision::Approve,
             SagaDecisionDetails { response: response.clone(), ..step_ref.details() },
         ),
-        SagaCommand::Refuse { which: step_ref, reason } => (
+        SagaCommand::Refuse { step_ref, reason } => (
             Some(&step_ref.id),
             SagaDecision::Refuse,
             SagaDecisionDetails { reason: reason.clone(), ..step_ref.details() },
@@ -222,7 +222,7 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
                 SagaDecisionDetails { step, input, renew: *renew, ..Default::default() },
             )
         }
-        SagaCommand::Skip { which: step_ref } => {
+        SagaCommand::Skip { step_ref } => {
             (Some(&step_ref.id), SagaDecision::Skip, step_ref.details())
         }
         SagaCommand::Undo { target } => {
@@ -241,7 +241,7 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
             format!("{} is not running; its sagas continue after `synod up`", target_app.app);
         session.terminal.info(&message);
     }
-    let effect = if matches!(args.verb, SagaCommand::GiveUp { .. }) {
+    let effect = if matches!(args.command, SagaCommand::GiveUp { .. }) {
         "is given up"
     } else if decode_saga(&saga)?.restored {
         "was restored from a backup, and still waits for `retry`, `undo` or `give-up`"
@@ -251,7 +251,7 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
     match args.output {
         OutputFormat::Json => session.terminal.print(&pretty(&saga))?,
         OutputFormat::Table => {
-            if matches!(args.verb, SagaCommand::Skip { .. })
+            if matches!(args.command, SagaCommand::Skip { .. })
                 && let Some(step) =
                     details.step.as_deref().or(display::last_skipped(&decode_saga(&saga)?))
             {

@@ -25,7 +25,7 @@ pub struct SubscriptionArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: SubscriptionCommand,
+    command: SubscriptionCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -89,11 +89,11 @@ pub fn run(session: &CliSession, args: &SubscriptionArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &SubscriptionArgs) -> Result<Exit> {
     let app = args.app.as_deref();
-    let target = match args.verb {
+    let target = match args.command {
         SubscriptionCommand::Dead { .. } => TargetApp::find_including_stopped(session, app).await?,
         _ => TargetApp::find(session, app).await?,
     };
-    let result = match &args.verb {
+    let result = match &args.command {
         SubscriptionCommand::Ls => list(session, &target, args.output).await,
         SubscriptionCommand::Show { name } => show(session, &target, name, args.output).await,
         SubscriptionCommand::Skip { name, position, rebuild } => {

@@ -41,7 +41,7 @@ pub struct TraceArgs {
     output: OutputFormat,
 
     #[command(subcommand)]
-    verb: TraceCommand,
+    command: TraceCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -106,7 +106,7 @@ pub fn run(session: &CliSession, args: &TraceArgs) -> Result<Exit> {
 async fn execute(session: &CliSession, args: &TraceArgs) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let client = launch::find(data_dir, terminal).await?;
-    match &args.verb {
+    match &args.command {
         TraceCommand::Ls(ls_args) if ls_args.follow => {
             follow(&client, terminal, ls_args, args.output).await
         }

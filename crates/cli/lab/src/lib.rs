@@ -20,7 +20,7 @@ use synod_term::Exit;
 #[derive(Debug, Args)]
 pub struct LabArgs {
     #[command(subcommand)]
-    verb: LabCommand,
+    command: LabCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -34,7 +34,7 @@ enum LabCommand {
 }
 
 pub fn run(session: &CliSession, args: &LabArgs) -> Result<Exit> {
-    match &args.verb {
+    match &args.command {
         LabCommand::Run(args) => run::run(session, args),
         LabCommand::Replay(args) => replay::run(session, args),
         LabCommand::Scenario(args) => scenario::run(session, args),

@@ -44,7 +44,7 @@ struct Cli {
     quiet: bool,
 
     #[command(subcommand)]
-    verb: CliCommand,
+    command: CliCommand,
 }
 
 const GLOBAL: &str = "Global options";
@@ -165,7 +165,7 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
 fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
     let data_dir = DataDir::resolve(cli.data_dir)?;
     let session = CliSession { data_dir, terminal };
-    match cli.verb {
+    match cli.command {
         CliCommand::Init(args) => init::run(&session, &args),
         CliCommand::Completions(args) => generate::completions(&args),
         CliCommand::Man(args) => generate::man(&session, &args),

@@ -23,8 +23,7 @@ use synod_rehearsal::app::killer::ProcessKiller;
 use synod_rehearsal::app::proxy_routes::{ProxyRoutes, upstreams};
 use synod_rehearsal::app::writes::ensure_no_outside_writes;
 use synod_rehearsal::{
-    FaultInjector, FaultPlan, FaultProxy, RecordedCall as Disturbed, RehearsalFinding,
-    RehearsalReport,
+    FaultInjector, FaultPlan, FaultProxy, RecordedCall, RehearsalFinding, RehearsalReport,
 };
 use synod_spec::App;
 use synod_task::Tasks;
@@ -86,7 +85,7 @@ pub(super) struct SeedRun<'a> {
 }
 
 /// The recorded calls, the findings, and a description of unfinished work.
-type RunObservations = (Vec<Disturbed>, Vec<RehearsalFinding>, Option<String>);
+type RunObservations = (Vec<RecordedCall>, Vec<RehearsalFinding>, Option<String>);
 
 pub(super) struct SeedResult {
     pub(super) case: RehearsalReport,

@@ -45,8 +45,8 @@ pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
     let start = start_mode(flags, &name, &advertise_peer)?;
     let peer_tls = peer_tls(flags, &start, &mut listen_peer)?;
     let millis = |flag: &str, default: Duration| {
-        let flags = flags.number::<u64>(flag)?;
-        Ok::<Duration, Failure>(flags.map_or(default, Duration::from_millis))
+        let value = flags.number::<u64>(flag)?;
+        Ok::<Duration, Failure>(value.map_or(default, Duration::from_millis))
     };
     let defaults = RaftTiming::default();
     MemberConfig {
