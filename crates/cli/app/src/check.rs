@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::Args;
 use synod_cli_session::CliSession;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
-use synod_spec::App;
+use synod_spec::{App, Kind};
 use synod_term::Exit;
 
 /// Check a manifest without running anything.
@@ -32,23 +32,29 @@ pub fn run(session: &CliSession, args: &CheckArgs) -> Result<Exit> {
         session.terminal.print(&synod_manifest::expand(&app))?;
         return Ok(Exit::Success);
     }
-    let count = |count: usize, noun| match count {
-        1 => format!(", 1 {noun}"),
-        count => format!(", {count} {noun}s"),
-    };
-    let mut parts = count(app.services.len(), "service") + &count(app.routes.len(), "route");
-    for (number, noun) in [
-        (app.subscriptions.len(), "subscription"),
-        (app.schedules.len(), "schedule"),
-        (app.sagas.len(), "saga"),
-    ] {
-        if number > 0 {
-            parts += &count(number, noun);
-        }
-    }
-    session.terminal.info(&format!("{} is valid: app {}{parts}", file.display(), app.name));
+    session.terminal.info(&format!("{} is valid: {}", file.display(), summarize(&app)));
     print_hints(session, &app);
     Ok(Exit::Success)
+}
+
+/// Returns the app's name and the number of its objects of each kind.
+fn summarize(app: &App) -> String {
+    let tasks = app.services.values().filter(|service| service.kind == Kind::Task).count();
+    let mut summary = format!("app {}", app.name);
+    for (count, noun, show_zero) in [
+        (app.services.len() - tasks, "service", true),
+        (tasks, "task", false),
+        (app.routes.len(), "route", true),
+        (app.subscriptions.len(), "subscription", false),
+        (app.schedules.len(), "schedule", false),
+        (app.sagas.len(), "saga", false),
+    ] {
+        if count > 0 || show_zero {
+            let plural = if count == 1 { "" } else { "s" };
+            summary.push_str(&format!(", {count} {noun}{plural}"));
+        }
+    }
+    summary
 }
 
 /// Prints suggestions for a valid manifest.
@@ -63,4 +69,19 @@ pub(crate) fn print_hints(session: &CliSession, app: &App) {
 fn read_config_file(path: &Path) -> Option<String> {
     let is_file = fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() <= 1 << 20);
     is_file.then(|| fs::read_to_string(path).ok())?
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_manifest::{ManifestOptions, parse};
+
+    use super::*;
+
+    #[test]
+    fn counts_tasks_apart_from_services() {
+        let text = "app = 'shop'\n[service.api]\nrun = 'x'\n[service.web]\nrun = 'x'\n\
+                    [service.seed]\nrun = 'x'\nkind = 'task'\n";
+        let app = parse(text, Path::new("/srv/app.toml"), &ManifestOptions::default()).unwrap();
+        assert_eq!(summarize(&app), "app shop, 2 services, 1 task, 0 routes");
+    }
 }
