@@ -33,12 +33,14 @@ use target::HealthCheckError;
 /// The time for which refused connections count as a normal start. After that they are reported,
 /// because the instance may be listening on the wrong port.
 const LISTEN_GRACE: Duration = Duration::from_secs(10);
+/// The minimum time between scans of an instance's sockets, which cost far more than a probe.
+const PORT_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum time between probes, however often one is requested.
 const MIN_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The run time after which a service without probes counts as ready. Most programs that cannot
 /// start exit sooner, and so never appear ready.
 const UNPROBED_READY_DELAY: Duration = Duration::from_millis(500);
-/// The other common reason why a program never listens.
+/// A common reason why a program never listens.
 const STDIN_HINT: &str = "; if it waits for the end of its standard input, set stdin = \"closed\"";
 
 /// The health of an instance according to its probes.
@@ -60,6 +62,23 @@ pub(crate) struct HealthState {
 pub(crate) struct PreviousHealth {
     /// Whether the instance was ready, which implies that it passed its start probe.
     pub(crate) ready: bool,
+}
+
+/// Caches the result of [`ProbeTarget::find_wrong_port`] for [`PORT_SCAN_INTERVAL`].
+#[derive(Default)]
+struct PortScan {
+    scanned_at: Option<Instant>,
+    port: Option<u16>,
+}
+
+impl PortScan {
+    async fn wrong_port(&mut self, target: &ProbeTarget) -> Option<u16> {
+        if self.scanned_at.is_none_or(|time| time.elapsed() >= PORT_SCAN_INTERVAL) {
+            self.port = target.find_wrong_port().await;
+            self.scanned_at = Some(Instant::now());
+        }
+        self.port
+    }
 }
 
 pub(crate) struct Prober {
@@ -120,9 +139,11 @@ impl Prober {
         let mut last_error = "no response yet".to_owned();
         let probing = async {
             let mut schedule = ProbeSchedule::new(probe.interval, probe.interval);
+            let mut scan = PortScan::default();
             while let Err(error) = self.probe_once(probe).await {
                 last_error.clone_from(&error.text);
-                self.update(|state| state.reason = self.reason("start", &error, state));
+                let reason = self.reason("start", &error, &mut scan).await;
+                self.update(|state| state.reason = reason);
                 sleep(schedule.next_delay(ProbeOutcome::Unready)).await;
             }
         };
@@ -168,6 +189,7 @@ impl Prober {
             return self.track_address().await;
         }
         let mut schedule = ProbeSchedule::new(probe.interval, self.health.ready_interval());
+        let mut scan = PortScan::default();
         let mut rechecks = self.registration.rechecks();
         let mut failures = 0;
         loop {
@@ -187,11 +209,12 @@ impl Prober {
                 }
                 Err(error) => {
                     failures += u32::from(self.is_past_grace(probe));
+                    let reason = self.reason("ready", &error, &mut scan).await;
                     let over_threshold = failures >= probe.failure_threshold;
                     let serves = over_threshold && self.registration.record_failure(error.failure);
                     self.update(|state| {
                         state.ready = if over_threshold { serves } else { state.ready };
-                        state.reason = self.reason("ready", &error, state);
+                        state.reason = reason;
                         state.has_responded |= error.failure == ProbeFailure::Unhealthy;
                     });
                     if self.state.borrow().ready {
@@ -238,19 +261,25 @@ impl Prober {
 
     /// Returns the status reason for a failed probe, or `None` for a starting server that is not
     /// listening yet.
-    fn reason(&self, role: &str, error: &HealthCheckError, state: &HealthState) -> Option<String> {
+    async fn reason(
+        &self,
+        role: &str,
+        error: &HealthCheckError,
+        scan: &mut PortScan,
+    ) -> Option<String> {
         let HealthCheckError { failure, text } = error;
-        if *failure != ProbeFailure::Refused || state.has_responded {
+        if *failure != ProbeFailure::Refused || self.state.borrow().has_responded {
             return Some(format!("{role}: {text}"));
         }
-        let in_grace = self.started.elapsed() < LISTEN_GRACE;
-        let stdin = if self.target.close_stdin { "" } else { STDIN_HINT };
-        (!in_grace).then(|| {
-            format!(
-                "{role}: {text}; if it is not just slow to start, check that it listens on \
-             $PORT{stdin}"
-            )
-        })
+        if self.started.elapsed() < LISTEN_GRACE {
+            return None;
+        }
+        let hint = match scan.wrong_port(&self.target).await {
+            Some(port) => format!("; it listens on port {port} instead; make it listen on $PORT"),
+            None if self.target.close_stdin => String::new(),
+            None => STDIN_HINT.to_owned(),
+        };
+        Some(format!("{role}: {text}{hint}"))
     }
 
     async fn probe_once(&self, probe: &Probe) -> Result<Option<IpAddr>, HealthCheckError> {

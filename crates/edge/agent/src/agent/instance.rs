@@ -180,6 +180,7 @@ impl InstanceTask {
             instance: self.id.clone(),
             directory: record.directory,
             ports: record.ports.clone(),
+            shim_pid: status.shim.pid,
             started_ms: status.started_ms,
             logs: LogReader::new(&self.context.data_dir),
             data_dir: self.context.data_dir.clone(),

@@ -43,6 +43,8 @@ pub(crate) struct ProbeTarget {
     /// The number of its data directory, if the service has data.
     pub(crate) directory: u32,
     pub(crate) ports: BTreeMap<String, u16>,
+    /// The process id of its shim, from which its processes descend.
+    pub(crate) shim_pid: u32,
     pub(crate) started_ms: u64,
     pub(crate) logs: LogReader,
     pub(crate) data_dir: PathBuf,
@@ -102,6 +104,14 @@ impl ProbeTarget {
             }
         }
         None
+    }
+
+    /// Returns a port on which the instance listens, unless it listens on an assigned one.
+    pub(crate) async fn find_wrong_port(&self) -> Option<u16> {
+        let pid = self.shim_pid;
+        let listening = spawn_blocking(move || synod_sys::port::listening_ports(pid)).await.ok()?;
+        let uses_assigned_port = self.ports.values().any(|port| listening.contains(port));
+        listening.first().copied().filter(|_| !uses_assigned_port)
     }
 
     /// Waits until the instance logs a line that matches `pattern`.

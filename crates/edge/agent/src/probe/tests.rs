@@ -29,6 +29,8 @@ async fn server(responses: &'static [&'static str]) -> ProbeTarget {
         instance: "web-0-1".into(),
         directory: 0,
         ports: BTreeMap::from([("http".into(), number)]),
+        // No process has this id.
+        shim_pid: 1 << 30,
         started_ms: 0,
         logs: LogReader::new(std::path::Path::new("/nonexistent")),
         data_dir: "/nonexistent".into(),
@@ -300,7 +302,24 @@ async fn reports_refused_connections_only_after_grace() {
     };
     assert_eq!((early.ready, early.reason), (false, None));
     let reason = late.reason.unwrap();
-    assert!(reason.contains("$PORT") && reason.contains("stdin = \"closed\""), "{reason}");
+    assert!(!reason.contains("$PORT") && reason.contains("stdin = \"closed\""), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn mentions_port_variable_if_instance_listens_elsewhere() {
+    let target = ProbeTarget { shim_pid: std::process::id(), ..server(&[""]).await };
+    assert_eq!(target.find_wrong_port().await, None);
+
+    let ports = BTreeMap::from([("http".into(), synod_testkit::reserved_address().port())]);
+    let target = ProbeTarget { ports, ..target };
+    let health = Health { ready: Some(probe(1)), live: None, start: None };
+    let registry = ProbeRegistry::default();
+    let (prober, _state) =
+        Prober::new(Kind::Service, health, target, PreviousHealth::default(), &registry);
+    let error = prober.target.probe(&http()).await.unwrap_err();
+    sleep(LISTEN_GRACE).await;
+    let reason = prober.reason("ready", &error, &mut PortScan::default()).await.unwrap();
+    assert!(reason.contains("$PORT") && !reason.contains("stdin"), "{reason}");
 }
 
 #[tokio::test]
