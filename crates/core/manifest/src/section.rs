@@ -44,15 +44,17 @@ impl<'a> ManifestSection<'a> {
         keys: &'static SectionKeys,
     ) -> Option<Self> {
         let entries = open_map(reader, node)?;
-        for entry in entries {
+        for (index, entry) in entries.iter().enumerate() {
+            check_key(reader, entry, keys);
+            // Report the later entry: if a profile causes the conflict, that is the profile's.
             let key = keys.canonical(&entry.key);
-            if key == entry.key {
-                check_key(reader, entry, keys);
-            } else if let Some(current) = entries.iter().find(|other| other.key == key) {
-                let alias = &entry.key;
-                let message = format!("is also set as {alias}, its older spelling");
-                let help = format!("write only {key}, also in profiles");
-                reader.report_at(&current.key_span, &current.node.path, message, Some(help));
+            if keys.supported.contains(&key)
+                && let Some(first) =
+                    entries[..index].iter().find(|other| keys.canonical(&other.key) == key)
+            {
+                let message = format!("is also set as {}", first.key);
+                let help = format!("both spell the same key; write only {key}");
+                reader.report_at(&entry.key_span, &entry.node.path, message, Some(help));
             }
         }
         Some(Self { reader, path: &node.path, span: &node.span, entries, keys })
@@ -108,7 +110,7 @@ const FOREIGN_KEYS: [(&str, &str); 9] = [
 ];
 
 fn check_key(reader: &ManifestReader<'_>, entry: &TomlEntry, keys: &SectionKeys) {
-    let key = entry.key.as_str();
+    let key = keys.canonical(&entry.key);
     if keys.supported.contains(&key) {
         return;
     }

@@ -1,9 +1,8 @@
 //! Keys and values that have an older spelling.
 
-use synod_manifest::ManifestOptions;
 use synod_spec::OnDead;
 
-use crate::{app, read, read_with, render};
+use crate::{app, read, render};
 
 /// Returns a manifest whose subscription `a` ends with `lines`.
 fn manifest(lines: &str) -> String {
@@ -26,15 +25,14 @@ fn both_spellings_give_same_app() {
 #[test]
 fn rejects_both_keys_at_once() {
     let output = errors("key = 'id'\nconcurrency = 4\nside_by_side = 4");
-    assert!(output.contains("concurrency: is also set as side_by_side"), "{output}");
+    assert!(output.contains("side_by_side: is also set as concurrency"), "{output}");
 }
 
 #[test]
 fn rejects_other_spelling_in_profile() {
-    let options = ManifestOptions { profile: Some("ci".into()), ..ManifestOptions::default() };
     for (base, profile) in [("concurrency", "side_by_side"), ("side_by_side", "concurrency")] {
         let lines = format!("key = 'id'\n{base} = 4\n[profile.ci.subscription.a]\n{profile} = 2");
-        let problems = read_with(&manifest(&lines), &options).unwrap_err();
+        let problems = read(&manifest(&lines)).unwrap_err();
         assert!(problems[0].message.contains("is also set as"), "{problems:?}");
     }
 }
