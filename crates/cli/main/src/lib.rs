@@ -4,13 +4,14 @@
 mod docs_tests;
 mod explain;
 mod generate;
+mod help;
 mod lazy_args;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use synod_cli_app::{
     check, console, daemon, down, exec, init, proxy, ps, rehearse, relay, restart, sandbox,
     services, test, up, why,
@@ -87,7 +88,7 @@ enum CliCommand {
     Projection(LazyArgs<projection::ProjectionArgs>),
     /// List services and their addresses
     Services(LazyArgs<services::ServicesArgs>),
-    /// Show live request rates, errors, latency, CPU and memory of services
+    /// Show live request rates, errors, latency, CPU and memory
     Top(LazyArgs<top::TopArgs>),
     /// Publish, list and replay events
     Event(LazyArgs<event::EventArgs>),
@@ -105,7 +106,7 @@ enum CliCommand {
     Member(LazyArgs<member::MemberArgs>),
     /// Make a signing key for a member or a client
     Keygen(LazyArgs<keygen::KeygenArgs>),
-    /// Read and write the keys of a PBFT store, and verify every response
+    /// Read and write keys of a PBFT store, and verify every response
     Kv(LazyArgs<kv::KvArgs>),
     /// Show and change the members and clients of a PBFT store
     Roster(LazyArgs<roster::RosterArgs>),
@@ -143,7 +144,7 @@ pub fn main() -> ExitCode {
     if etcd::is_invoked_as_etcd() {
         return etcd::run_as_etcd();
     }
-    let cli = Cli::parse();
+    let cli = parse_args();
     let terminal = Terminal::new(cli.color, cli.quiet);
     let exit = match run(cli, terminal) {
         Ok(exit) => exit,
@@ -155,6 +156,14 @@ pub fn main() -> ExitCode {
         }
     };
     ExitCode::from(exit.code())
+}
+
+/// Parses the process's arguments. Exits after printing help or a usage error.
+fn parse_args() -> Cli {
+    let mut command = help::group_commands(Cli::command());
+    let mut matches = command.get_matches_mut();
+    Cli::from_arg_matches_mut(&mut matches)
+        .unwrap_or_else(|error| error.format(&mut command).exit())
 }
 
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
