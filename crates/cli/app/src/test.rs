@@ -221,7 +221,7 @@ async fn ensure_not_running(session: &CliSession, app: &str, timeout: Duration) 
         Some(_) => {}
     }
     let message = format!(
-        "{app} is running, and a test would end it; nothing was changed. Use another --data-dir \
+        "{app} is running, and a test would stop it; nothing was changed. Use another --data-dir \
          for the test, or `synod down {app}` first"
     );
     Err(Failure::new(FailureKind::Conflict, message).into())

@@ -16,9 +16,9 @@ use access::{SourceAccess, TargetAccess};
 /// written to etcd. Users and roles are not copied, and watchers must read again because revisions
 /// change.
 ///
-/// To cut over, run with --follow until both clusters are in step. Then stop the programs that
-/// write, press Ctrl-C, wait for "everything is here", and start the programs with the new
-/// addresses.
+/// To cut over, run with --follow until both clusters are in sync. Then stop the programs that
+/// write, press Ctrl-C, wait for "everything up to revision N was copied", and start the programs
+/// with the new addresses.
 #[derive(Debug, Args)]
 pub struct MigrateArgs {
     /// The members of the source etcd, such as etcd://10.0.0.1:2379,10.0.0.2:2379; write https://

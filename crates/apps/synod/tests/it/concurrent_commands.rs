@@ -221,7 +221,7 @@ fn test_rejects_app_started_while_waiting() {
     let mut test = BackgroundCommand::spawn(&home, &["test", "--", "true"]);
     test.expect_line("waiting for another command");
     fs::write(home.path(".built"), "").expect("write file");
-    test.expect_exit(4, "a test would end it");
+    test.expect_exit(4, "a test would stop it");
     up.expect_exit(0, "ready");
 }
 

@@ -204,7 +204,7 @@ mod tests {
             "KeyError: 'id'",
             "File \"/app/a.py\", line 7, in order",
             "select * from t",
-            "GET http://stock/7 answered 404",
+            "GET http://stock/7 returned 404",
         ];
         assert_eq!(span_column(&spans, &json!([]), &json!([])), expected);
     }

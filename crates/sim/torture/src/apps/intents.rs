@@ -166,7 +166,7 @@ fn command_intents(
         CliCommand::Restart(component) => vec![intent(IntentGoal::Restart(component))],
         CliCommand::Stop(component) => vec![intent(IntentGoal::Stop(component))],
         _ if interrupted_during_build(history, index, command) => vec![],
-        CliCommand::Test if command.output.contains("a test would end it") => vec![],
+        CliCommand::Test if command.output.contains("a test would stop it") => vec![],
         CliCommand::Test => {
             let ready = history.child(index, AppComponent::Check).map(|check| check.started);
             let up = CommandIntent {
