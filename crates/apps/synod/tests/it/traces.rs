@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TelemetrySource};
 
 use crate::home::{TestHome, WAIT_TIMEOUT};
+use crate::output::log_texts;
 
 const APP: &str = r#"
 app = "shop"
@@ -130,12 +131,12 @@ fn trace_logs_include_stack_lines() {
     home.up(&home.manifest("app.toml", &app));
     let logs = |extra: &[&str]| home.run([&["logs", "--app", "shop"][..], extra].concat()).stdout();
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !logs(&[]).contains("job/0 end") {
+    while !log_texts(&logs(&[]), "job").contains(&"end") {
         assert!(Instant::now() < deadline, "{}", logs(&[]));
     }
     for extra in [&[][..], &["--tail", "1"], &["--level", "error"], &["--text", "ONE"]] {
         let output = logs(&[&["--trace", TRACE][..], extra].concat());
-        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        let texts = log_texts(&output, "job");
         assert_eq!(texts, [&*format!("ERROR one {TRACE}"), "  at first"], "{extra:?}");
     }
     assert_eq!(logs(&["--trace", TRACE, "--text", "other"]), "");
@@ -154,12 +155,12 @@ fn tail_counts_lines_with_equal_timestamps() {
     home.up(&home.manifest("app.toml", &app));
     let logs = |extra: &[&str]| home.run([&["logs", "--app", "shop"][..], extra].concat()).stdout();
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !logs(&[]).contains("job/0 end") {
+    while !log_texts(&logs(&[]), "job").contains(&"end") {
         assert!(Instant::now() < deadline, "{}", logs(&[]));
     }
     for (tail, first) in [("1", 8), ("2", 6), ("9", 0)] {
         let output = logs(&["--trace", TRACE, "--tail", tail]);
-        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        let texts = log_texts(&output, "job");
         assert_eq!(texts, lines[first..], "{tail}");
     }
 }
@@ -216,7 +217,7 @@ fn merges_sdk_logs_without_duplicates() {
         (&["--trace", TRACE], 2),
     ] {
         let output = logs(extra);
-        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        let texts = log_texts(&output, "job");
         assert_eq!(texts, all[first..], "{extra:?}");
     }
 }
