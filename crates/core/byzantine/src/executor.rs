@@ -241,7 +241,7 @@ impl BatchContext<'_> {
         match &applied.outcome {
             _ if applied.duplicate => {}
             CommandOutcome::LeaseGranted(lease) => {
-                self.deadlines.set(lease.id, self.time + lease.ttl)
+                self.deadlines.set(lease.id, self.time + lease.ttl);
             }
             CommandOutcome::LeaseRevoked(lease) => self.deadlines.remove(*lease),
             CommandOutcome::Compacted

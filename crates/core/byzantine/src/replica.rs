@@ -196,7 +196,7 @@ impl PbftReplica {
             }
             PbftReplicaInput::DiskFailed { reason } => self.halt(now, &reason),
             PbftReplicaInput::DiskRead { ticket, bytes } => {
-                self.machine.on_disk_read(now, ticket, bytes)
+                self.machine.on_disk_read(now, ticket, bytes);
             }
             // Snapshots are taken only at agreed checkpoints, so the only way to free space is to
             // speed up the one in progress.
@@ -327,7 +327,7 @@ impl PbftReplica {
                 );
             }
             PbftOutput::Append { ticket, record } => {
-                self.journal.append(&mut self.machine, ticket, &record)
+                self.journal.append(&mut self.machine, ticket, &record);
             }
             PbftOutput::ReadSnapshot { to, sequence, offset, len } => {
                 match self.snapshots.position(sequence) {

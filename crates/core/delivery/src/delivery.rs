@@ -104,12 +104,12 @@ impl Delivery {
         match input {
             DeliveryInput::Abandoned(position) => self.on_abandoned(position),
             DeliveryInput::AttemptEnded { sent, outcome } => {
-                self.on_outcome(now_ms, sent, outcome, &mut outputs)
+                self.on_outcome(now_ms, sent, outcome, &mut outputs);
             }
             DeliveryInput::LateAck(position) => self.on_late_ack(position),
             DeliveryInput::Read { records, to } => self.on_read(records, to),
             DeliveryInput::BacklogRead { after, records, to } => {
-                self.on_backlog_read(after, records, to)
+                self.on_backlog_read(after, records, to);
             }
             DeliveryInput::SubscriberChanged => self.on_subscriber_changed(),
             DeliveryInput::Retried(position) => self.on_retried(position),
@@ -317,7 +317,7 @@ impl Delivery {
             Some(_) => {}
             // The record must be reread to learn its key.
             None if position <= self.read_position => {
-                drop(self.unloaded.insert(position, OpenRecord::default()))
+                drop(self.unloaded.insert(position, OpenRecord::default()));
             }
             None => {}
         }

@@ -114,7 +114,7 @@ fn instructions(text: &str) -> Vec<(usize, String)> {
         match (instructions.last_mut(), &heredoc) {
             (_, Some(end)) if line == end => heredoc = None,
             (Some((_, instruction)), Some(_)) if !continues => {
-                *instruction += &format!("; {piece}")
+                *instruction += &format!("; {piece}");
             }
             (Some((_, instruction)), _) if continues => *instruction += &format!(" {piece}"),
             _ => {

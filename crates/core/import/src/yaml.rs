@@ -160,7 +160,7 @@ impl<'a> YamlReader<'a> {
             match key.text() {
                 None => return Err((key.line, "a key must be text".to_owned())),
                 Some("<<") => {
-                    merged.extend(node.items().iter().flat_map(YamlNode::entries).cloned())
+                    merged.extend(node.items().iter().flat_map(YamlNode::entries).cloned());
                 }
                 Some(name) if entries.iter().any(|(known, _)| known == name) => {
                     return Err((key.line, format!("the key `{name}` appears twice; remove one")));

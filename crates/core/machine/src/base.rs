@@ -123,7 +123,7 @@ fn check_records(
         };
         match result {
             Ok(file_index) => {
-                contents.extend(file_index.map(|file_index| (file.key(), file_index)))
+                contents.extend(file_index.map(|file_index| (file.key(), file_index)));
             }
             Err((offset, reason)) => {
                 mark!(ReplicaRecordsDamaged);

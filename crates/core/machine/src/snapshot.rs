@@ -282,7 +282,7 @@ impl SnapshotReader {
                 match (&mut self.unverified, &mut self.restore) {
                     (Some((_, chunks)), _) => chunks.push(frame.payload.to_vec()),
                     (None, Some(restore)) => {
-                        restore.push(frame.payload).map_err(|_| INVALID_CHUNK)?
+                        restore.push(frame.payload).map_err(|_| INVALID_CHUNK)?;
                     }
                     (None, None) => {}
                 }

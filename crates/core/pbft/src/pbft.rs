@@ -292,10 +292,10 @@ impl Pbft {
             }
             PbftMessage::Offer(offer) => transfer.on_offer(context, from, offer),
             PbftMessage::Prepare { signed, proposal } => {
-                self.orderer().on_prepare(signed, proposal)
+                self.orderer().on_prepare(signed, proposal);
             }
             PbftMessage::PrePrepare { signed, batch } => {
-                self.orderer().on_pre_prepare(signed, batch)
+                self.orderer().on_pre_prepare(signed, batch);
             }
             PbftMessage::Request(request) => self.pending.on_request(request, RequestSource::Peer),
             PbftMessage::Stable(certificate) => checkpoints.on_stable(context, &certificate),

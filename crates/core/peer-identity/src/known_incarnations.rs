@@ -173,10 +173,10 @@ mod tests {
                             panic!("{label}: the peer made no claim")
                         }
                         (PeerAdmission::Known, _) => {
-                            assert!(is_genuine && known.is_some(), "{label}")
+                            assert!(is_genuine && known.is_some(), "{label}");
                         }
                         (PeerAdmission::New, _) => {
-                            assert!(is_genuine && known.is_none(), "{label}")
+                            assert!(is_genuine && known.is_none(), "{label}");
                         }
                     }
                 }

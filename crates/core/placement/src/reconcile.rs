@@ -392,7 +392,7 @@ impl<'a> Planner<'a> {
                     self.plan.actions.push(ReconcileAction::Run { id: held.id.clone(), node });
                 }
                 (PendingStart::Held(held), Err(reasons)) => {
-                    self.hold(held, vec![reasons.to_string()])
+                    self.hold(held, vec![reasons.to_string()]);
                 }
                 (PendingStart::New(mut new), Ok(node)) => {
                     new.desired = Desired::Run;

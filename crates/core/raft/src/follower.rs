@@ -60,9 +60,9 @@ impl FollowerHandler<'_> {
             return;
         }
         if self.log_contains(last) {
-            self.commit_up_to(last.index)
+            self.commit_up_to(last.index);
         } else {
-            self.send_mismatch(last, 0)
+            self.send_mismatch(last, 0);
         }
     }
 

@@ -165,7 +165,7 @@ impl FollowerProgress {
         match &self.state {
             // `prev` comes from the peer, so incrementing it could overflow.
             ReplicationState::Probe { .. } if prev.get() != self.next.get() - 1 => {
-                mark!(RaftMismatchStale)
+                mark!(RaftMismatchStale);
             }
             ReplicationState::Replicate(_) if prev <= self.matched => mark!(RaftMismatchStale),
             // Either the follower has lost acknowledged entries without noticing, or the reply is

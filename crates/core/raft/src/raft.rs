@@ -146,7 +146,7 @@ impl Raft {
             }
             RaftInput::SnapshotCreated { snapshot } => self.on_snapshot_created(snapshot),
             RaftInput::SnapshotProgress { snapshot, stored_bytes } => {
-                self.snapshot_receiver().on_progress(snapshot, stored_bytes)
+                self.snapshot_receiver().on_progress(snapshot, stored_bytes);
             }
             RaftInput::SnapshotReceived { snapshot, is_intact } => {
                 self.on_snapshot_received(snapshot, is_intact);
@@ -317,14 +317,14 @@ impl Raft {
             | MessageBody::Records { .. }
             | MessageBody::RecordsWanted { .. } => {}
             MessageBody::PreVoteResponse { .. } => {
-                self.election_handler().on_pre_vote_rejected(from)
+                self.election_handler().on_pre_vote_rejected(from);
             }
             MessageBody::ReadIndex { id } => self.read_handler().on_read_index(from, id),
             MessageBody::ReadIndexResponse { id, index } => {
-                self.reads.on_read_index_response(id, index)
+                self.reads.on_read_index_response(id, index);
             }
             MessageBody::RequestVote { last, .. } => {
-                self.election_handler().on_request_vote(from, last)
+                self.election_handler().on_request_vote(from, last);
             }
             MessageBody::SnapshotChunk { snapshot, offset, digest, bytes } => {
                 self.on_snapshot_chunk(from, snapshot, offset, digest, bytes);
@@ -407,7 +407,7 @@ impl Raft {
                     self.context.schedule_expiry(next);
                 }
                 RaftTimer::Election => {
-                    self.step_election(|election| election.on_election_timeout())
+                    self.step_election(|election| election.on_election_timeout());
                 }
                 RaftTimer::Heartbeat => self.on_heartbeat_timeout(),
                 RaftTimer::Retry => {

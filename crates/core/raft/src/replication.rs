@@ -60,9 +60,9 @@ impl Replicator<'_> {
             AppendOutcome::Mismatch { prev, hint, has_lost_entries } => {
                 let next = log.last_possible_match(hint).next();
                 if has_lost_entries {
-                    progress.on_entries_lost(next)
+                    progress.on_entries_lost(next);
                 } else {
-                    progress.on_mismatch(prev, next)
+                    progress.on_mismatch(prev, next);
                 }
             }
         }

@@ -251,7 +251,7 @@ impl Replica {
             // restart can determine what is on the disk.
             ReplicaInput::DiskFailed { reason: failure } => self.halt(&failure),
             ReplicaInput::DiskRead { ticket, bytes } => {
-                self.machine.on_disk_read(now, ticket, bytes)
+                self.machine.on_disk_read(now, ticket, bytes);
             }
             ReplicaInput::LeaseKeepAlive { token, lease } => {
                 self.read(now, token, LinearizableRead::LeaseKeepAlive(lease));
@@ -261,14 +261,14 @@ impl Replica {
                 self.read(now, token, LinearizableRead::Query(MachineQuery::LeaseKeys(lease)));
             }
             ReplicaInput::LeaseList { token } => {
-                self.read(now, token, LinearizableRead::Query(MachineQuery::LeaseList))
+                self.read(now, token, LinearizableRead::Query(MachineQuery::LeaseList));
             }
             ReplicaInput::LeaseStatus { token, lease } => {
-                self.read(now, token, LinearizableRead::LeaseStatus(lease))
+                self.read(now, token, LinearizableRead::LeaseStatus(lease));
             }
             ReplicaInput::LogFull => self.on_log_full(now),
             ReplicaInput::Propose { token, request } => {
-                self.proposal_handler().on_propose(now, token, request)
+                self.proposal_handler().on_propose(now, token, request);
             }
             ReplicaInput::Read { token, request, consistency } => {
                 self.query(now, token, MachineQuery::Range(request), consistency);
@@ -283,7 +283,7 @@ impl Replica {
             }
             ReplicaInput::Receive { from, message } => self.on_receive(now, from, message),
             ReplicaInput::Snapshot { token } => {
-                self.machine.request_snapshot(token, self.is_up_to_date())
+                self.machine.request_snapshot(token, self.is_up_to_date());
             }
             ReplicaInput::SnapshotFailed { ticket, failure } => {
                 self.machine.on_job_failed(now, ticket, failure, LOG_COVERED_BY_SNAPSHOT);
@@ -451,7 +451,7 @@ impl Replica {
                 }
                 RaftOutput::Apply { entries } => self.apply(now, entries),
                 RaftOutput::Changed { token } => {
-                    self.respond(token, Ok(MachineResponse::MembershipChanged))
+                    self.respond(token, Ok(MachineResponse::MembershipChanged));
                 }
                 RaftOutput::InstallSnapshot { snapshot } => {
                     self.install_snapshot(now, snapshot.position);
@@ -577,7 +577,7 @@ impl Replica {
                 self.raft.handle(now, RaftInput::SnapshotWriteFailed { until });
             }
             MachineNotice::RecordsArrived | MachineNotice::SnapshotLoaded => {
-                self.apply_deferred(now)
+                self.apply_deferred(now);
             }
             MachineNotice::RecordsRead {
                 to,

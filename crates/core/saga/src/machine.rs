@@ -207,13 +207,13 @@ impl SagaMachine {
     pub fn apply(&mut self, now_ms: u64, input: SagaInput) {
         match input {
             SagaInput::Response { step, direction, outcome } => {
-                self.on_response(now_ms, step, direction, outcome)
+                self.on_response(now_ms, step, direction, outcome);
             }
             SagaInput::Decision(OperatorDecision::GiveUp) => self.on_give_up(now_ms),
             SagaInput::Decision(OperatorDecision::Retry(step)) => self.on_retry(now_ms, step),
             SagaInput::Decision(OperatorDecision::Skip(step)) => self.on_skip(now_ms, step),
             SagaInput::Decision(OperatorDecision::Undo) if self.can_be_undone() => {
-                self.on_undo(now_ms)
+                self.on_undo(now_ms);
             }
             SagaInput::Decision(OperatorDecision::Undo) => self.confirm_refusal(now_ms),
             SagaInput::Timeout => {}
@@ -371,22 +371,22 @@ impl SagaMachine {
         let is_forward = self.journal.abort_reason.is_none();
         match (self.journal.steps[step].stage, direction, outcome) {
             (StepStage::Running, StepDirection::Do, StepOutcome::Done) => {
-                self.enter(now_ms, step, StepStage::Done)
+                self.enter(now_ms, step, StepStage::Done);
             }
             (StepStage::Running, StepDirection::Do, StepOutcome::Refused) if is_forward => {
-                self.on_refused(now_ms, step)
+                self.on_refused(now_ms, step);
             }
             (StepStage::Running | StepStage::Undoing, StepDirection::Do, StepOutcome::Refused) => {
-                self.refuse(now_ms, step)
+                self.refuse(now_ms, step);
             }
             (StepStage::Undoing, StepDirection::Undo, StepOutcome::Done) => {
-                self.enter(now_ms, step, StepStage::Undone)
+                self.enter(now_ms, step, StepStage::Undone);
             }
             (StepStage::Undoing, StepDirection::Undo, StepOutcome::Refused) => {
                 self.journal.steps[step].is_held = true;
             }
             (StepStage::Running, StepDirection::Do, _) if is_forward => {
-                self.on_failure(now_ms, step, outcome)
+                self.on_failure(now_ms, step, outcome);
             }
             (StepStage::Undoing, StepDirection::Undo, _) => self.on_failure(now_ms, step, outcome),
             // A decision made the response obsolete, or the step is about to be undone.

@@ -79,7 +79,7 @@ impl WalRecovery {
         for file in files {
             match *file {
                 FileName::Segment { sequence, first } => {
-                    segments.push(SegmentId { sequence, first })
+                    segments.push(SegmentId { sequence, first });
                 }
                 FileName::SegmentDraft { .. } => repairs.push(DiskOp::Remove { file: *file }),
                 _ => (),

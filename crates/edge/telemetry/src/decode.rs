@@ -195,7 +195,7 @@ impl SeriesBuilder {
         match data {
             Some(Data::Gauge(data)) => {
                 data.data_points.iter().for_each(|data_point| {
-                    add("gauge", &data_point.attributes, 0, number_point(data_point))
+                    add("gauge", &data_point.attributes, 0, number_point(data_point));
                 });
             }
             Some(Data::Sum(data)) => {

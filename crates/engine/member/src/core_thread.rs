@@ -263,7 +263,7 @@ impl CoreThread {
             CoreMessage::Receive(from, mut messages, _permit) => {
                 if let Some(progress_store) = &self.progress_store {
                     progress_store.with_detector(|detector| {
-                        messages.retain(|message| detector.admit(from, message))
+                        messages.retain(|message| detector.admit(from, message));
                     });
                 }
                 self.last_seen.record(from, now);
@@ -345,7 +345,7 @@ impl CoreThread {
                     self.send_to_disk(WriterJob::Read { ticket, file, offset, len });
                 }
                 ReplicaOutput::RecordsAppended { keyspace, last } => {
-                    self.waiters.on_records_appended(keyspace, last)
+                    self.waiters.on_records_appended(keyspace, last);
                 }
                 ReplicaOutput::Halt { reason } => {
                     tracing::error!(reason, "the member stopped");
@@ -358,13 +358,13 @@ impl CoreThread {
                 }
                 ReplicaOutput::Send { to, message, after } => self.outbox.send(to, &message, after),
                 ReplicaOutput::Warn(warning) => {
-                    tracing::warn!(%warning, "the member continues after a problem")
+                    tracing::warn!(%warning, "the member continues after a problem");
                 }
                 ReplicaOutput::WatchBatch { watch, events, revision } => {
                     self.waiters.on_batch(watch, WatchBatch { events, revision });
                 }
                 ReplicaOutput::WatchEnded { watch, error } => {
-                    self.waiters.on_watch_ended(watch, error)
+                    self.waiters.on_watch_ended(watch, error);
                 }
             }
         }

@@ -40,14 +40,14 @@ impl PeerHandler for RaftPeerHandler {
             match decode_all(payload) {
                 Ok(message) => messages.push(message),
                 Err(error) => {
-                    tracing::warn!(peer = %from, %error, "failed to decode a peer message")
+                    tracing::warn!(peer = %from, %error, "failed to decode a peer message");
                 }
             }
         }
         match self.mailbox.reserve_peer_bytes(bytes) {
             Some(permit) => self.mailbox.send_inline(CoreMessage::Receive(from, messages, permit)),
             None => {
-                tracing::debug!(peer = %from, bytes, "inbound queue is full; dropping messages")
+                tracing::debug!(peer = %from, bytes, "inbound queue is full; dropping messages");
             }
         }
     }

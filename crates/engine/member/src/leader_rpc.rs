@@ -215,7 +215,7 @@ fn encode_error(error: &ClusterChangeError, out: &mut Vec<u8>) {
         // A stopped member did not execute the request, so the caller can retry with the next
         // leader.
         ClusterChangeError::NotLeader | ClusterChangeError::Store(Error::Stopped { .. }) => {
-            out.push(6)
+            out.push(6);
         }
         ClusterChangeError::Store(Error::Unknown { reason }) => {
             out.push(13);

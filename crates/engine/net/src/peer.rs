@@ -197,7 +197,7 @@ impl OutboundPeer {
                     match &error {
                         // Rate-limit, because a Byzantine peer can give a new reason each time.
                         _ if matches!(auth, OutboundAuth::PinnedKeys(_)) => {
-                            self.warn(address, &reason)
+                            self.warn(address, &reason);
                         }
                         _ if reason == last_reason => {}
                         // These need an operator. Other errors clear once the network or the peer

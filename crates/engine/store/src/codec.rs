@@ -230,7 +230,7 @@ impl Encode for RecordsRequest {
             RecordSelector::BackwardFrom(position) => (1_u8, *position).encode(out),
             RecordSelector::Last(stream) => (2_u8, stream.clone()).encode(out),
             RecordSelector::Stream { stream, after } => {
-                (3_u8, (stream.clone(), *after)).encode(out)
+                (3_u8, (stream.clone(), *after)).encode(out);
             }
         }
         (self.bytes_max as u64).encode(out);

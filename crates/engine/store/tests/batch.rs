@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use synod_store::{batch, enable_batching, flush_batch, run_or_defer};
+use synod_store::{batch_requests, enable_batching, flush_batch, run_or_defer};
 
 #[test]
 fn defers_work_to_end_of_innermost_batch() {

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use synod_store::batch;
+use synod_store::batch_requests;
 use tokio::io::AsyncWrite;
 
 use crate::buffered_socket::BufferedSocket;

@@ -42,7 +42,7 @@ macro_rules! routes {
         fn route(path: &str) -> Option<(&'static str, &'static str, GrpcHandler)> {
             match path.strip_prefix('/')?.split_once('/')? {
                 $($(($service, $method) => {
-                    let handler: Handler = |shared, request| Box::pin($serve(shared, request));
+                    let handler: GrpcHandler = |shared, request| Box::pin($serve(shared, request));
                     Some(($service, $method, handler))
                 })+)+
                 _ => None,

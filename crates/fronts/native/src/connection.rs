@@ -14,7 +14,7 @@ use synod_remote::wire::{
     FrameBuffer, FrameOutbox, NativeCall, NativeReply, OversizedFrameError, RESPONSE_BYTES_MAX,
     ToClient, ToMember, push_frame,
 };
-use synod_store::{ClusterChangeError, Error, batch};
+use synod_store::{ClusterChangeError, Error, batch_requests};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;

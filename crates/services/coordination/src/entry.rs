@@ -155,7 +155,7 @@ impl<B: QueueBackend> Drop for QueueEntry<'_, B> {
         if self.delete_on_drop {
             let (backend, key, claimed) = (self.backend.clone(), self.key.clone(), self.claimed);
             self.backend.spawn_cleanup(Box::pin(async move {
-                remove_abandoned(&backend, key, claimed).await
+                remove_abandoned(&backend, key, claimed).await;
             }));
         }
     }

@@ -65,7 +65,7 @@ impl NodeLease {
             match self.store.lease_grant(None, self.ttl).await {
                 Ok(granted) => return granted.id,
                 Err(error) => {
-                    tracing::warn!(%error, "failed to replace the node's lost lease; retrying")
+                    tracing::warn!(%error, "failed to replace the node's lost lease; retrying");
                 }
             }
             backoff.wait().await;

@@ -132,7 +132,7 @@ impl MutantSearch<'_> {
                 let outcome = self.run_batch(swarm, start, end, &mut seeds_tried, runner);
                 match outcome {
                     BatchOutcome::BaselineFailure(seed) => {
-                        baseline_failures.push((swarm.profile, seed))
+                        baseline_failures.push((swarm.profile, seed));
                     }
                     BatchOutcome::Killed(seed, violation) => {
                         return self.killed_by_seed(swarm, seed, &violation, seeds_tried, runner);

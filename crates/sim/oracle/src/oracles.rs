@@ -377,14 +377,14 @@ impl Oracles {
                 })?;
             }
             Observation::DiskFailed { member, ticket, .. } => {
-                self.cluster.on_snapshot_job_failed(member, ticket)
+                self.cluster.on_snapshot_job_failed(member, ticket);
             }
             Observation::DiskIssued { member, job } => self.cluster.on_job_issued(member, job),
             Observation::Wiped { member } => self.cluster.wipe(member),
             Observation::Lost { member } => self.cluster.crash(member, true),
             Observation::RolledBack { member } => self.cluster.roll_back(member),
             Observation::Released { from, message, .. } => {
-                self.cluster.on_message_sent(from, message)
+                self.cluster.on_message_sent(from, message);
             }
             Observation::Returned { op, outcome, .. } => self.calls.on_returned(op, outcome),
             Observation::Started { member, replica } => self.on_started(member, replica)?,

@@ -86,14 +86,14 @@ impl ClientKnowledge {
         };
         match *call {
             StoreCall::CompareAndPut { key, .. } if !succeeded => {
-                self.update_key(key, revision, found)
+                self.update_key(key, revision, found);
             }
             StoreCall::CompareAndPut { key, serial } | StoreCall::Put { key, serial } => {
                 self.update_key(key, revision, written(key, serial));
             }
             StoreCall::Delete { key } => self.update_key(key, revision, None),
             StoreCall::DeleteSpan { span } => {
-                span.keys().for_each(|key| self.update_key(key, revision, None))
+                span.keys().for_each(|key| self.update_key(key, revision, None));
             }
             StoreCall::PutIfSpan { key, serial, .. } if succeeded => {
                 self.update_key(key, revision, written(key, serial));

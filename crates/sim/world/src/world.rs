@@ -318,7 +318,7 @@ impl<'r, G: SimNode> World<'r, G> {
                 }
                 NodeEffect::Halt { reason } => halt = Some(reason),
                 NodeEffect::Operated { token, is_done } => {
-                    self.operator.on_response(token, is_done)
+                    self.operator.on_response(token, is_done);
                 }
                 NodeEffect::Send { to, message, after } => {
                     let cause = cause_for(Some(to));

@@ -176,7 +176,7 @@ impl ReplicaCluster {
     pub(crate) fn set_clocks(&mut self, ahead: Duration) {
         self.clock_offset = ahead;
         (1..=4).for_each(|number| {
-            self.enqueue(number, PbftReplicaInput::Clock { wall: self.now + ahead })
+            self.enqueue(number, PbftReplicaInput::Clock { wall: self.now + ahead });
         });
     }
 
@@ -310,7 +310,7 @@ impl ReplicaCluster {
     fn handle_output(&mut self, member: MemberId, output: PbftReplicaOutput) {
         match output {
             PbftReplicaOutput::Machine(MachineOutput::Disk(job)) => {
-                self.work.push_back((member, QueuedWork::Job(job)))
+                self.work.push_back((member, QueuedWork::Job(job)));
             }
             PbftReplicaOutput::Machine(MachineOutput::DiskRead { ticket, file, offset, len }) => {
                 let bytes = self.disks[&member].read(file, offset, len).map(Bytes::from);

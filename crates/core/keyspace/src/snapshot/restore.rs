@@ -116,18 +116,18 @@ impl KeyspacesRestorer {
                 self.builder()?.keyspace.history_budget = Some(budget);
             }
             DecodedRecord::Retention(retained) => {
-                self.builder()?.keyspace.streams.retained = retained
+                self.builder()?.keyspace.streams.retained = retained;
             }
             DecodedRecord::EarlierGap(gap) => {
-                self.builder()?.keyspace.streams.earlier_gaps.push(gap)
+                self.builder()?.keyspace.streams.earlier_gaps.push(gap);
             }
             DecodedRecord::Revision { index, time, count } => {
-                self.builder()?.push_revision(index, time, count)?
+                self.builder()?.push_revision(index, time, count)?;
             }
             DecodedRecord::EventKey(key) => self.builder()?.push_event_key(key)?,
             DecodedRecord::Key(key) => self.builder()?.push_key(key)?,
             DecodedRecord::Streams(before) => {
-                self.builder()?.keyspace.streams.start_restore(before)?
+                self.builder()?.keyspace.streams.start_restore(before)?;
             }
             DecodedRecord::Summary(summary) => {
                 let keyspace = &mut self.builder()?.keyspace;
@@ -138,7 +138,7 @@ impl KeyspacesRestorer {
                 keyspace.streams.restore_head(keyspace.id, name, head)?;
             }
             DecodedRecord::Tombstone { mod_revision } => {
-                self.builder()?.push_tombstone(mod_revision)?
+                self.builder()?.push_tombstone(mod_revision)?;
             }
             DecodedRecord::Version(fields) => self.builder()?.push_version(fields)?,
             DecodedRecord::Attachment((lease, keyspace, key), on_expiry) => {

@@ -252,7 +252,7 @@ impl ModelRun {
     ) -> Result<(), TestCaseError> {
         match (&applied.outcome, response) {
             (CommandOutcome::Txn(actual), ModelResponse::Txn(expected)) => {
-                prop_assert_eq!(actual, expected)
+                prop_assert_eq!(actual, expected);
             }
             (CommandOutcome::LeaseExpired(actual), ModelResponse::LeasesExpired(expected)) => {
                 prop_assert_eq!(actual, expected);

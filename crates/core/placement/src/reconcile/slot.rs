@@ -108,7 +108,7 @@ impl<'a> SlotInstances<'a> {
             }
             RunState::Held | RunState::Live => self.add_surplus(view, Some(observed)),
             RunState::Stopping => {
-                self.stopping += usize::from(uses_current_directory(view, observed))
+                self.stopping += usize::from(uses_current_directory(view, observed));
             }
         }
     }

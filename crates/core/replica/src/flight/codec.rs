@@ -116,7 +116,7 @@ pub(crate) fn encode_input(input: &ReplicaInput, out: &mut Vec<u8>) {
                 RecordSelector::BackwardFrom(position) => (1_u8, *position).encode(out),
                 RecordSelector::Last(stream) => (2_u8, stream.clone()).encode(out),
                 RecordSelector::Stream { stream, after } => {
-                    (3_u8, (stream.clone(), *after)).encode(out)
+                    (3_u8, (stream.clone(), *after)).encode(out);
                 }
             }
             (*bytes_max as u64).encode(out);

@@ -369,7 +369,7 @@ impl ReplicaFixture {
                     self.reads.push_back(ReplicaInput::DiskRead { ticket, bytes });
                 }
                 ReplicaOutput::RecordsAppended { keyspace, last } => {
-                    self.record_notifications.push((keyspace, last))
+                    self.record_notifications.push((keyspace, last));
                 }
                 ReplicaOutput::Halt { reason } => self.halted = Some(reason),
                 ReplicaOutput::Reply { token, result } => {
@@ -382,7 +382,7 @@ impl ReplicaFixture {
                     self.watch_batches.push((watch, events, revision));
                 }
                 ReplicaOutput::WatchEnded { watch, error } => {
-                    self.watch_errors.push((watch, error))
+                    self.watch_errors.push((watch, error));
                 }
             }
         }

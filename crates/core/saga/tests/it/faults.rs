@@ -79,7 +79,7 @@ fn run(seed: u64) {
             }
             // The operator checks that the service did not do the pivot.
             _ if driver.saga.unconfirmed_refusal().is_some() => {
-                driver.decide(OperatorDecision::Undo)
+                driver.decide(OperatorDecision::Undo);
             }
             _ if driver.in_flight.is_empty() => driver.sleep(),
             _ => {

@@ -22,7 +22,7 @@ struct HealthCheckRequest {
 
 #[derive(Message)]
 struct HealthCheckResponse {
-    #[prost(enumeration = "Status", tag = "1")]
+    #[prost(enumeration = "ServingStatus", tag = "1")]
     status: i32,
 }
 

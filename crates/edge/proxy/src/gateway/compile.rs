@@ -373,7 +373,7 @@ fn describe_exit(exit: Option<&Exit>) -> String {
         Some(ExitCause::OutOfMemory) => "ran out of memory".into(),
         Some(ExitCause::Probe(reason)) => format!("was killed: {reason}"),
         Some(ExitCause::ShimLost) => "ended with its shim".into(),
-        Some(ExitCause::Signal(signal)) => format!("died of signal {signal}"),
+        Some(ExitCause::Signal(signal)) => format!("was killed by signal {signal}"),
         Some(ExitCause::StartFailed(reason)) => format!("could not be started: {reason}"),
     }
 }

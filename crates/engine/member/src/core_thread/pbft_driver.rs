@@ -160,7 +160,7 @@ impl PbftDriver {
                 tracing::info!(%view, primary = self.member_name(primary), "a new view has started");
             }
             PbftEvent::ViewChanging { view } => {
-                tracing::info!(%view, "the primary is being replaced")
+                tracing::info!(%view, "the primary is being replaced");
             }
             PbftEvent::SnapshotMismatch { from } => tracing::error!(
                 member = self.member_name(from),

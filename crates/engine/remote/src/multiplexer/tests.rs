@@ -98,7 +98,7 @@ fn applied() -> NativeResult {
     Ok(NativeReply::Applied(CommandOutcome::Noop))
 }
 
-fn rejected(error: Refusal) -> NativeResult {
+fn rejected(error: KeyspaceError) -> NativeResult {
     Err(Error::from(error).into())
 }
 
@@ -159,7 +159,7 @@ fn returns_busy_only_for_first_attempt() {
 #[test]
 fn retries_in_new_session_only_after_single_attempt() {
     let mut client = MultiplexerHarness::with_session();
-    let expired = || rejected(Refusal::SessionExpired { client: ClientId::new(9) });
+    let expired = || rejected(KeyspaceError::SessionExpired { client: ClientId::new(9) });
     let [sent_twice, sent_once] = {
         let first = client.write();
         client.reconnect();
@@ -228,7 +228,8 @@ fn watch_resumes_after_last_complete_batch() {
     // One part has not been reported as consumed.
     client.respond(FIRST_ID, Ok(NativeReply::Watching(Revision::new(8))));
     assert_eq!(client.sent(), [ToMember::Credit { id: FIRST_ID, parts: 3 }]);
-    let compacted = Refusal::Compacted { requested: Revision::new(8), compacted: Revision::new(9) };
+    let compacted =
+        KeyspaceError::Compacted { requested: Revision::new(8), compacted: Revision::new(9) };
     client.reconnect();
     client.respond(FIRST_ID, rejected(compacted.clone()));
     assert!(matches!(watch.try_recv(), Ok(Err(Error::Rejected(error))) if error == compacted));

@@ -155,7 +155,7 @@ macro_rules! replies {
     (@decode $input:ident) => { Decode::decode($input)? };
     (@decode $input:ident boxed) => { Box::new(Decode::decode($input)?) };
     ($($tag:literal $name:ident $($boxed:ident)?),+ $(,)?) => {
-        impl Encode for Reply {
+        impl Encode for NativeReply {
             fn encode(&self, out: &mut Vec<u8>) {
                 match self {
                     Self::Done => out.push(0),
@@ -167,7 +167,7 @@ macro_rules! replies {
             }
         }
 
-        impl Decode for Reply {
+        impl Decode for NativeReply {
             fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
                 let at = input.clone();
                 Ok(match u8::decode(input)? {

@@ -204,7 +204,7 @@ pub(super) async fn compaction_never_skips_events_silently(fixture: StoreFixture
     match ended {
         None => assert_eq!(count as usize, PUTS),
         Some(Error::Rejected(KeyspaceError::Compacted { compacted, .. })) => {
-            assert_eq!(compacted, last)
+            assert_eq!(compacted, last);
         }
         Some(other) => panic!("expected Compacted, got {other:?}"),
     }

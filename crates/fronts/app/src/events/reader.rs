@@ -9,7 +9,8 @@ use futures_util::future::maybe_done;
 use synod_keyspace::Error as KeyspaceError;
 use synod_rest::Problem;
 use synod_store::{
-    Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, StoredRecord, batch,
+    Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, StoredRecord,
+    batch_requests,
 };
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use synod_store::{Error, KeyspaceId, Store};
 
 use super::pluralize;
 use crate::type_filter::TypeFilter;
-use crate::{CloudEvent, delayed_events};
+use crate::{CloudEvent, list_delayed};
 
 const PAGE_LEN: usize = 1000;
 const PAGES_MAX: usize = 10;

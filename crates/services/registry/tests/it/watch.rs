@@ -137,7 +137,7 @@ async fn catch_up(
             match change {
                 RecordChange::Put(key, entry) => drop(replayed.insert(key, entry)),
                 RecordChange::Remove(key) => {
-                    assert!(replayed.remove(&key).is_some(), "{key} was removed but never added")
+                    assert!(replayed.remove(&key).is_some(), "{key} was removed but never added");
                 }
             }
         }

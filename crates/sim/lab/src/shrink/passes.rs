@@ -150,7 +150,7 @@ pub(super) fn reset_params<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     shrinker.try_change(|script| script.tuning.in_flight_max = baseline_params.in_flight_max);
     shrinker.try_change(|script| script.tuning.kept_bytes_max = baseline_params.kept_bytes_max);
     shrinker.try_change(|script| {
-        script.tuning.uncommitted_bytes_max = baseline_params.uncommitted_bytes_max
+        script.tuning.uncommitted_bytes_max = baseline_params.uncommitted_bytes_max;
     });
     shrinker
         .try_change(|script| script.tuning.history_revisions = baseline_params.history_revisions);
@@ -159,10 +159,10 @@ pub(super) fn reset_params<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     shrinker.try_change(|script| script.tuning.replay_bytes_max = baseline_params.replay_bytes_max);
     shrinker.try_change(|script| script.tuning.segment_bytes = baseline_params.segment_bytes);
     shrinker.try_change(|script| {
-        script.tuning.snapshot_after_bytes = baseline_params.snapshot_after_bytes
+        script.tuning.snapshot_after_bytes = baseline_params.snapshot_after_bytes;
     });
     shrinker.try_change(|script| {
-        script.tuning.snapshot_chunk_bytes = baseline_params.snapshot_chunk_bytes
+        script.tuning.snapshot_chunk_bytes = baseline_params.snapshot_chunk_bytes;
     });
 }
 

@@ -84,7 +84,7 @@ impl Adversary {
                 for lie in lies {
                     match lie {
                         Lie::Censor { client: victim } => {
-                            is_delivered &= client != FIRST_CLIENT + victim
+                            is_delivered &= client != FIRST_CLIENT + victim;
                         }
                         Lie::WrongReplies if from == client => replies::preempt(&mut liar, request),
                         _ => {}

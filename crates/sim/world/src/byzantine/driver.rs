@@ -39,7 +39,7 @@ impl HostDriver<'_, '_> {
             HostJob::SnapshotSaved(image) => {
                 self.save_snapshot(*image, |PbftSnapshot { sequence, .. }| {
                     PbftInput::SnapshotPersisted { sequence, is_durable: true }
-                })
+                });
             }
             HostJob::Open => self.open(),
             HostJob::Step => self.step(),

@@ -64,13 +64,13 @@ impl PbftCluster<'_> {
                 self.hosts[index].disk.stuck_until = until(for_us);
             }
             Fault::FaultyClient { trick: attack } => {
-                self.faulty_client.start_attack(&mut self.ctx, *attack)
+                self.faulty_client.start_attack(&mut self.ctx, *attack);
             }
             Fault::Lie { member, lie: Lie::Twins { period_us, is_blank }, .. } => {
                 self.add_twin(*member, *period_us, *is_blank)?;
             }
             Fault::Lie { member, lie, .. } => {
-                self.adversary.start_lie(fault_index, *member, lie.clone())
+                self.adversary.start_lie(fault_index, *member, lie.clone());
             }
             Fault::Link { from, to, state, for_us } => {
                 self.ctx.network.set_link(*from, *to, *state, until(for_us));

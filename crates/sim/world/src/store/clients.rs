@@ -300,7 +300,7 @@ impl StoreClients {
                 self.finish_call(ctx, client, &CallOutcome::Failed("the request is too large"));
             }
             Error::Unknown { .. } if !call.retries => {
-                self.finish_call(ctx, client, &CallOutcome::Unknown)
+                self.finish_call(ctx, client, &CallOutcome::Unknown);
             }
             Error::Unknown { .. } => self.schedule_retry(ctx, client, from, None),
             // This attempt had no effect.

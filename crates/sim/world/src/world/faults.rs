@@ -79,7 +79,7 @@ impl<G: SimNode> World<'_, G> {
                 self.member(*member).drive.fill(until(*for_us), *spared);
             }
             Fault::DiskStuck { member, for_us } => {
-                self.member(*member).drive.stall_until(until(*for_us))
+                self.member(*member).drive.stall_until(until(*for_us));
             }
             Fault::DiskSwap { first, second } => return self.swap_disks(*first, *second),
             Fault::DiskSyncError { member, down_us, is_kept } => {

@@ -14,7 +14,7 @@ pub(super) fn check_plan(app: &AppModel, model: &JobModel, plan: &ReconcilePlan)
     for action in &plan.actions {
         match action {
             ReconcileAction::Create(new) if new.desired == Desired::Run => {
-                check_start(app, model, new)
+                check_start(app, model, new);
             }
             ReconcileAction::Run { id, .. } => check_start(app, model, &model.instances[id]),
             ReconcileAction::Stop { id } => check_stop(app, model, plan, id),

@@ -85,7 +85,7 @@ impl VoteChecker {
                 new_view.proposals.iter().for_each(|proposal| _ = add(proposal.vote));
             }
             JournalRecord::Prepared(prepared) => {
-                _ = add(PbftVote { phase: VotePhase::Commit, ..prepared.vote })
+                _ = add(PbftVote { phase: VotePhase::Commit, ..prepared.vote });
             }
             JournalRecord::ViewChange(change) => _ = add(change.signed.vote),
             JournalRecord::Evidence(_) | JournalRecord::Stable(_) | JournalRecord::Started => {}
