@@ -29,7 +29,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 /// Show the logs of services.
 ///
 /// Lines of all instances are merged by time, together with OpenTelemetry log records that were not
-/// also printed. Each line shows the local time, the instance's id, and the text. An unfinished
+/// also printed. Each line shows the local time, the service and slot, and the text. An unfinished
 /// line appears after one second, and its remainder follows with a leading "…". Logs are kept
 /// across restarts and while the app is down.
 #[derive(Debug, Args)]

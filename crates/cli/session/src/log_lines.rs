@@ -11,9 +11,7 @@ pub fn format_line(line: &LogLine, terminal: &Terminal) -> Option<String> {
         return None;
     }
     let time = format_time_us(line.at_us);
-    // An OpenTelemetry record may have no instance id, or one that does not name the service.
-    let names_service = line.instance.starts_with(&line.service);
-    let source = printable(if names_service { &line.instance } else { &line.service }, false);
+    let source = format!("{}/{}", line.service, line.slot);
     let mut text = format!("{} {} ", terminal.paint(Tone::Dim, &time), source);
     let level = match line.level {
         Some(LogLevel::Error) => Some((Tone::Error, "ERROR")),
@@ -65,7 +63,7 @@ mod tests {
         let check = |line: LogLine, expected: Option<&str>| {
             let formatted = format_line(&line, &terminal);
             assert_eq!(
-                formatted.as_deref().map(|text| text.split_once("web-0-1 ").unwrap().1),
+                formatted.as_deref().map(|text| text.split_once("web/0 ").unwrap().1),
                 expected
             );
         };
@@ -74,8 +72,5 @@ mod tests {
         check(line("", false, true), None);
         check(line("", false, false), Some(""));
         check(line("10%\r20%\r", true, true), Some("… 20%"));
-
-        let external = LogLine { instance: String::new(), ..line("hello", false, false) };
-        assert!(format_line(&external, &terminal).unwrap().ends_with(" web hello"));
     }
 }

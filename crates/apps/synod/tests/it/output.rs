@@ -34,9 +34,9 @@ fn logs_show_partial_and_long_lines() {
     let mut lines = BufReader::new(follow.stdout.take().expect("piped stdio")).lines();
     let mut next = || lines.next().expect("next line").expect("UTF-8 output");
     assert!(next().len() > 200_000, "a long line is not split");
-    assert_eq!(log_texts(&next(), "setup"), ["Fetching the map... "]);
+    assert!(next().ends_with("setup/0 Fetching the map... "));
     std::fs::write(home.path("go"), "").expect("write file");
-    assert_eq!(log_texts(&next(), "setup"), ["… done"]);
+    assert!(next().ends_with("setup/0 … done"));
     // `logs -f` notices the closed pipe even without further output.
     drop(lines);
     assert_eq!(follow.wait().expect("wait for exit").code(), Some(0));
@@ -109,7 +109,7 @@ ports.http = "auto"
         web_lines.filter_map(|line| line.split(' ').nth(1)).filter(|state| *state != "waiting:");
     let states: Vec<&str> = states.collect();
     assert_eq!(states, ["starting", "ready"], "{stderr:#?}");
-    assert!(stderr.iter().any(|line| log_texts(line, "web") == ["booting"]), "{stderr:#?}");
+    assert!(stderr.iter().any(|line| line.ends_with("web/0 booting")), "{stderr:#?}");
 }
 
 #[test]
@@ -117,10 +117,4 @@ fn ps_rejects_unknown_name_in_empty_data_dir() {
     let home = TestHome::new();
     home.run(["ps"]).expect_code(0);
     home.run(["ps", "nosuch"]).expect_code(3);
-}
-
-/// Returns the texts of the log lines in `output` that come from slot 0 of `service`.
-pub(crate) fn log_texts<'a>(output: &'a str, service: &str) -> Vec<&'a str> {
-    let prefix = format!(" {service}-0-");
-    output.lines().filter_map(|line| Some(line.split_once(&prefix)?.1.split_once(' ')?.1)).collect()
 }

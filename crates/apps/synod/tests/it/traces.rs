@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TelemetrySource};
 
 use crate::home::{TestHome, WAIT_TIMEOUT};
-use crate::output::log_texts;
 
 const APP: &str = r#"
 app = "shop"
@@ -131,12 +130,12 @@ fn trace_logs_include_stack_lines() {
     home.up(&home.manifest("app.toml", &app));
     let logs = |extra: &[&str]| home.run([&["logs", "--app", "shop"][..], extra].concat()).stdout();
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !log_texts(&logs(&[]), "job").contains(&"end") {
+    while !logs(&[]).contains("job/0 end") {
         assert!(Instant::now() < deadline, "{}", logs(&[]));
     }
     for extra in [&[][..], &["--tail", "1"], &["--level", "error"], &["--text", "ONE"]] {
         let output = logs(&[&["--trace", TRACE][..], extra].concat());
-        let texts = log_texts(&output, "job");
+        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
         assert_eq!(texts, [&*format!("ERROR one {TRACE}"), "  at first"], "{extra:?}");
     }
     assert_eq!(logs(&["--trace", TRACE, "--text", "other"]), "");
@@ -155,12 +154,12 @@ fn tail_counts_lines_with_equal_timestamps() {
     home.up(&home.manifest("app.toml", &app));
     let logs = |extra: &[&str]| home.run([&["logs", "--app", "shop"][..], extra].concat()).stdout();
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !log_texts(&logs(&[]), "job").contains(&"end") {
+    while !logs(&[]).contains("job/0 end") {
         assert!(Instant::now() < deadline, "{}", logs(&[]));
     }
     for (tail, first) in [("1", 8), ("2", 6), ("9", 0)] {
         let output = logs(&["--trace", TRACE, "--tail", tail]);
-        let texts = log_texts(&output, "job");
+        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
         assert_eq!(texts, lines[first..], "{tail}");
     }
 }
@@ -217,7 +216,7 @@ fn merges_sdk_logs_without_duplicates() {
         (&["--trace", TRACE], 2),
     ] {
         let output = logs(extra);
-        let texts = log_texts(&output, "job");
+        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
         assert_eq!(texts, all[first..], "{extra:?}");
     }
 }
