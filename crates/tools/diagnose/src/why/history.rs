@@ -1,6 +1,5 @@
 //! Reads a service's changes, exits and stops from the timeline.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -125,7 +124,13 @@ fn crashes(service: &ServiceFacts, exits: &[TimelineEvent]) -> Vec<InstanceCrash
             text: format!("{name}/{} {}", instance.slot, exit.cause),
         })
     });
-    recorded.chain(last).collect::<BTreeSet<_>>().into_iter().collect()
+    let mut crashes: Vec<_> = recorded.chain(last).collect();
+    crashes.sort_unstable();
+    // Compare only the `service/slot` prefix, because earlier releases worded the cause differently.
+    crashes.dedup_by(|a, b| {
+        a.at_ms == b.at_ms && a.text.split(' ').next() == b.text.split(' ').next()
+    });
+    crashes
 }
 
 /// Returns the periods from each stop until an instance was ready again.
