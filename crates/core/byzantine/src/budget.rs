@@ -32,8 +32,8 @@ pub(crate) struct ReadUsage {
 }
 
 impl ReadBudgets {
-    pub(crate) fn usage_mut(&mut self, key: PublicKey) -> &mut ReadUsage {
-        self.0.entry(key).or_default()
+    pub(crate) fn usage_mut(&mut self, client: PublicKey) -> &mut ReadUsage {
+        self.0.entry(client).or_default()
     }
 }
 

@@ -23,9 +23,9 @@ pub(crate) fn read_page(
     skip: u32,
 ) -> Result<(CallResult, usize), Error> {
     let mut cursor = keyspaces.watch(keyspace, range, from)?;
-    let first = cursor.next;
+    let first_revision = cursor.next;
     let poll = keyspaces.poll(&mut cursor, PollBudget::default())?;
-    let scanned = poll.revision.next().get().saturating_sub(first.get()).min(SCANNED_MAX);
+    let scanned = poll.revision.next().get().saturating_sub(first_revision.get()).min(SCANNED_MAX);
     let rest = poll.events.get(skip as usize..).unwrap_or_default();
     let (mut events, mut bytes) = (Vec::new(), 0);
     for event in rest {
@@ -36,7 +36,7 @@ pub(crate) fn read_page(
         events.push(Event::clone(event));
     }
     let (revision, is_caught_up) = match rest.get(events.len()) {
-        Some(left_out) => (Revision::new(left_out.kv.mod_revision.get() - 1), false),
+        Some(first_omitted) => (Revision::new(first_omitted.kv.mod_revision.get() - 1), false),
         None => (poll.revision, poll.caught_up),
     };
     Ok((

@@ -58,7 +58,7 @@ struct BatchContext<'a> {
     deadlines: &'a mut LeaseDeadlines,
     now: Time,
     /// The agreed time.
-    time: Time,
+    agreed_time: Time,
 }
 
 impl BatchExecutor {
@@ -79,8 +79,12 @@ impl BatchExecutor {
         execution: &BatchExecution,
     ) -> BatchOutcome {
         self.bytes_since_snapshot += execution.size as u64 + BATCH_OVERHEAD_BYTES;
-        let mut context =
-            BatchContext { machine, deadlines: &mut self.deadlines, now, time: execution.time };
+        let mut context = BatchContext {
+            machine,
+            deadlines: &mut self.deadlines,
+            now,
+            agreed_time: execution.time,
+        };
         if context.machine.applied().index == LogIndex::ZERO {
             context.bootstrap();
         }
@@ -92,17 +96,17 @@ impl BatchExecutor {
         let responses = execution.requests.iter().map(respond).collect();
         // Also snapshot at the end of an epoch: a new member needs a snapshot of its own epoch that
         // the current members can attest.
-        let due = execution.checkpoint.as_ref().filter(|ledger| {
+        let snapshot_ledger = execution.checkpoint.as_ref().filter(|ledger| {
             ledger.ends_epoch()
                 || self.bytes_since_snapshot >= snapshot_after_bytes(context.machine)
         });
-        if due.is_some() {
+        if snapshot_ledger.is_some() {
             // Snapshots are named by their last entry, and reads create no entries.
             context.apply_internal(Command::Noop);
             self.bytes_since_snapshot = 0;
         }
         context.machine.end_batch(now);
-        let metadata = due.map(|ledger| PbftMetadata {
+        let metadata = snapshot_ledger.map(|ledger| PbftMetadata {
             ledger: ledger.clone(),
             deadlines: self.deadlines.clone(),
         });
@@ -128,7 +132,7 @@ impl BatchContext<'_> {
     }
 
     fn expire_leases(&mut self) {
-        let due: Vec<LeaseId> = self.deadlines.due(self.time).collect();
+        let due: Vec<LeaseId> = self.deadlines.due(self.agreed_time).collect();
         for leases in due.chunks(EXPIRY_BATCH_MAX) {
             let leases = leases.iter().filter_map(|lease| self.keyspaces().lease(*lease));
             let expired = leases.map(|it| LeaseExpiry { lease: it.id, generation: it.generation });
@@ -175,11 +179,11 @@ impl BatchContext<'_> {
                 return Err(PbftCallError::Busy);
             }
             let call = decode_all::<PbftCall>(call).map_err(|_| PbftCallError::Malformed)?;
-            let may_fail = !call.is_write() && !matches!(call, PbftCall::Events { .. });
+            let is_size_limited = !call.is_write() && !matches!(call, PbftCall::Events { .. });
             let result = self.execute_call(usage, access, call)?;
             let size = estimated_size(&result);
             bytes += size;
-            if may_fail && bytes > PbftResponse::BYTES_MAX {
+            if is_size_limited && bytes > PbftResponse::BYTES_MAX {
                 return Err(PbftCallError::TooLong);
             }
             usage.bytes += size;
@@ -236,12 +240,12 @@ impl BatchContext<'_> {
 
     fn apply(&mut self, origin: RequestOrigin, command: Command) -> Result<CommandOutcome, Error> {
         let position = LogPosition::new(Term::ZERO, self.machine.applied().index.next());
-        let request = CommandRequest { origin, time: self.time, command };
+        let request = CommandRequest { origin, time: self.agreed_time, command };
         let applied = self.machine.apply(self.now, position, &request)?;
         match &applied.outcome {
             _ if applied.duplicate => {}
             CommandOutcome::LeaseGranted(lease) => {
-                self.deadlines.set(lease.id, self.time + lease.ttl);
+                self.deadlines.set(lease.id, self.agreed_time + lease.ttl);
             }
             CommandOutcome::LeaseRevoked(lease) => self.deadlines.remove(*lease),
             CommandOutcome::Compacted
@@ -261,7 +265,7 @@ impl BatchContext<'_> {
 
     fn renew(&mut self, id: LeaseId) -> Result<LeaseTime, Error> {
         let ttl = self.keyspaces().lease(id).ok_or(Error::LeaseNotFound(id))?.ttl;
-        self.deadlines.set(id, self.time + ttl);
+        self.deadlines.set(id, self.agreed_time + ttl);
         self.lease_time(id)
     }
 
@@ -272,7 +276,7 @@ impl BatchContext<'_> {
         Ok(LeaseTime {
             lease: id,
             ttl_ms: ms(lease.ttl),
-            remaining_ms: ms(deadline.since(self.time)),
+            remaining_ms: ms(deadline.since(self.agreed_time)),
         })
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct JournalLog {
     durable_first_needed: Ticket,
     /// Log batches that are not yet durable, as (batch ticket, last record, that record's
     /// `first_needed`).
-    batches: VecDeque<(Ticket, Ticket, Ticket)>,
+    pending_writes: VecDeque<(Ticket, Ticket, Ticket)>,
 }
 
 /// The log does not contain a complete, readable journal.
@@ -51,19 +51,19 @@ impl JournalLog {
         base: LogIndex,
         entries: &[WalEntry],
     ) -> Result<(Self, Vec<(Ticket, JournalRecord)>), JournalReadError> {
-        let mut needed = Ticket::ZERO.next();
+        let mut first_needed = Ticket::ZERO.next();
         let mut records = Vec::with_capacity(entries.len());
         for WalEntry { position: LogPosition { index, .. }, payload } in entries {
-            let (from, record) =
+            let (stored_first_needed, record) =
                 decode_all(payload).map_err(|it| JournalReadError::Unreadable(*index, it))?;
-            needed = needed.max(from);
+            first_needed = first_needed.max(stored_first_needed);
             records.push((Ticket::new(index.get()), record));
         }
-        if needed.get() <= base.get() {
-            return Err(JournalReadError::Missing(needed));
+        if first_needed.get() <= base.get() {
+            return Err(JournalReadError::Missing(first_needed));
         }
-        records.retain(|(ticket, _)| *ticket >= needed);
-        Ok((Self { first_needed: needed, ..Self::default() }, records))
+        records.retain(|(ticket, _)| *ticket >= first_needed);
+        Ok((Self { first_needed, ..Self::default() }, records))
     }
 
     pub(crate) fn append(
@@ -76,11 +76,12 @@ impl JournalLog {
         self.first_needed.encode(&mut payload);
         record.encode(&mut payload);
         let (index, term) = (LogIndex::new(ticket.get()), Term::ZERO);
-        let batch = machine.append(synod_wal::WalRecord::Entry { index, term, payload: &payload });
-        if self.batches.back().is_some_and(|(last, ..)| *last == batch) {
-            self.batches.pop_back();
+        let write_job =
+            machine.append(synod_wal::WalRecord::Entry { index, term, payload: &payload });
+        if self.pending_writes.back().is_some_and(|(last, ..)| *last == write_job) {
+            self.pending_writes.pop_back();
         }
-        self.batches.push_back((batch, ticket, self.first_needed));
+        self.pending_writes.push_back((write_job, ticket, self.first_needed));
     }
 
     pub(crate) fn compact(&mut self, before: Ticket) {
@@ -88,13 +89,13 @@ impl JournalLog {
     }
 
     /// Marks a log batch as durable. Returns the last record that became durable, if any.
-    pub(crate) fn on_durable(&mut self, batch: Ticket) -> Option<Ticket> {
+    pub(crate) fn on_durable(&mut self, write_job: Ticket) -> Option<Ticket> {
         let mut newest = None;
-        while let Some((_, ticket, needed)) =
-            self.batches.front().filter(|it| it.0 <= batch).copied()
+        while let Some((_, ticket, first_needed)) =
+            self.pending_writes.front().filter(|it| it.0 <= write_job).copied()
         {
-            (newest, self.durable_first_needed) = (Some(ticket), needed);
-            self.batches.pop_front();
+            (newest, self.durable_first_needed) = (Some(ticket), first_needed);
+            self.pending_writes.pop_front();
         }
         newest
     }

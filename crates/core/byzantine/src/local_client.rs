@@ -38,7 +38,7 @@ pub(crate) struct LocalClient {
 struct LocalWaiter {
     token: RequestToken,
     operation: LocalOperation,
-    since: Time,
+    queued_at: Time,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ enum LocalOperation {
 struct SentRequest {
     request: SignedRequest,
     waiters: Vec<LocalWaiter>,
-    since: Time,
+    sent_at: Time,
     /// Whether the protocol has accepted and broadcast the request.
     is_accepted: bool,
 }
@@ -72,7 +72,8 @@ impl LocalClient {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.queue.is_empty() && self.in_flight.as_ref().is_none_or(|sent| sent.waiters.is_empty())
+        self.queue.is_empty()
+            && self.in_flight.as_ref().is_none_or(|in_flight| in_flight.waiters.is_empty())
     }
 
     /// # Errors
@@ -94,7 +95,7 @@ impl LocalClient {
         }
         self.queued_bytes += len;
         let operation = LocalOperation::Call { bytes, is_write: call.is_write() };
-        self.queue.push_back(LocalWaiter { token, operation, since: now });
+        self.queue.push_back(LocalWaiter { token, operation, queued_at: now });
         Ok(())
     }
 
@@ -102,7 +103,7 @@ impl LocalClient {
         self.queue.push_back(LocalWaiter {
             token,
             operation: LocalOperation::Query(query),
-            since: now,
+            queued_at: now,
         });
     }
 
@@ -112,7 +113,7 @@ impl LocalClient {
     pub(crate) fn advance_time_to(&mut self, now: Time, time: Time) {
         let may_be_due = self
             .last_executed
-            .is_none_or(|(executed_at, agreed)| agreed + now.since(executed_at) >= time);
+            .is_none_or(|(executed_at, agreed_time)| agreed_time + now.since(executed_at) >= time);
         self.needs_time_advance = may_be_due && self.in_flight.is_none();
     }
 
@@ -148,31 +149,37 @@ impl LocalClient {
         let request =
             SignedRequest::sign(pbft.signer(), cluster, self.session, self.timestamp, operation);
         self.needs_time_advance = false;
-        self.in_flight =
-            Some(SentRequest { request: request.clone(), waiters, since: now, is_accepted: false });
+        self.in_flight = Some(SentRequest {
+            request: request.clone(),
+            waiters,
+            sent_at: now,
+            is_accepted: false,
+        });
         Some(request)
     }
 
     /// Marks the in-flight request as accepted, since the flush would have reported a rejection.
     pub(crate) fn on_flushed(&mut self) {
-        self.in_flight.iter_mut().for_each(|sent| sent.is_accepted = true);
+        self.in_flight.iter_mut().for_each(|in_flight| in_flight.is_accepted = true);
     }
 
     /// Responds to the waiters if the executed request is this client's.
     pub(crate) fn on_executed(
         &mut self,
-        (now, agreed): (Time, Time),
+        (now, agreed_time): (Time, Time),
         machine: &mut Machine<PbftMessage>,
         request: Hash,
         response: PbftResponse,
     ) {
-        let Some(sent) = self.in_flight.take_if(|sent| sent.request.digest() == request) else {
+        let Some(in_flight) =
+            self.in_flight.take_if(|in_flight| in_flight.request.digest() == request)
+        else {
             return;
         };
-        self.last_executed = Some((now, agreed));
+        self.last_executed = Some((now, agreed_time));
         let PbftResponse::Results(results) = response else { return };
         let mut results = results.into_iter();
-        for LocalWaiter { token, operation, .. } in sent.waiters {
+        for LocalWaiter { token, operation, .. } in in_flight.waiters {
             match operation {
                 LocalOperation::Call { .. } => {
                     machine.reply(
@@ -193,9 +200,10 @@ impl LocalClient {
         reason: PbftRequestError,
     ) {
         // A rejection after acceptance concerns a replayed copy and does not determine the outcome.
-        let is_own = |sent: &mut SentRequest| !sent.is_accepted && sent.request == *request;
-        let sent = self.in_flight.take_if(is_own);
-        for waiter in sent.into_iter().flat_map(|sent| sent.waiters) {
+        let is_own =
+            |in_flight: &mut SentRequest| !in_flight.is_accepted && in_flight.request == *request;
+        let in_flight = self.in_flight.take_if(is_own);
+        for waiter in in_flight.into_iter().flat_map(|in_flight| in_flight.waiters) {
             let error = match reason {
                 PbftRequestError::UnknownKey => Error::Denied { reason: KEY_REMOVED.into() },
                 _ => Error::Busy,
@@ -211,26 +219,26 @@ impl LocalClient {
         now: Time,
         machine: &mut Machine<PbftMessage>,
         timeout: Duration,
-        unsent: &Error,
+        no_effect_error: &Error,
     ) {
         let is_overdue = |since: Time| now.since(since) >= timeout;
-        let sent = self.in_flight.take_if(|sent| is_overdue(sent.since));
-        for waiter in sent.into_iter().flat_map(|sent| sent.waiters) {
+        let in_flight = self.in_flight.take_if(|in_flight| is_overdue(in_flight.sent_at));
+        for waiter in in_flight.into_iter().flat_map(|in_flight| in_flight.waiters) {
             let error = match waiter.operation {
                 LocalOperation::Call { is_write: true, .. } => Error::Unknown {
                     reason: "timed out waiting for the write to be executed".into(),
                 },
-                LocalOperation::Call { .. } | LocalOperation::Query(_) => unsent.clone(),
+                LocalOperation::Call { .. } | LocalOperation::Query(_) => no_effect_error.clone(),
             };
             machine.reply(waiter.token, Err(error));
         }
-        while self.queue.front().is_some_and(|waiter| is_overdue(waiter.since))
+        while self.queue.front().is_some_and(|waiter| is_overdue(waiter.queued_at))
             && let Some(waiter) = self.queue.pop_front()
         {
             if let LocalOperation::Call { bytes, .. } = &waiter.operation {
                 self.queued_bytes -= bytes.len();
             }
-            machine.reply(waiter.token, Err(unsent.clone()));
+            machine.reply(waiter.token, Err(no_effect_error.clone()));
         }
     }
 }

@@ -33,29 +33,29 @@ pub enum PbftOpenError {
     #[error(transparent)]
     Directory(synod_machine::MachineOpenError),
     #[error("the journal is damaged, and the member could contradict its own votes; {REKEY_HINT}")]
-    Damaged(#[source] RecoverError),
+    JournalDamaged(#[source] RecoverError),
     #[error(
         "the journal is missing records starting at {first}, and the member could contradict its \
          own votes; {REKEY_HINT}"
     )]
-    Missing { first: u64 },
+    MissingRecords { first: u64 },
     #[error(
         "the data and the roster belong to different clusters; use the cluster's founding \
          roster, or an export of it. If the member was first started with a mistyped roster, and \
          so has never voted, delete the directory"
     )]
-    OtherCluster,
+    ClusterMismatch,
     #[error("the data and the key belong to different members; use this member's own key")]
-    OtherMember,
+    MemberMismatch,
     #[error("{0} is not a PBFT snapshot")]
-    Snapshot(FileName),
+    NotPbftSnapshot(FileName),
     #[error(
         "the roster lists no member with this key; have it added, then start with the file that \
          `synod roster export` writes"
     )]
     UnknownKey,
     #[error("failed to decode journal record {index} ({source}); start the release that wrote it")]
-    Unreadable { index: LogIndex, source: DecodeError },
+    UnreadableRecord { index: LogIndex, source: DecodeError },
 }
 
 const REKEY_HINT: &str =
@@ -88,27 +88,27 @@ pub(crate) fn open(
     let identity = credentials.identity(StoreIdentity::read(image)?)?;
     // Snapshots list the founders as their membership. The current roster is in the ledger.
     let founders = credentials.epochs.first().roster.members().iter().map(|member| member.id);
-    let fresh =
+    let bootstrap =
         BootstrapConfig { identity, membership: Membership::new(founders.collect::<Vec<_>>()) };
-    let directory = StoreDirectory::read(options.machine, fresh, image)?;
+    let directory = StoreDirectory::read(options.machine, bootstrap, image)?;
     let base = JournalLog::base(directory.files());
     let open_log = |_, _: &_| {
         WalRecovery::new(directory.log_config(), base, directory.files(), DamagePolicy::Refuse)
     };
-    let (mut opening, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
-    while opening.read_segment(&mut recovery)? {}
-    let meta = opening.snapshot().cloned();
-    let recovered = recovery.finish().map_err(PbftOpenError::Damaged)?;
-    let RecoveredMachine { machine, entries, report } = opening.start(now, recovered);
+    let (mut loader, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
+    while loader.read_segment(&mut recovery)? {}
+    let meta = loader.snapshot().cloned();
+    let recovered = recovery.finish().map_err(PbftOpenError::JournalDamaged)?;
+    let RecoveredMachine { machine, entries, report } = loader.start(now, recovered);
     let (journal, records) = JournalLog::read(base.index, &entries)?;
     if records.is_empty() && meta.is_some() {
-        return Err(PbftOpenError::Missing { first: 1 });
+        return Err(PbftOpenError::MissingRecords { first: 1 });
     }
 
     let mut snapshots = SnapshotAdapter::default();
     let loaded = meta.map(|meta| {
-        let unsealed = PbftOpenError::Snapshot(FileName::Snapshot(meta.position.index));
-        snapshots.offer(&machine, &meta).ok_or(unsealed)
+        let error = PbftOpenError::NotPbftSnapshot(FileName::Snapshot(meta.position.index));
+        snapshots.offer(&machine, &meta).ok_or(error)
     });
     let (snapshot, executor) = match loaded.transpose()? {
         Some((snapshot, metadata)) => {
@@ -117,9 +117,9 @@ pub(crate) fn open(
         None => (None, BatchExecutor::default()),
     };
     let PbftCredentials { epochs, signer } = credentials;
-    let restored =
+    let start_state =
         PbftStartState { id: identity.member, signer, epochs, snapshot, journal: records, wall };
-    let pbft = Pbft::open(now, options.pbft, restored);
+    let pbft = Pbft::open(now, options.pbft, start_state);
     Ok(RecoveredReplica { machine, pbft, journal, executor, snapshots, report })
 }
 
@@ -128,13 +128,16 @@ impl PbftCredentials {
     /// identity the key may be unknown so far, since only the journal's handovers may list it.
     fn identity(&self, stored: Option<StoreIdentity>) -> Result<StoreIdentity, PbftOpenError> {
         let cluster = cluster_id(&self.epochs);
-        let listed = self.epochs.current().roster.member_by_key(self.signer.public_key());
-        let listed: Option<MemberId> = listed.map(|member| member.id);
+        let roster_member = self.epochs.current().roster.member_by_key(self.signer.public_key());
+        let roster_member: Option<MemberId> = roster_member.map(|member| member.id);
         match stored {
-            None => Ok(StoreIdentity { cluster, member: listed.ok_or(PbftOpenError::UnknownKey)? }),
-            Some(stored) if stored.cluster != cluster => Err(PbftOpenError::OtherCluster),
-            Some(stored) if listed.is_some_and(|id| id != stored.member) => {
-                Err(PbftOpenError::OtherMember)
+            None => Ok(StoreIdentity {
+                cluster,
+                member: roster_member.ok_or(PbftOpenError::UnknownKey)?,
+            }),
+            Some(stored) if stored.cluster != cluster => Err(PbftOpenError::ClusterMismatch),
+            Some(stored) if roster_member.is_some_and(|id| id != stored.member) => {
+                Err(PbftOpenError::MemberMismatch)
             }
             Some(stored) => Ok(stored),
         }
@@ -144,7 +147,7 @@ impl PbftCredentials {
 impl From<synod_machine::MachineOpenError> for PbftOpenError {
     fn from(error: synod_machine::MachineOpenError) -> Self {
         match error {
-            synod_machine::MachineOpenError::Log(damage) => Self::Damaged(damage),
+            synod_machine::MachineOpenError::Log(damage) => Self::JournalDamaged(damage),
             other => Self::Directory(other),
         }
     }
@@ -153,8 +156,8 @@ impl From<synod_machine::MachineOpenError> for PbftOpenError {
 impl From<JournalReadError> for PbftOpenError {
     fn from(error: JournalReadError) -> Self {
         match error {
-            JournalReadError::Missing(first) => Self::Missing { first: first.get() },
-            JournalReadError::Unreadable(index, source) => Self::Unreadable { index, source },
+            JournalReadError::Missing(first) => Self::MissingRecords { first: first.get() },
+            JournalReadError::Unreadable(index, source) => Self::UnreadableRecord { index, source },
         }
     }
 }

@@ -21,7 +21,7 @@ type ClientSessionKey = (PublicKey, u64);
 pub(crate) struct ReplyCache {
     /// Waiters by request digest. One digest can have several signatures, since an attacker can
     /// send a copy of a request with an invalid one.
-    waiting: BTreeMap<Hash, Vec<ReplyWaiter>>,
+    waiters: BTreeMap<Hash, Vec<ReplyWaiter>>,
     cached: BTreeMap<ClientSessionKey, SignedReply>,
     /// The session, request digest and size of each cached reply, oldest first. Includes replies
     /// that have since been replaced.
@@ -50,9 +50,9 @@ impl ReplyCache {
             outputs.push(PbftReplicaOutput::Signed { token, result: Some(Ok(reply.clone())) });
             return false;
         }
-        let waiting =
+        let waiter =
             ReplyWaiter { token, session: session(request), signature: request.signature() };
-        self.waiting.entry(request.digest()).or_default().push(waiting);
+        self.waiters.entry(request.digest()).or_default().push(waiter);
         true
     }
 
@@ -63,7 +63,7 @@ impl ReplyCache {
         bytes_max: usize,
         outputs: &mut Vec<PbftReplicaOutput>,
     ) {
-        for ReplyWaiter { token, .. } in self.waiting.remove(&reply.request).unwrap_or_default() {
+        for ReplyWaiter { token, .. } in self.waiters.remove(&reply.request).unwrap_or_default() {
             outputs.push(PbftReplicaOutput::Signed { token, result: Some(Ok(reply.clone())) });
         }
         let bytes = reply.result.len() + size_of_val(&reply.path[..]) + REPLY_OVERHEAD_BYTES;
@@ -86,14 +86,14 @@ impl ReplyCache {
         reason: PbftRequestError,
         outputs: &mut Vec<PbftReplicaOutput>,
     ) {
-        let Some(waiting) = self.waiting.get_mut(&request.digest()) else { return };
+        let Some(waiting) = self.waiters.get_mut(&request.digest()) else { return };
         for ReplyWaiter { token, .. } in
             waiting.extract_if(.., |waiting| waiting.signature == request.signature())
         {
             outputs.push(PbftReplicaOutput::Signed { token, result: Some(Err(reason)) });
         }
         if waiting.is_empty() {
-            self.waiting.remove(&request.digest());
+            self.waiters.remove(&request.digest());
         }
     }
 
@@ -104,7 +104,7 @@ impl ReplyCache {
         is_pending: impl Fn(ClientSessionKey, Hash) -> bool,
         outputs: &mut Vec<PbftReplicaOutput>,
     ) {
-        self.waiting.retain(|digest, waiting| {
+        self.waiters.retain(|digest, waiting| {
             let dropped = waiting.extract_if(.., |waiting| !is_pending(waiting.session, *digest));
             outputs.extend(
                 dropped.map(|it| PbftReplicaOutput::Signed { token: it.token, result: None }),

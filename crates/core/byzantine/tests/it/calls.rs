@@ -10,7 +10,7 @@ use synod_keyspace::{Command, CommandOutcome, DeleteRange, KeyRange, Op, RangeRe
 use synod_machine::{Error, MachineQuery, MachineResponse, ReadConsistency};
 use synod_pbft::{PbftOperation, PbftRequestError, SignedRequest};
 
-use crate::cluster::{KEYS, READER, ReplicaCluster, WRITER, XorKey, apply, put, range};
+use crate::cluster::{KEYSPACE_ID, READER, ReplicaCluster, WRITER, XorKey, apply, put, range};
 
 #[test]
 fn retried_request_executes_once() {
@@ -28,7 +28,7 @@ fn enforces_roster_access() {
     assert_eq!(cluster.call(READER, put("a", "1")), CallResult::Failed(PbftCallError::ReadOnly));
     assert_eq!(cluster.call(XorKey(2), put("a", "1")), CallResult::Failed(PbftCallError::ReadOnly));
     let create = |name: &str| apply(Command::CreateKeyspace { name: name.into(), quota_bytes: 0 });
-    let found = CallResult::Applied(CommandOutcome::Keyspace { id: KEYS, created: false });
+    let found = CallResult::Applied(CommandOutcome::Keyspace { id: KEYSPACE_ID, created: false });
     assert_eq!(cluster.call(READER, create(KEYSPACE)), found);
     assert_eq!(cluster.call(READER, create("mine")), CallResult::Failed(PbftCallError::ReadOnly));
 
@@ -46,7 +46,8 @@ fn enforces_roster_access() {
 #[test]
 fn invalid_calls_fail_individually() {
     let mut cluster = ReplicaCluster::new();
-    let retention = Command::SetRetention { keyspace: KEYS, quota_bytes: None, retention: None };
+    let retention =
+        Command::SetRetention { keyspace: KEYSPACE_ID, quota_bytes: None, retention: None };
     let calls = [apply(Command::RaiseFeatures { level: 99 }), apply(retention), put("a", "1")];
     let mut calls = calls.map(|call| Bytes::from(encode_to_vec(&call))).to_vec();
     calls.insert(0, "noise".into());
@@ -62,7 +63,8 @@ fn invalid_calls_fail_individually() {
 fn oversized_response_fails_remaining_calls() {
     let mut cluster = ReplicaCluster::new();
     cluster.call(WRITER, put("a", &"x".repeat(1 << 20)));
-    let mut calls = vec![PbftCall::Range(RangeRequest::new(KEYS, KeyRange::Key("a".into()))); 4];
+    let mut calls =
+        vec![PbftCall::Range(RangeRequest::new(KEYSPACE_ID, KeyRange::Key("a".into()))); 4];
     calls.push(put("b", "1"));
     let request = cluster.request_with_calls(WRITER, &calls);
     let PbftResponse::Results(results) = cluster.order(&request) else { panic!() };
@@ -80,9 +82,9 @@ fn forged_copy_does_not_affect_real_request() {
     let request = cluster.request_with_calls(WRITER, &[put("a", "1")]);
     let mut bytes = encode_to_vec(&request);
     *bytes.last_mut().expect("it ends with its signature") ^= 1;
-    let copy: SignedRequest = decode_all(&bytes).expect("decode request");
+    let forged: SignedRequest = decode_all(&bytes).expect("decode request");
     cluster.send(&request);
-    cluster.send(&copy);
+    cluster.send(&forged);
     cluster.run(usize::MAX);
     let results = Vec::from_iter(cluster.signed_replies.values().flatten());
     assert!(results[..4].iter().all(|result| result.is_ok()), "{results:?}");
@@ -92,14 +94,14 @@ fn forged_copy_does_not_affect_real_request() {
 #[test]
 fn local_writes_need_access_and_reads_are_linearizable() {
     let mut cluster = ReplicaCluster::new();
-    let (allowed, denied, read) = (cluster.token(), cluster.token(), cluster.token());
+    let (allowed_write, denied_write, read) = (cluster.token(), cluster.token(), cluster.token());
     // Member 3 receives no messages, so its state is stale.
     cluster.filter = Box::new(|_, to, message| (to.get() != 3).then_some(message));
-    cluster.enqueue(1, PbftReplicaInput::Call { token: allowed, call: put("a", "1") });
-    cluster.enqueue(2, PbftReplicaInput::Call { token: denied, call: put("a", "2") });
+    cluster.enqueue(1, PbftReplicaInput::Call { token: allowed_write, call: put("a", "1") });
+    cluster.enqueue(2, PbftReplicaInput::Call { token: denied_write, call: put("a", "2") });
     cluster.run(usize::MAX);
-    assert!(matches!(cluster.local_results[&allowed], Ok(MachineResponse::Applied(_))));
-    assert!(matches!(cluster.local_results[&denied], Err(Error::Denied { .. })));
+    assert!(matches!(cluster.local_results[&allowed_write], Ok(MachineResponse::Applied(_))));
+    assert!(matches!(cluster.local_results[&denied_write], Err(Error::Denied { .. })));
 
     cluster.filter = Box::new(|_, _, message| Some(message));
     let (query, consistency) = (MachineQuery::Range(range("a")), ReadConsistency::Linearizable);
@@ -125,12 +127,13 @@ fn without_quorum_write_is_unknown_and_read_is_busy() {
 #[test]
 fn enforces_read_budget() {
     let mut cluster = ReplicaCluster::new();
-    let keys: Vec<_> = (0..1000).map(|nth| put(&format!("k{nth}"), "v")).collect();
-    let request = cluster.request_with_calls(WRITER, &keys);
+    let puts: Vec<_> = (0..1000).map(|index| put(&format!("k{index}"), "v")).collect();
+    let request = cluster.request_with_calls(WRITER, &puts);
     cluster.order(&request);
-    let count = RangeRequest { count_only: true, ..RangeRequest::new(KEYS, KeyRange::all()) };
-    let greedy = cluster.request_with_calls(READER, &vec![PbftCall::Range(count); 300]);
-    let PbftResponse::Results(results) = cluster.order(&greedy) else { panic!() };
+    let count =
+        RangeRequest { count_only: true, ..RangeRequest::new(KEYSPACE_ID, KeyRange::all()) };
+    let expensive_request = cluster.request_with_calls(READER, &vec![PbftCall::Range(count); 300]);
+    let PbftResponse::Results(results) = cluster.order(&expensive_request) else { panic!() };
     let busy = results.iter().filter(|result| **result == CallResult::Failed(PbftCallError::Busy));
     assert_eq!(busy.count(), 100);
     assert_eq!(cluster.get("k1").as_deref(), Some("v"));
@@ -145,14 +148,15 @@ fn pages_large_revision() {
         cluster.crash(number, || false);
         cluster.start(number).expect("start member");
     }
-    for nth in 0..5 {
-        cluster.call(WRITER, put(&format!("k{nth}"), &"x".repeat(1 << 20)));
+    for index in 0..5 {
+        cluster.call(WRITER, put(&format!("k{index}"), &"x".repeat(1 << 20)));
     }
-    let all = DeleteRange { keyspace: KEYS, range: KeyRange::all(), return_prev: false };
-    cluster.call(WRITER, apply(Command::Txn(Txn::new(vec![Op::Delete(all)]))));
+    let delete_all =
+        DeleteRange { keyspace: KEYSPACE_ID, range: KeyRange::all(), return_prev: false };
+    cluster.call(WRITER, apply(Command::Txn(Txn::new(vec![Op::Delete(delete_all)]))));
     for skip in 0..5 {
         let from = Some(Revision::new(7));
-        let call = PbftCall::Events { keyspace: KEYS, range: KeyRange::all(), from, skip };
+        let call = PbftCall::Events { keyspace: KEYSPACE_ID, range: KeyRange::all(), from, skip };
         let CallResult::Events { events, revision, is_caught_up } = cluster.call(READER, call)
         else {
             panic!()
@@ -185,8 +189,8 @@ fn releases_waiter_of_superseded_request() {
 #[test]
 fn recovers_after_clocks_are_set_back() {
     let mut cluster = ReplicaCluster::new();
-    let before = cluster.request_with_calls(WRITER, &[put("a", "old")]);
-    cluster.order(&before);
+    let old_request = cluster.request_with_calls(WRITER, &[put("a", "old")]);
+    cluster.order(&old_request);
     cluster.set_clocks(Duration::from_secs(365 * 86_400));
     cluster.write_many("k");
     cluster.set_clocks(Duration::ZERO);
@@ -198,7 +202,7 @@ fn recovers_after_clocks_are_set_back() {
         cluster.crash(number, || true);
         cluster.start(number).expect("start member");
     }
-    cluster.send(&before);
+    cluster.send(&old_request);
     cluster.run_for(Duration::from_secs(1));
     assert_eq!(cluster.get("a").as_deref(), Some("new"));
 }

@@ -18,7 +18,7 @@ use synod_pbft::{
 use synod_wal::{FileName, ModelDisk};
 
 /// The first keyspace that a PBFT store creates at bootstrap, after Synod's own.
-pub(crate) const KEYS: KeyspaceId = KeyspaceId::new(2);
+pub(crate) const KEYSPACE_ID: KeyspaceId = KeyspaceId::new(2);
 
 pub(crate) const WRITER: XorKey = XorKey(100);
 pub(crate) const READER: XorKey = XorKey(101);
@@ -86,7 +86,7 @@ pub(crate) fn options() -> PbftReplicaOptions {
 }
 
 pub(crate) fn put(key: &str, value: &str) -> PbftCall {
-    apply(Command::Txn(Txn::new(vec![Op::Put(Put::new(KEYS, key, value))])))
+    apply(Command::Txn(Txn::new(vec![Op::Put(Put::new(KEYSPACE_ID, key, value))])))
 }
 
 pub(crate) fn apply(command: Command) -> PbftCall {
@@ -94,7 +94,7 @@ pub(crate) fn apply(command: Command) -> PbftCall {
 }
 
 pub(crate) fn range(key: &str) -> RangeRequest {
-    RangeRequest::new(KEYS, KeyRange::Key(key.into()))
+    RangeRequest::new(KEYSPACE_ID, KeyRange::Key(key.into()))
 }
 
 struct DiskImage<'a>(&'a ModelDisk);
@@ -157,10 +157,11 @@ impl ReplicaCluster {
 
     pub(crate) fn start(&mut self, number: u8) -> Result<(), PbftOpenError> {
         let seed = self.token().get();
-        let party =
+        let credentials =
             PbftCredentials { epochs: self.epochs.clone(), signer: Box::new(XorKey(number)) };
         let image = DiskImage(self.disks.entry(id(number)).or_default());
-        let replica = PbftReplica::open((self.now, self.now), self.options, party, seed, &image)?;
+        let replica =
+            PbftReplica::open((self.now, self.now), self.options, credentials, seed, &image)?;
         self.running.insert(id(number), replica);
         self.work.push_back((id(number), QueuedWork::Input(PbftReplicaInput::Timeout)));
         Ok(())
@@ -214,7 +215,7 @@ impl ReplicaCluster {
     }
 
     /// Returns the response that f + 1 members have signed for `request`, if any.
-    pub(crate) fn agreed(&self, request: &SignedRequest) -> Option<PbftResponse> {
+    pub(crate) fn agreed_response(&self, request: &SignedRequest) -> Option<PbftResponse> {
         let mut replies = ReplyCollector::new(request.digest());
         let signed = self.signed_replies.values().flatten().flatten();
         let agreed =
@@ -226,8 +227,8 @@ impl ReplicaCluster {
     pub(crate) fn order(&mut self, request: &SignedRequest) -> PbftResponse {
         self.signed_replies.clear();
         self.send(request);
-        self.run_until("a result", |cluster| cluster.agreed(request).is_some());
-        self.agreed(request).expect("the members have agreed")
+        self.run_until("a result", |cluster| cluster.agreed_response(request).is_some());
+        self.agreed_response(request).expect("the members have agreed")
     }
 
     pub(crate) fn call(&mut self, key: XorKey, call: PbftCall) -> CallResult {
@@ -247,19 +248,19 @@ impl ReplicaCluster {
 
     /// Writes enough for every member to take several snapshots.
     pub(crate) fn write_many(&mut self, prefix: &str) {
-        for nth in 0..60 {
-            self.call(WRITER, put(&format!("{prefix}{}", nth % 7), &format!("{nth:0100}")));
+        for index in 0..60 {
+            self.call(WRITER, put(&format!("{prefix}{}", index % 7), &format!("{index:0100}")));
         }
     }
 
-    pub(crate) fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
+    pub(crate) fn run_until(&mut self, description: &str, is_done: impl Fn(&Self) -> bool) {
         let deadline = self.now + Duration::from_secs(30);
         loop {
             self.run(usize::MAX);
             if is_done(self) {
                 return;
             }
-            assert!(self.now < deadline, "timed out waiting for {what}");
+            assert!(self.now < deadline, "timed out waiting for {description}");
             self.tick();
         }
     }
@@ -326,11 +327,11 @@ impl ReplicaCluster {
                 self.local_results.insert(token, result);
             }
             PbftReplicaOutput::Machine(MachineOutput::Send { to, message, .. }) => {
-                let sent = decode_all(&encode_to_vec(&message)).expect("decode message");
+                let decoded = decode_all(&encode_to_vec(&message)).expect("decode message");
                 let input = |message| {
                     QueuedWork::Input(PbftReplicaInput::Receive { from: member, message })
                 };
-                self.work.extend((self.filter)(member, to, sent).map(|it| (to, input(it))));
+                self.work.extend((self.filter)(member, to, decoded).map(|it| (to, input(it))));
             }
             PbftReplicaOutput::Event(event @ synod_pbft::PbftEvent::Equivocated { .. }) => {
                 panic!("{event:?}")

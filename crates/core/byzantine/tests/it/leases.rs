@@ -14,7 +14,7 @@ fn grant(cluster: &mut ReplicaCluster) {
     cluster.call(WRITER, apply(Command::LeaseGrant { id: LEASE, ttl: Duration::from_secs(5) }));
 }
 
-fn holders(cluster: &ReplicaCluster) -> usize {
+fn count_members_with_lease(cluster: &ReplicaCluster) -> usize {
     let holds = |replica: &&PbftReplica| replica.keyspaces().lease(LEASE).is_some();
     cluster.running.values().filter(holds).count()
 }
@@ -29,9 +29,9 @@ fn renewed_lease_expires_in_idle_cluster() {
     };
     assert_eq!(renewed.remaining_ms, 5000);
     cluster.run_for(Duration::from_millis(4800));
-    assert_eq!(holders(&cluster), 4);
+    assert_eq!(count_members_with_lease(&cluster), 4);
     cluster.run_for(Duration::from_millis(400));
-    assert_eq!(holders(&cluster), 0);
+    assert_eq!(count_members_with_lease(&cluster), 0);
 }
 
 #[test]
@@ -43,10 +43,10 @@ fn deadline_survives_snapshot_restart_and_view_change() {
     (1..=4).for_each(|number| cluster.crash(number, || true));
     (2..=4).for_each(|number| cluster.start(number).expect("start member"));
     cluster.run_for(Duration::from_millis(1800));
-    assert_eq!(holders(&cluster), 3);
+    assert_eq!(count_members_with_lease(&cluster), 3);
     // Only the lease expiry triggers a batch, which first requires replacing the dead primary.
     cluster.run_for(Duration::from_secs(2));
-    assert_eq!(holders(&cluster), 0);
+    assert_eq!(count_members_with_lease(&cluster), 0);
 }
 
 #[test]

@@ -18,23 +18,23 @@ fn segments(cluster: &ReplicaCluster, number: u8) -> Vec<FileName> {
 fn power_loss_causes_no_data_loss_or_equivocation() {
     for seed in 0..12 {
         let (mut cluster, mut rng) = (ReplicaCluster::new(), Xoshiro256::new(seed));
-        let mut agreed = Vec::new();
+        let mut acknowledged_keys = Vec::new();
         for round in 0..40 {
             let key = format!("k{round}");
             let request = cluster.request_with_calls(WRITER, &[put(&key, &"v".repeat(200))]);
             cluster.signed_replies.clear();
             cluster.send(&request);
             cluster.run((rng.next_u64() % 90) as usize);
-            agreed.extend(cluster.agreed(&request).map(|_| key));
-            let victims = rng.next_u64();
-            for number in (1..=4).filter(|number| victims >> number & 1 == 1) {
+            acknowledged_keys.extend(cluster.agreed_response(&request).map(|_| key));
+            let crash_mask = rng.next_u64();
+            for number in (1..=4).filter(|number| crash_mask >> number & 1 == 1) {
                 cluster.crash(number, || rng.next_u64() % 2 == 0);
                 cluster.start(number).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             }
             cluster.call(WRITER, put("last", &round.to_string()));
         }
-        assert!(agreed.len() > 5, "seed {seed}: too few results arrived before a crash");
-        for key in agreed {
+        assert!(acknowledged_keys.len() > 5, "seed {seed}: too few results arrived before a crash");
+        for key in acknowledged_keys {
             assert!(cluster.get(&key).is_some(), "seed {seed}: {key} is lost");
         }
         cluster.converge();
@@ -90,7 +90,7 @@ fn rejects_directory_of_other_member_or_cluster() {
     cluster.crash(2, || true);
     assert_eq!(cluster.start(9), Err(PbftOpenError::UnknownKey));
     cluster.disks.insert(id(3), cluster.disks[&id(2)].clone());
-    assert_eq!(cluster.start(3), Err(PbftOpenError::OtherMember));
+    assert_eq!(cluster.start(3), Err(PbftOpenError::MemberMismatch));
     cluster.epochs = EpochChain::new(roster(1..=5));
-    assert_eq!(cluster.start(2), Err(PbftOpenError::OtherCluster));
+    assert_eq!(cluster.start(2), Err(PbftOpenError::ClusterMismatch));
 }

@@ -59,8 +59,8 @@ fn rejects_snapshot_of_different_state() {
         cluster.write_many(prefix);
         cluster
     };
-    let (mut other, sent) = (run("x"), Rc::new(RefCell::new(Vec::new())));
-    let recorder = Rc::clone(&sent);
+    let (mut other, other_messages) = (run("x"), Rc::new(RefCell::new(Vec::new())));
+    let recorder = Rc::clone(&other_messages);
     other.filter = Box::new(move |from, _, message| {
         recorder.borrow_mut().push((from, message.clone()));
         Some(message)
@@ -71,13 +71,18 @@ fn rejects_snapshot_of_different_state() {
     // The first source signs the correct digest but sends the other cluster's file.
     let is_chunk =
         |(_, message): &&(MemberId, PbftMessage)| matches!(message, PbftMessage::Chunk { .. });
-    let liar = sent.borrow().iter().find(is_chunk).expect("a snapshot was fetched").0;
+    let byzantine_member =
+        other_messages.borrow().iter().find(is_chunk).expect("a snapshot was fetched").0;
     let mut cluster = run("k");
     let forged_chunks = Rc::new(RefCell::new(0));
     let counter = Rc::clone(&forged_chunks);
     cluster.filter = Box::new(move |from, _, mut message| {
-        for (_, foreign) in sent.borrow().iter().filter(|(by, _)| from == liar && *by == liar) {
-            *counter.borrow_mut() += usize::from(swap_file(&mut message, foreign));
+        for (_, other_message) in other_messages
+            .borrow()
+            .iter()
+            .filter(|(sender, _)| from == byzantine_member && *sender == byzantine_member)
+        {
+            *counter.borrow_mut() += usize::from(swap_file(&mut message, other_message));
         }
         Some(message)
     });
@@ -85,16 +90,18 @@ fn rejects_snapshot_of_different_state() {
     cluster.converge();
     assert!(*forged_chunks.borrow() > 1, "the liar's file was fetched");
     // Had the file been kept, the member would start from it.
-    let (own, honest) = (&cluster.disks[&id(4)], &cluster.disks[&liar]);
-    for file in own.files().into_iter().filter(|file| matches!(file, FileName::Snapshot(_))) {
-        assert!(own.content(file) == honest.content(file), "{file}");
+    let (receiver_disk, source_disk) = (&cluster.disks[&id(4)], &cluster.disks[&byzantine_member]);
+    for file in
+        receiver_disk.files().into_iter().filter(|file| matches!(file, FileName::Snapshot(_)))
+    {
+        assert!(receiver_disk.content(file) == source_disk.content(file), "{file}");
     }
 }
 
 /// Replaces the file data in `message` with that of `foreign` if their positions match. Returns
 /// whether a chunk was replaced.
-fn swap_file(message: &mut PbftMessage, foreign: &PbftMessage) -> bool {
-    match (message, foreign) {
+fn swap_file(message: &mut PbftMessage, other_message: &PbftMessage) -> bool {
+    match (message, other_message) {
         (
             PbftMessage::Offer(SnapshotOffer { snapshot, .. }),
             PbftMessage::Offer(SnapshotOffer { snapshot: other, .. }),
