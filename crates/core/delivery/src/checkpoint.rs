@@ -37,15 +37,24 @@ impl Checkpoint {
     /// its key.
     pub fn blocking(&self) -> impl Iterator<Item = (Position, &OpenRecord)> {
         let open = self.open.iter().map(|(position, open)| (*position, open));
-        open.filter(|(_, open)| open.is_held || open.since_ms.is_some())
+        open.filter(|(_, open)| open.is_held || open.first_failure_ms.is_some())
     }
 
     /// Adds to `removed` the records before `oldest` that have yet to be read, given that the driver is at `read`.
-    pub fn record_removed(&mut self, now_ms: u64, read: Position, oldest: Position) {
-        let first = self.backlogs.values().map(|backlog| backlog.from).fold(read.next(), Ord::min);
-        if first < oldest {
-            let unread =
-                RemovedRange { first, last: Position::new(oldest.get() - 1), at_ms: now_ms };
+    pub fn record_removed(
+        &mut self,
+        now_ms: u64,
+        read_position: Position,
+        oldest_retained: Position,
+    ) {
+        let first =
+            self.backlogs.values().map(|backlog| backlog.from).fold(read_position.next(), Ord::min);
+        if first < oldest_retained {
+            let unread = RemovedRange {
+                first,
+                last: Position::new(oldest_retained.get() - 1),
+                at_ms: now_ms,
+            };
             self.removed = Some(self.removed.map_or(unread, |earlier| earlier.merge(unread)));
         }
     }
@@ -76,7 +85,7 @@ impl Checkpoint {
     /// Returns the operator's retries and skips that turned this checkpoint into `changed`. A move
     /// of the position is not reported.
     #[must_use]
-    pub fn decisions(&self, changed: &Self) -> Vec<DeliveryInput> {
+    pub fn operator_decisions(&self, changed: &Self) -> Vec<DeliveryInput> {
         let is_retried = |(position, open): &(&Position, &OpenRecord)| {
             !open.is_held && self.open.get(position) != Some(open)
         };
@@ -137,7 +146,7 @@ impl Checkpoint {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenRecord {
     /// The time of the first failure, in milliseconds since the Unix epoch.
-    pub since_ms: Option<u64>,
+    pub first_failure_ms: Option<u64>,
     /// The record was rejected or given up, and blocks its key.
     pub is_held: bool,
     /// Set if the record was in flight when the driver stopped. The subscriber may still be
@@ -149,9 +158,9 @@ pub struct OpenRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryLease {
     /// The time at which the record was sent.
-    pub since_ms: u64,
+    pub sent_ms: u64,
     /// The deadline for the response.
-    pub until_ms: u64,
+    pub deadline_ms: u64,
     /// The instances that may have the record. Empty if unknown.
     pub holders: Arc<[String]>,
 }
@@ -199,10 +208,10 @@ mod tests {
     #[test]
     fn derives_decisions_from_changed_checkpoint() {
         let mut base = checkpoint(7, &[3]);
-        let held = OpenRecord { since_ms: Some(1), is_held: true, lease: None };
+        let held = OpenRecord { first_failure_ms: Some(1), is_held: true, lease: None };
         base.open.extend([4, 5].map(|position| (Position::new(position), held.clone())));
         let mut changed = base.clone();
-        assert_eq!(base.decisions(&changed), []);
+        assert_eq!(base.operator_decisions(&changed), []);
         changed.retry(Position::new(1));
         changed.retry(Position::new(4));
         changed.skip(Position::new(5));
@@ -215,7 +224,7 @@ mod tests {
             DeliveryInput::Retried(fourth),
             DeliveryInput::Skipped(fifth),
         ];
-        assert_eq!(base.decisions(&changed), expected);
+        assert_eq!(base.operator_decisions(&changed), expected);
     }
 
     #[test]

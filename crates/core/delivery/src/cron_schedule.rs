@@ -20,9 +20,9 @@ pub struct CronSchedule {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CronScheduleError {
     #[error("invalid cron expression {0:?}")]
-    Cron(String),
+    InvalidExpression(String),
     #[error("unknown time zone {0:?}")]
-    Zone(String),
+    UnknownZone(String),
 }
 
 impl CronSchedule {
@@ -34,10 +34,12 @@ impl CronSchedule {
         // With this rule, each of several fixed times a day fires exactly once when daylight saving
         // time changes.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let parsed = parser.parse(cron).map_err(|_| CronScheduleError::Cron(cron.to_owned()))?;
+        let parsed = parser
+            .parse(cron)
+            .map_err(|_| CronScheduleError::InvalidExpression(cron.to_owned()))?;
         // Prefer the system's database, which may be newer than the bundled one.
         let lookup = TimeZone::get(zone).or_else(|_| TimeZoneDatabase::bundled().get(zone));
-        let zone = lookup.map_err(|_| CronScheduleError::Zone(zone.to_owned()))?;
+        let zone = lookup.map_err(|_| CronScheduleError::UnknownZone(zone.to_owned()))?;
         Ok(Self { cron: parsed, zone })
     }
 
@@ -53,7 +55,7 @@ impl CronSchedule {
 
     /// Returns the last `count_max` times in `(since_ms, now_ms]`, oldest first.
     #[must_use]
-    pub fn due(&self, since_ms: u64, now_ms: u64, count_max: usize) -> Vec<u64> {
+    pub fn due_times(&self, since_ms: u64, now_ms: u64, count_max: usize) -> Vec<u64> {
         let windows = WINDOWS_MS.map(|window_ms| now_ms.saturating_sub(window_ms).max(since_ms));
         for from_ms in windows.into_iter().chain([since_ms]) {
             let times = std::iter::successors(self.next(from_ms), |last_ms| self.next(*last_ms));
@@ -93,7 +95,7 @@ mod tests {
     fn finds_latest_missed_times() {
         let check = |cron, since, count_max, expected: &[&str]| {
             let schedule = CronSchedule::new(cron, "UTC").unwrap();
-            let due = schedule.due(ms(since), ms("2026-12-24T12:00:00Z"), count_max);
+            let due = schedule.due_times(ms(since), ms("2026-12-24T12:00:00Z"), count_max);
             assert_eq!(due, expected.iter().map(|time| ms(time)).collect::<Vec<_>>(), "{cron}");
         };
         check("* * * * * *", "2000-01-01T00:00:00Z", 1, &["2026-12-24T12:00:00Z"]);

@@ -22,7 +22,7 @@ pub struct DeliveryOutputs {
 pub struct DeadRecord {
     pub position: Position,
     /// The time of the first failure, or `None` if the record was rejected.
-    pub since_ms: Option<u64>,
+    pub first_failure_ms: Option<u64>,
 }
 
 /// The records that the driver should read next.
@@ -42,10 +42,10 @@ struct TrackedRecord {
     attempt: u32,
     /// The number of consecutive failures.
     failures: u32,
-    since_ms: Option<u64>,
+    first_failure_ms: Option<u64>,
     state: RecordState,
     /// The time of the next attempt, if the record is waiting.
-    next_ms: u64,
+    next_attempt_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl Delivery {
     /// Resumes from a checkpoint.
     #[must_use]
     pub fn new(policy: DeliveryPolicy, checkpoint: Checkpoint) -> Self {
-        let Checkpoint { done, open: unloaded, backlogs: backlog, moves, .. } = checkpoint;
+        let Checkpoint { done, open: unloaded, backlogs, moves, .. } = checkpoint;
         Self {
             policy,
             unloaded,
@@ -90,7 +90,7 @@ impl Delivery {
             moves,
             high_water_mark: done,
             open: BTreeMap::new(),
-            lanes: Lanes::new(backlog),
+            lanes: Lanes::new(backlogs),
             due: BTreeSet::new(),
             in_flight: 0,
             window: policy.concurrency,
@@ -178,7 +178,10 @@ impl Delivery {
         let done = if self.open.is_empty() { self.read_position } else { self.high_water_mark };
         let open = self.open.range(..=done).map(|(position, record)| {
             let is_held = record.state == RecordState::Held;
-            (*position, OpenRecord { since_ms: record.since_ms, is_held, lease: None })
+            (
+                *position,
+                OpenRecord { first_failure_ms: record.first_failure_ms, is_held, lease: None },
+            )
         });
         let open = self.unloaded.clone().into_iter().chain(open).collect();
         let backlog = self.lanes.backlogs().iter().filter(|(_, backlog)| backlog.from <= done);
@@ -201,8 +204,8 @@ impl Delivery {
     /// Returns whether an unfinished record has failed at least once.
     #[must_use]
     pub fn has_failed(&self, position: Position) -> bool {
-        self.open.get(&position).is_some_and(|record| record.since_ms.is_some())
-            || self.unloaded.get(&position).is_some_and(|open| open.since_ms.is_some())
+        self.open.get(&position).is_some_and(|record| record.first_failure_ms.is_some())
+            || self.unloaded.get(&position).is_some_and(|open| open.first_failure_ms.is_some())
     }
 
     /// Counts the unfinished records up to the read position, including backlogs.
@@ -263,27 +266,33 @@ impl Delivery {
     /// Returns the maximum number of tracked records per key. It drops to one when many keys are
     /// blocked.
     fn lane_max(&self) -> usize {
-        let DeliveryPolicy { max_tracked: known_max, .. } = self.policy;
-        if self.open.len() < known_max / 2 { (known_max / 100).max(1) } else { 1 }
+        let DeliveryPolicy { max_tracked, .. } = self.policy;
+        if self.open.len() < max_tracked / 2 { (max_tracked / 100).max(1) } else { 1 }
     }
 
     fn add(&mut self, lane: &Lane, position: Position, open: &OpenRecord) {
         let first = self.lanes.first(lane).map(|first| (first, &self.open[&first]));
-        let is_busy = first.is_some_and(|(_, record)| record.state == RecordState::InFlight);
+        let head_in_flight = first.is_some_and(|(_, record)| record.state == RecordState::InFlight);
         if let Some((first, record)) = first {
-            self.due.remove(&(record.next_ms, first));
+            self.due.remove(&(record.next_attempt_ms, first));
         }
-        self.lanes.insert(lane, position, is_busy);
+        self.lanes.insert(lane, position, head_in_flight);
         self.track(lane, position, open);
     }
 
     /// Starts tracking a record that is already in its lane.
     fn track(&mut self, lane: &Lane, position: Position, open: &OpenRecord) {
-        let OpenRecord { since_ms, is_held, .. } = *open;
+        let OpenRecord { first_failure_ms, is_held, .. } = *open;
         let state = if is_held { RecordState::Held } else { RecordState::Waiting };
-        let (attempt, failures, next_ms) = (0, 0, 0);
-        let record =
-            TrackedRecord { lane: lane.clone(), attempt, failures, since_ms, state, next_ms };
+        let (attempt, failures, next_attempt_ms) = (0, 0, 0);
+        let record = TrackedRecord {
+            lane: lane.clone(),
+            attempt,
+            failures,
+            first_failure_ms,
+            state,
+            next_attempt_ms,
+        };
         self.open.insert(position, record);
         self.schedule_head(lane);
     }
@@ -293,14 +302,14 @@ impl Delivery {
         let Some(first) = self.lanes.first(lane) else { return };
         let record = &self.open[&first];
         if record.state == RecordState::Waiting {
-            self.due.insert((record.next_ms, first));
+            self.due.insert((record.next_attempt_ms, first));
         }
     }
 
     fn on_subscriber_changed(&mut self) {
         for (_, position) in std::mem::take(&mut self.due) {
             let record = self.open.get_mut(&position).expect("a due record is open");
-            (record.next_ms, record.failures) = (0, 0);
+            (record.next_attempt_ms, record.failures) = (0, 0);
             self.due.insert((0, position));
         }
     }
@@ -308,7 +317,8 @@ impl Delivery {
     fn on_retried(&mut self, position: Position) {
         match self.open.get_mut(&position) {
             Some(record) if record.state == RecordState::Held => {
-                (record.state, record.since_ms, record.next_ms) = (RecordState::Waiting, None, 0);
+                (record.state, record.first_failure_ms, record.next_attempt_ms) =
+                    (RecordState::Waiting, None, 0);
                 record.failures = 0;
                 let lane = record.lane.clone();
                 self.schedule_head(&lane);
@@ -340,10 +350,10 @@ impl Delivery {
 
     /// Keeps a forward jump of the clock from counting towards `give_up`.
     pub fn on_clock_jump(&mut self, ahead_ms: u64) {
-        let read = self.open.values_mut().map(|record| &mut record.since_ms);
-        let unread = self.unloaded.values_mut().map(|open| &mut open.since_ms);
-        for since_ms in read.chain(unread).flatten() {
-            *since_ms = since_ms.saturating_add(ahead_ms);
+        let read = self.open.values_mut().map(|record| &mut record.first_failure_ms);
+        let unread = self.unloaded.values_mut().map(|open| &mut open.first_failure_ms);
+        for first_failure_ms in read.chain(unread).flatten() {
+            *first_failure_ms = first_failure_ms.saturating_add(ahead_ms);
         }
     }
 
@@ -373,19 +383,25 @@ impl Delivery {
                     _ => self.window = (self.window / 2).max(1),
                 }
                 // A time in the future was recorded by a clock that ran ahead.
-                let since_ms = record.since_ms.map_or(now_ms, |since_ms| since_ms.min(now_ms));
-                record.since_ms = Some(since_ms);
-                if now_ms.saturating_sub(since_ms) < millis(self.policy.give_up) {
+                let first_failure_ms = record
+                    .first_failure_ms
+                    .map_or(now_ms, |first_failure_ms| first_failure_ms.min(now_ms));
+                record.first_failure_ms = Some(first_failure_ms);
+                if now_ms.saturating_sub(first_failure_ms) < millis(self.policy.give_up) {
                     record.failures += 1;
                     record.state = RecordState::Waiting;
                     let backoff_ms = self.policy.backoff_ms(record.failures, retry_after);
-                    record.next_ms = now_ms.saturating_add(backoff_ms);
-                    self.due.insert((record.next_ms, position));
+                    record.next_attempt_ms = now_ms.saturating_add(backoff_ms);
+                    self.due.insert((record.next_attempt_ms, position));
                     return;
                 }
-                outputs.dead.push(DeadRecord { position, since_ms: Some(since_ms) });
+                outputs
+                    .dead
+                    .push(DeadRecord { position, first_failure_ms: Some(first_failure_ms) });
             }
-            AttemptOutcome::Rejected => outputs.dead.push(DeadRecord { position, since_ms: None }),
+            AttemptOutcome::Rejected => {
+                outputs.dead.push(DeadRecord { position, first_failure_ms: None })
+            }
         }
         match self.policy.on_dead {
             OnDead::Continue => self.finish(position),
@@ -403,7 +419,7 @@ impl Delivery {
     /// Removes a finished record and schedules the next one in its lane.
     fn finish(&mut self, position: Position) {
         let record = self.open.remove(&position).expect("the record is open");
-        self.due.remove(&(record.next_ms, position));
+        self.due.remove(&(record.next_attempt_ms, position));
         self.lanes.remove(&record.lane, position);
         self.schedule_head(&record.lane);
     }

@@ -21,9 +21,9 @@ pub(crate) struct Lanes {
 }
 
 impl Lanes {
-    pub(crate) fn new(backlog: BTreeMap<Bytes, KeyBacklog>) -> Self {
-        let starved = backlog.iter().map(|(key, backlog)| (backlog.from, key.clone())).collect();
-        Self { queues: BTreeMap::new(), backlogs: backlog, starved }
+    pub(crate) fn new(backlogs: BTreeMap<Bytes, KeyBacklog>) -> Self {
+        let starved = backlogs.iter().map(|(key, backlogs)| (backlogs.from, key.clone())).collect();
+        Self { queues: BTreeMap::new(), backlogs, starved }
     }
 
     pub(crate) fn first(&self, lane: &Lane) -> Option<Position> {
@@ -92,23 +92,23 @@ impl Lanes {
         after: Position,
         records: impl IntoIterator<Item = (Position, Lane)>,
         to: Position,
-        read: Position,
+        read_position: Position,
         max_tracked: usize,
     ) -> Vec<(Position, Lane)> {
-        let to = to.min(read);
-        let (mut admitted, mut full) = (Vec::new(), BTreeSet::new());
+        let to = to.min(read_position);
+        let (mut admitted, mut full_keys) = (Vec::new(), BTreeSet::new());
         for (position, lane) in records {
             let Some(key) = &lane else { continue };
             let Some(backlog) = self.backlogs.get_mut(key) else { continue };
             // Records before the backlog are tracked or finished. A backlog that starts before this
             // page cannot be refilled from it.
             let is_next = backlog.from > after && position >= backlog.from && position <= to;
-            if !is_next || full.contains(key) {
+            if !is_next || full_keys.contains(key) {
                 continue;
             }
             if self.queues.get(&lane).is_some_and(|queue| queue.len() >= max_tracked) {
                 Self::advance_backlog(&mut self.starved, key, backlog, position);
-                full.insert(key.clone());
+                full_keys.insert(key.clone());
                 continue;
             }
             backlog.count = backlog.count.saturating_sub(1);
@@ -116,13 +116,13 @@ impl Lanes {
             admitted.push((position, lane));
         }
         for (key, backlog) in &mut self.backlogs {
-            if backlog.from > after && backlog.from <= to && !full.contains(key) {
+            if backlog.from > after && backlog.from <= to && !full_keys.contains(key) {
                 Self::advance_backlog(&mut self.starved, key, backlog, to.next());
             }
         }
         let starved = &mut self.starved;
         self.backlogs.retain(|key, backlog| {
-            let keep = backlog.from <= read;
+            let keep = backlog.from <= read_position;
             if !keep {
                 starved.remove(&(backlog.from, key.clone()));
             }

@@ -71,7 +71,12 @@ impl BlockedStatus {
             }
         };
         let position = oldest.map(|(position, _)| position.get());
-        Some(Self { cause, position, since_ms: oldest.and_then(|(_, open)| open.since_ms), reason })
+        Some(Self {
+            cause,
+            position,
+            since_ms: oldest.and_then(|(_, open)| open.first_failure_ms),
+            reason,
+        })
     }
 
     /// Returns a hint on how to unblock the subscription `name`, if an event blocks it.

@@ -114,8 +114,8 @@ async fn publish_due(
         None => now_ms,
     };
     let mut times = match overlap {
-        Overlap::All => cron_schedule.due(since_ms, now_ms, MISSED_MAX),
-        Overlap::Skip => cron_schedule.due(since_ms, now_ms, 1),
+        Overlap::All => cron_schedule.due_times(since_ms, now_ms, MISSED_MAX),
+        Overlap::Skip => cron_schedule.due_times(since_ms, now_ms, 1),
     };
     if progress.is_some() && times.is_empty() {
         return Ok(cron_schedule.next(since_ms));

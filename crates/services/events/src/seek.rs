@@ -131,7 +131,7 @@ impl Subscriptions {
             position: position.get(),
             reason,
             attempts,
-            since_ms: open.since_ms,
+            since_ms: open.first_failure_ms,
             at_ms: (self.now_ms)(),
             event: event.unwrap_or_else(|| RawValue::NULL.to_owned()),
         };

@@ -48,7 +48,7 @@ impl Subscriptions {
                 .blocking()
                 .find(|(target, _)| position.is_none_or(|requested| requested == *target));
             let (target, since_ms) = result
-                .map(|(target, open)| (target, open.since_ms))
+                .map(|(target, open)| (target, open.first_failure_ms))
                 .ok_or_else(|| nothing_to_skip(name, position))?;
             // An event that has only just failed appears in the next checkpoint.
             let Some(open) = stored.open.remove(&target) else {

@@ -121,9 +121,9 @@ pub(crate) async fn commit_checkpoint(store: &dyn Store, txn: Txn) -> Result<Txn
 pub(crate) fn encode_checkpoint(checkpoint: &Checkpoint) -> Vec<u8> {
     let Checkpoint { done, open, backlogs, moves, copies, removed } = checkpoint;
     let open = open.iter().map(|(position, open)| {
-        let OpenRecord { since_ms, is_held: held, lease } = open;
+        let OpenRecord { first_failure_ms: since_ms, is_held: held, lease } = open;
         let holders = lease.as_ref().map_or_else(Vec::new, |lease| lease.holders.to_vec());
-        let lease = lease.as_ref().map(|lease| (lease.since_ms, lease.until_ms));
+        let lease = lease.as_ref().map(|lease| (lease.sent_ms, lease.deadline_ms));
         (position.get(), StoredOpenRecord { since_ms: *since_ms, held: *held, lease, holders })
     });
     let backlogs = backlogs.iter().map(|(key, KeyBacklog { from, count })| {
@@ -148,11 +148,11 @@ pub(crate) fn decode_checkpoint(kv: &KeyValue) -> Result<Checkpoint, CorruptValu
     let open = open.into_iter().map(|(position, stored)| {
         let StoredOpenRecord { since_ms, held, lease, holders } = stored;
         let lease = lease.map(|(since_ms, until_ms)| DeliveryLease {
-            since_ms,
-            until_ms,
+            sent_ms: since_ms,
+            deadline_ms: until_ms,
             holders: holders.into(),
         });
-        (Position::new(position), OpenRecord { since_ms, is_held: held, lease })
+        (Position::new(position), OpenRecord { first_failure_ms: since_ms, is_held: held, lease })
     });
     let backlogs = backlogs.into_iter().map(|(key, (from, count))| {
         (Bytes::from(key), KeyBacklog { from: Position::new(from), count })

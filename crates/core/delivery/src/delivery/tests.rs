@@ -53,7 +53,7 @@ fn failure_blocks_only_its_key() {
     );
     let Checkpoint { done, open, .. } = delivery.checkpoint();
     let open: Vec<_> =
-        open.into_iter().map(|(position, open)| (position.get(), open.since_ms)).collect();
+        open.into_iter().map(|(position, open)| (position.get(), open.first_failure_ms)).collect();
     assert_eq!((done.get(), open), (4, vec![(1, Some(0)), (2, None), (3, None)]));
     assert_eq!(sent(&delivery.step(10, outcome(1, 2, AttemptOutcome::Accepted))), [(2, 1)]);
 }
@@ -90,7 +90,10 @@ fn given_up_record_follows_on_dead_policy() {
         delivery.step(99, outcome(1, 2, FAILED));
         delivery.step(200, DeliveryInput::Timeout);
         let outputs = delivery.step(200, outcome(1, 3, FAILED));
-        assert_eq!(outputs.dead, [DeadRecord { position: Position::new(1), since_ms: Some(0) }]);
+        assert_eq!(
+            outputs.dead,
+            [DeadRecord { position: Position::new(1), first_failure_ms: Some(0) }]
+        );
         if on_dead == OnDead::Continue {
             assert_eq!(sent(&outputs), [(2, 1)]);
             continue;
@@ -123,14 +126,14 @@ fn given_up_record_follows_on_dead_policy() {
 #[test]
 fn future_failure_time_does_not_extend_retries() {
     let first = Position::new(1);
-    let open = OpenRecord { since_ms: Some(1_000_000), ..OpenRecord::default() };
+    let open = OpenRecord { first_failure_ms: Some(1_000_000), ..OpenRecord::default() };
     let checkpoint =
         Checkpoint { done: first, open: [(first, open)].into(), ..Checkpoint::default() };
     let mut delivery = Delivery::new(policy(OnDead::Continue), checkpoint);
     delivery.step(0, read(vec![record(1, Some("a"))]));
     delivery.step(0, outcome(1, 1, FAILED));
     delivery.step(100, DeliveryInput::Timeout);
-    let dead = [DeadRecord { position: first, since_ms: Some(0) }];
+    let dead = [DeadRecord { position: first, first_failure_ms: Some(0) }];
     assert_eq!(delivery.step(100, outcome(1, 2, FAILED)).dead, dead);
 }
 

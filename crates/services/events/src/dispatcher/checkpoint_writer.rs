@@ -79,7 +79,7 @@ impl PendingDeadLetter {
     /// Marks the event as unfinished, so that it is retried if the daemon stops before the dead
     /// letter is stored.
     fn mark_open(&self, checkpoint: &mut Checkpoint) {
-        let open = OpenRecord { since_ms: self.dead.since_ms, ..OpenRecord::default() };
+        let open = OpenRecord { first_failure_ms: self.dead.since_ms, ..OpenRecord::default() };
         checkpoint.open.insert(Position::new(self.dead.position), open);
     }
 }
@@ -111,7 +111,7 @@ impl CheckpointWriter {
         if stored.checkpoint.moves != self.base.moves {
             return None;
         }
-        let decisions = self.base.decisions(&stored.checkpoint);
+        let decisions = self.base.operator_decisions(&stored.checkpoint);
         (self.version, self.base) = (stored.version, Arc::new(stored.checkpoint.clone()));
         self.has_conflict = false;
         Some(decisions)

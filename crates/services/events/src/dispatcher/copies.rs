@@ -39,7 +39,7 @@ impl CopyBatch {
         let give_up_ms = u64::try_from(spec.give_up.as_millis()).unwrap_or(u64::MAX);
         let deadline_ms = now_ms.saturating_add(give_up_ms);
         let attempted = checkpoint.open.iter().filter(|(position, open)| {
-            let is_attempted = open.since_ms.is_some() || open.lease.is_some();
+            let is_attempted = open.first_failure_ms.is_some() || open.lease.is_some();
             is_attempted && !open.is_held && !checkpoint.copies.contains(position)
         });
         let candidates = attempted.map(|(position, _)| (*position, context.cache.get(*position)));

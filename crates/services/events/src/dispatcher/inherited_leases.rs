@@ -26,16 +26,23 @@ pub(super) fn stored_leases(
         .iter()
         .filter_map(|(position, open)| Some((*position, open.lease.as_ref()?)));
     lease.map(move |(position, lease)| {
-        let since_ms = lease.since_ms.min(now_ms);
-        let until_ms = lease.until_ms.min(now_ms.saturating_add(timeout_ms));
-        (position, DeliveryLease { since_ms, until_ms, holders: lease.holders.clone() })
+        let since_ms = lease.sent_ms.min(now_ms);
+        let until_ms = lease.deadline_ms.min(now_ms.saturating_add(timeout_ms));
+        (
+            position,
+            DeliveryLease {
+                sent_ms: since_ms,
+                deadline_ms: until_ms,
+                holders: lease.holders.clone(),
+            },
+        )
     })
 }
 
 /// Keeps the remaining time of a lease when the clock jumps forward.
 pub(super) fn postpone(lease: &mut DeliveryLease, ahead_ms: u64) {
-    lease.since_ms = lease.since_ms.saturating_add(ahead_ms);
-    lease.until_ms = lease.until_ms.saturating_add(ahead_ms);
+    lease.sent_ms = lease.sent_ms.saturating_add(ahead_ms);
+    lease.deadline_ms = lease.deadline_ms.saturating_add(ahead_ms);
 }
 
 impl InheritedLeases {
@@ -46,7 +53,7 @@ impl InheritedLeases {
     /// Queues the attempt if its event is still leased. Returns whether it was queued.
     pub(super) fn try_defer(&mut self, now_ms: u64, sent: DeliveryAttempt) -> bool {
         let is_leased =
-            self.leases.get(&sent.position).is_some_and(|lease| lease.until_ms > now_ms);
+            self.leases.get(&sent.position).is_some_and(|lease| lease.deadline_ms > now_ms);
         if is_leased {
             self.waiting.insert(sent.position, sent);
         } else {
@@ -61,7 +68,7 @@ impl InheritedLeases {
 
     /// Removes and returns a queued attempt whose lease has expired.
     pub(super) fn pop_expired(&mut self, now_ms: u64) -> Option<DeliveryAttempt> {
-        let is_expired = |position: &&Position| self.leases[position].until_ms <= now_ms;
+        let is_expired = |position: &&Position| self.leases[position].deadline_ms <= now_ms;
         let position = *self.waiting.keys().find(is_expired)?;
         self.leases.remove(&position);
         self.waiting.remove(&position)
@@ -77,14 +84,14 @@ impl InheritedLeases {
     pub(super) fn set_live_instances(&mut self, live_instances: &BTreeSet<String>) {
         for lease in self.leases.values_mut() {
             if !lease.holders.iter().any(|holder| live_instances.contains(holder)) {
-                lease.until_ms = 0;
+                lease.deadline_ms = 0;
             }
         }
     }
 
     /// Returns the expiry time and position of the next attempt to resend.
     pub(super) fn next_expiry(&self) -> Option<(u64, Position)> {
-        self.waiting.keys().map(|position| (self.leases[position].until_ms, *position)).min()
+        self.waiting.keys().map(|position| (self.leases[position].deadline_ms, *position)).min()
     }
 
     /// Returns the leases to save for the next daemon.
@@ -107,7 +114,7 @@ mod tests {
     fn checkpoint(lease: &[(u64, u64, u64)]) -> Checkpoint {
         let open = lease.iter().map(|(position, since_ms, until_ms)| {
             let holders = ["old".to_owned()].into();
-            let lease = Some(DeliveryLease { since_ms: *since_ms, until_ms: *until_ms, holders });
+            let lease = Some(DeliveryLease { sent_ms: *since_ms, deadline_ms: *until_ms, holders });
             (Position::new(*position), OpenRecord { lease, ..OpenRecord::default() })
         });
         Checkpoint { open: open.collect(), ..Checkpoint::default() }
@@ -140,7 +147,7 @@ mod tests {
     fn clamps_leases_from_the_future() {
         let ahead = checkpoint(&[(1, 5000, 5010)]);
         let times: Vec<_> = stored_leases(&ahead, 100, 10)
-            .map(|(_, lease)| (lease.since_ms, lease.until_ms))
+            .map(|(_, lease)| (lease.sent_ms, lease.deadline_ms))
             .collect();
         assert_eq!(times, [(100, 110)]);
     }

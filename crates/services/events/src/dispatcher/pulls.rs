@@ -100,7 +100,7 @@ impl PullQueue {
             if live_instances.contains(holder) {
                 *holder_seen = true;
             } else if *holder_seen {
-                claim.until_ms = 0;
+                claim.deadline_ms = 0;
             }
         }
     }
@@ -201,10 +201,10 @@ impl PullQueue {
         loop {
             // This includes leases with a deferred acknowledgement that delivery did not reach in
             // time.
-            let is_expired = |lease: &PullLease| lease.claim.until_ms <= now_ms;
+            let is_expired = |lease: &PullLease| lease.claim.deadline_ms <= now_ms;
             let expired = self.leased.iter().find(|(_, lease)| is_expired(lease));
             let (&position, PullLease { claim, .. }) = expired?;
-            let reason = match claim.holders.first().filter(|_| claim.until_ms == 0) {
+            let reason = match claim.holders.first().filter(|_| claim.deadline_ms == 0) {
                 Some(holder) => format!("was pulled by {holder}, which has exited"),
                 None => "was pulled and not acknowledged in time".to_owned(),
             };
@@ -236,7 +236,11 @@ impl PullQueue {
             && let Some((position, next)) = self.ready.pop_first()
         {
             let until_ms = now_ms.saturating_add(lease_ms);
-            let claim = DeliveryLease { since_ms: now_ms, until_ms, holders: Arc::clone(&holder) };
+            let claim = DeliveryLease {
+                sent_ms: now_ms,
+                deadline_ms: until_ms,
+                holders: Arc::clone(&holder),
+            };
             let lease = PullLease { sent: Some(next), claim, holder_seen, ack: None };
             self.leased.insert(position, lease);
             sent.push(next);
@@ -246,7 +250,7 @@ impl PullQueue {
 
     /// Returns the next time at which a lease expires or a request times out.
     pub(super) fn next_wakeup_ms(&self) -> Option<u64> {
-        let leases = self.leased.values().map(|lease| lease.claim.until_ms);
+        let leases = self.leased.values().map(|lease| lease.claim.deadline_ms);
         leases.chain(self.waiters.iter().map(|(_, deadline_ms)| *deadline_ms)).min()
     }
 

@@ -577,7 +577,7 @@ impl SubscriptionState {
                 position: dead.position.get(),
                 reason: failure.reason,
                 attempts: failure.attempt,
-                since_ms: dead.since_ms,
+                since_ms: dead.first_failure_ms,
                 at_ms: now_ms,
                 event: RawValue::NULL.to_owned(),
             };
@@ -609,8 +609,8 @@ impl SubscriptionState {
     fn push(&mut self, now_ms: u64, sent: DeliveryAttempt, context: &DispatchContext) {
         let until_ms = now_ms.saturating_add(millis(self.spec.timeout));
         let lease = DeliveryLease {
-            since_ms: now_ms,
-            until_ms,
+            sent_ms: now_ms,
+            deadline_ms: until_ms,
             holders: Arc::clone(&self.consumers.running),
         };
         self.in_flight.insert(sent.position, (sent, lease));
@@ -632,7 +632,7 @@ impl SubscriptionState {
             // retried.
             in_flight: self
                 .leases()
-                .filter(|(_, lease)| lease.until_ms > 0)
+                .filter(|(_, lease)| lease.deadline_ms > 0)
                 .map(in_flight_event)
                 .collect(),
         }
@@ -663,7 +663,7 @@ impl SubscriptionState {
 }
 
 fn in_flight_event((position, lease): (Position, &DeliveryLease)) -> InFlightEvent {
-    let DeliveryLease { since_ms, until_ms, holders } = lease;
+    let DeliveryLease { sent_ms: since_ms, deadline_ms: until_ms, holders } = lease;
     let (position, holders) = (position.get(), holders.to_vec());
     InFlightEvent { position, by: holders, since_ms: *since_ms, until_ms: *until_ms }
 }
