@@ -29,7 +29,7 @@ impl SystemFacts {
             return others().find(|other| other.is_mentioned_in(line) && is_down(other));
         }
         // Some errors contain no address, so fall back to the manifest's dependencies.
-        let called = || caller.calls.iter().chain(caller.needs.iter().map(|need| &need.service));
+        let called = || caller.callees.iter().chain(caller.needs.iter().map(|need| &need.service));
         others().find(|other| {
             let (app, name) = other.name();
             app == caller.name().0 && called().any(|called| called == name) && is_down(other)

@@ -17,17 +17,17 @@ use crate::{Cause, DiskFacts, Reason, RequestTrace, ServiceFacts, SystemFacts};
 pub fn diagnose_services(facts: &SystemFacts, selected: Option<(&str, &str)>) -> Vec<Cause> {
     let is_selected =
         |service: &&ServiceFacts| selected.is_none_or(|selected| selected == service.name());
-    let mut found: Vec<RootCause<'_>> = Vec::new();
+    let mut root_causes: Vec<RootCause<'_>> = Vec::new();
     for service in facts.services.iter().filter(is_selected) {
         let direct = find_root_cause(facts, service, selected.is_some());
         for root_cause in recent_problems(facts, service).into_iter().chain(direct) {
-            match found.iter_mut().find(|other| other.is_same(&root_cause)) {
+            match root_causes.iter_mut().find(|other| other.is_same(&root_cause)) {
                 Some(other) => other.merge(root_cause),
-                None => found.push(root_cause),
+                None => root_causes.push(root_cause),
             }
         }
     }
-    found.sort_by_key(|root_cause| {
+    root_causes.sort_by_key(|root_cause| {
         let is_healthy = root_cause.service.is_healthy();
         (
             is_healthy,
@@ -36,14 +36,14 @@ pub fn diagnose_services(facts: &SystemFacts, selected: Option<(&str, &str)>) ->
             root_cause.rule_rank(),
         )
     });
-    let disk_is_reported = found.iter().any(|root_cause| root_cause.rule == DISK_FULL);
+    let disk_is_reported = root_causes.iter().any(|root_cause| root_cause.rule == DISK_FULL);
     let is_relevant = |disk: &DiskFacts| {
         selected.is_none_or(|(app, name)| disk.services.contains(&format!("{app}/{name}")))
     };
-    let full =
+    let full_disks =
         facts.disks.iter().filter(|disk| !disk_is_reported && disk.is_full() && is_relevant(disk));
-    let mut causes: Vec<_> = full.map(DiskFacts::cause).collect();
-    causes.extend(found.iter().map(|root_cause| root_cause.to_cause(facts, selected)));
+    let mut causes: Vec<_> = full_disks.map(DiskFacts::cause).collect();
+    causes.extend(root_causes.iter().map(|root_cause| root_cause.to_cause(facts, selected)));
     causes.extend(
         facts
             .services

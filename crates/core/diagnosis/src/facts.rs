@@ -30,7 +30,7 @@ pub struct ServiceFacts {
     pub is_from_daemon: bool,
     pub needs: Vec<Need>,
     /// Other services of the app that `run` or `env` refers to, for example by `$CACHE_URL`.
-    pub calls: Vec<String>,
+    pub callees: Vec<String>,
     /// The instances, each with the status that its agent reports.
     pub instances: Vec<(Instance, Option<InstanceStatus>)>,
     /// The start of the current run of consecutive failures, if known.
@@ -51,7 +51,7 @@ pub struct ServiceFacts {
     /// Failed exits, oldest first.
     pub crashes: Vec<InstanceCrash>,
     /// The periods in which the service was stopped, in milliseconds since the Unix epoch.
-    pub stops: Vec<Range<u64>>,
+    pub stopped_periods: Vec<Range<u64>>,
     /// Recent failed requests.
     pub failed_requests: Option<FailedRequests>,
     /// The last slow request, if it is recent.

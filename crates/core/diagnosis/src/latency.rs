@@ -43,10 +43,11 @@ pub(crate) fn diagnose_latency(tree: &SpanTree<'_>, facts: &SystemFacts) -> Opti
         let remedy = "profile this code, or look for calls that have no span";
         ("slow-span", format!("{description} took {took} by itself"), remedy.to_owned())
     };
-    let handled = other_errors(tree, root, &[], "an error that did not fail the request", facts);
+    let handled_errors =
+        other_errors(tree, root, &[], "an error that did not fail the request", facts);
     let outcome = match tree.span(root).status {
-        Some(status) if status >= 400 || !handled.is_empty() => format!("got {status} and "),
-        None if !handled.is_empty() => "did not fail, and ".to_owned(),
+        Some(status) if status >= 400 || !handled_errors.is_empty() => format!("got {status} and "),
+        None if !handled_errors.is_empty() => "did not fail, and ".to_owned(),
         _ => String::new(),
     };
     let part = if took_us > total_us / 2 { "most of it" } else { "the largest part" };
@@ -60,7 +61,7 @@ pub(crate) fn diagnose_latency(tree: &SpanTree<'_>, facts: &SystemFacts) -> Opti
             tree.trace.id,
             format_millis(total_us)
         ),
-        reasons: tree.with_trace_command([vec![span.reason(&detail)], handled].concat()),
+        reasons: tree.with_trace_command([vec![span.reason(&detail)], handled_errors].concat()),
         remedy,
     })
 }
@@ -130,11 +131,11 @@ fn covered_us(tree: &SpanTree<'_>, index: usize, children: &[usize]) -> u64 {
     let span = tree.span(index);
     let mut children: Vec<_> = children.iter().map(|child| tree.span(*child)).collect();
     children.sort_by_key(|child| child.start_us);
-    let (mut covered_us, mut until_us) = (0, span.start_us);
+    let (mut covered_us, mut covered_until_us) = (0, span.start_us);
     for child in children {
         let end_us = child.end_us().min(span.end_us());
-        covered_us += end_us.saturating_sub(child.start_us.max(until_us));
-        until_us = until_us.max(end_us);
+        covered_us += end_us.saturating_sub(child.start_us.max(covered_until_us));
+        covered_until_us = covered_until_us.max(end_us);
     }
     covered_us
 }

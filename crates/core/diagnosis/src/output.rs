@@ -27,8 +27,8 @@ pub(crate) fn fatal_match(lines: &[String]) -> Option<RuleMatch<'_>> {
     // Python's markers for chained exceptions.
     const CHAINED: [&str; 2] =
         ["During handling of the above", "The above exception was the direct"];
-    let known = last_match(lines)?;
-    let index = lines.iter().rposition(|line| line == known.line)?;
+    let rule_match = last_match(lines)?;
+    let index = lines.iter().rposition(|line| line == rule_match.line)?;
     let after = &lines[index + 1..];
     let is_chained = after.iter().any(|line| CHAINED.iter().any(|words| line.starts_with(words)));
     // A bare `Error` is usually just the program's final message, not a new exception.
@@ -37,7 +37,7 @@ pub(crate) fn fatal_match(lines: &[String]) -> Option<RuleMatch<'_>> {
         let kind = name.strip_suffix("Error").or_else(|| name.strip_suffix("Exception"));
         kind.is_some_and(|kind| !kind.is_empty() && !kind.contains(char::is_whitespace))
     };
-    (is_chained || !after.iter().any(is_exception)).then_some(known)
+    (is_chained || !after.iter().any(is_exception)).then_some(rule_match)
 }
 
 /// Returns the rule id, description and remedy for one line.

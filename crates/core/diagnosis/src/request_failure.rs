@@ -8,7 +8,7 @@
 use crate::cause::shorten;
 use crate::output::{explain_line, is_error};
 use crate::rules::{CONNECTION_FAILED, CRASHED, FAILED};
-use crate::status::LAG_MS;
+use crate::status::RECORDING_LAG_MS;
 use crate::trace::{RequestSpan, SpanException, SpanRole, SpanTree, TraceLogLine, format_millis};
 use crate::{InstanceCrash, Reason, ServiceFacts, SystemFacts};
 
@@ -85,9 +85,13 @@ impl<'a> RequestFailure<'a> {
         let error_text = exception.map(SpanException::text).or_else(|| span.error_text());
         let lines = if error_text.is_none() { error_lines(tree, span) } else { Vec::new() };
         self.reasons.extend(lines.iter().map(|line| line.reason(&tree.trace.id)));
-        let mut all = error_text.into_iter().chain(lines.iter().map(|line| line.text.clone()));
-        let known = all.clone().find(|error_text| explain_line(error_text).0 != FAILED);
-        let Some(error_text) = known.or_else(|| all.next()) else { return String::new() };
+        let mut error_texts =
+            error_text.into_iter().chain(lines.iter().map(|line| line.text.clone()));
+        let recognized_error =
+            error_texts.clone().find(|error_text| explain_line(error_text).0 != FAILED);
+        let Some(error_text) = recognized_error.or_else(|| error_texts.next()) else {
+            return String::new();
+        };
         let (rule, description, remedy) = explain_line(&error_text);
         (self.rule, self.description, self.remedy) = (rule, shorten(&description), remedy.into());
         if rule == FAILED && span.role == SpanRole::Gateway {
@@ -111,29 +115,30 @@ impl<'a> RequestFailure<'a> {
         let span = tree.span(index);
         let at_ms = span.end_us() / 1000;
         let caller = facts.service(span.owner());
-        let called = match span.role {
+        let callee = match span.role {
             SpanRole::Gateway => caller,
             SpanRole::Client if span.status.is_none() => {
                 span.address.as_deref().and_then(|to| facts.service_mentioned_in(to))
             }
             _ => None,
         };
-        let crashes = called
+        let crashes = callee
             .into_iter()
-            .flat_map(|called| called.crashes.iter().map(move |crash| (called, crash)));
-        let mut crashes = crashes
-            .filter(|(_, crash)| (span.start_us / 1000..=at_ms + LAG_MS).contains(&crash.at_ms));
-        if let Some((called, crash)) = crashes.next() {
-            return self.apply_crash(tree, span, called, crash);
+            .flat_map(|callee| callee.crashes.iter().map(move |crash| (callee, crash)));
+        let mut crashes = crashes.filter(|(_, crash)| {
+            (span.start_us / 1000..=at_ms + RECORDING_LAG_MS).contains(&crash.at_ms)
+        });
+        if let Some((callee, crash)) = crashes.next() {
+            return self.apply_crash(tree, span, callee, crash);
         }
         let was_down = |other: &ServiceFacts| other.was_down(at_ms);
-        let down = match called {
-            Some(called) => Some(called).filter(|called| was_down(called)),
+        let down = match callee {
+            Some(callee) => Some(callee).filter(|callee| was_down(callee)),
             None => {
                 caller.and_then(|caller| facts.unreachable_service(caller, error_text, was_down))
             }
         };
-        match (down, called) {
+        match (down, callee) {
             (Some(down), _) if !down.is_healthy() => self.unreachable = Some(down),
             (Some(down), _) => {
                 let (app, name) = down.name();
@@ -141,8 +146,8 @@ impl<'a> RequestFailure<'a> {
                     ("stopped", format!("{app}/{name} was stopped at that time"));
                 self.remedy = down.retry_remedy();
             }
-            (None, Some(called)) if span.role == SpanRole::Client && is_timeout(error_text) => {
-                (self.app, self.service) = called.name();
+            (None, Some(callee)) if span.role == SpanRole::Client && is_timeout(error_text) => {
+                (self.app, self.service) = callee.name();
                 self.rule = "no-answer";
                 self.description = format!(
                     "it did not respond to {} within {}",
@@ -153,7 +158,7 @@ impl<'a> RequestFailure<'a> {
                     "check what the service is waiting for, or raise the caller's timeout".into();
                 let lines = tree.trace.lines.iter();
                 let mut lines =
-                    lines.filter(|line| line.has_trace_id && line.owner() == called.name());
+                    lines.filter(|line| line.has_trace_id && line.owner() == callee.name());
                 self.reasons.extend(lines.next_back().map(|line| line.reason(&tree.trace.id)));
             }
             (None, _) => {}

@@ -21,33 +21,33 @@ pub fn diagnose_response(response: &GatewayResponse, facts: &SystemFacts) -> Vec
         };
     };
     let detail = detail.as_deref().unwrap_or(cause);
-    let first = Reason::new(format!("gateway error: {detail}"), format!("curl -i '{url}'"));
+    let first_reason = Reason::new(format!("gateway error: {detail}"), format!("curl -i '{url}'"));
     if cause == "no_route" {
         let remedy = "use a URL that `synod ps` lists, or add a `[route.NAME]` with this host and path \
              and run `synod up`";
         return vec![response.new_cause(
             "no-route",
             format!("{url} matches no route"),
-            vec![first],
+            vec![first_reason],
             remedy,
         )];
     }
-    let mut upstream: Vec<Cause> = match response.target() {
+    let mut upstream_causes: Vec<Cause> = match response.target() {
         Some((app, _)) if cause == "timeout" => {
             find_slow_query(response, app, facts).into_iter().collect()
         }
         Some(service) => diagnose_services(facts, Some(service)),
         None => Vec::new(),
     };
-    let Some(likely) = upstream.first_mut() else {
+    let Some(top_cause) = upstream_causes.first_mut() else {
         let remedy = "`synod logs` shows what the service did meanwhile; the route's `timeout` limits the \
              response time";
         let problem = format!("{url} gets {status}: {detail}");
-        return vec![response.new_cause("gateway", problem, vec![first], remedy)];
+        return vec![response.new_cause("gateway", problem, vec![first_reason], remedy)];
     };
-    likely.problem = format!("{url} gets {status}: {}", likely.problem);
-    likely.reasons.insert(0, first);
-    upstream
+    top_cause.problem = format!("{url} gets {status}: {}", top_cause.problem);
+    top_cause.reasons.insert(0, first_reason);
+    upstream_causes
 }
 
 /// Looks for a slow query in the recent output of the app's services.
@@ -55,9 +55,9 @@ fn find_slow_query(response: &GatewayResponse, app: &str, facts: &SystemFacts) -
     let services = facts.services.iter().filter(|service| service.name().0 == app);
     let lines = services
         .flat_map(|service| service.recent_output.iter().rev().map(move |line| (service, line)));
-    let mut known = lines.map(|(service, line)| (service, line, explain_line(line)));
+    let mut explained_lines = lines.map(|(service, line)| (service, line, explain_line(line)));
     let (service, line, (rule, text, remedy)) =
-        known.find(|(.., (rule, ..))| *rule == SLOW_QUERY)?;
+        explained_lines.find(|(.., (rule, ..))| *rule == SLOW_QUERY)?;
     // Only a trace could prove that the query belongs to this request.
     let problem = format!("it timed out, most likely because {text}");
     let cause = response.new_cause(rule, problem, vec![service.quote_line(line)], remedy);
@@ -135,18 +135,23 @@ impl GatewayResponse {
     fn diagnose_service_error(&self, facts: &SystemFacts) -> Cause {
         let Self { url, status, service, output, .. } = self;
         let service = service.as_deref().unwrap_or("the service");
-        let first =
+        let first_reason =
             Reason::new(format!("{service} itself returned {status}"), format!("curl -i '{url}'"));
         // Assume that output printed during the request is about this request.
         let Some(line) = most_relevant_line(output).filter(|_| *status >= 500) else {
             let remedy =
                 "check why the service returns this status; the gateway forwarded the request";
-            return self.new_cause("answered", format!("{url} gets {status}"), vec![first], remedy);
+            return self.new_cause(
+                "answered",
+                format!("{url} gets {status}"),
+                vec![first_reason],
+                remedy,
+            );
         };
-        let line = last_match(output).map_or(line, |known| known.line);
+        let line = last_match(output).map_or(line, |rule_match| rule_match.line);
         let name = service.rsplit('/').next().unwrap_or(service);
         let output = Reason::from_output(name, line, format!("synod logs {service} --tail 50"));
-        self.follow_calls(line, vec![first, output], facts)
+        self.follow_calls(line, vec![first_reason, output], facts)
     }
 
     /// Follows the addresses in error lines from service to service, starting at `line`.
@@ -169,12 +174,12 @@ impl GatewayResponse {
                 };
             }
             let is_new =
-                |called: &&ServiceFacts| chain.iter().all(|item| item.name() != called.name());
-            let Some(called) = facts.service_mentioned_in(&line).filter(is_new) else { break };
-            let Some(error) = self.error_printed_by(called) else { break };
-            reasons.push(called.quote_line(&error));
+                |callee: &&ServiceFacts| chain.iter().all(|item| item.name() != callee.name());
+            let Some(callee) = facts.service_mentioned_in(&line).filter(is_new) else { break };
+            let Some(error) = self.error_printed_by(callee) else { break };
+            reasons.push(callee.quote_line(&error));
             line = error;
-            chain.push(called);
+            chain.push(callee);
         }
         let (rule, text, remedy) = explain_line(&line);
         let retry_hint = facts
@@ -200,7 +205,10 @@ impl GatewayResponse {
     fn error_printed_by(&self, service: &ServiceFacts) -> Option<String> {
         let lines = self.other_output.iter().filter(|(name, _)| name == service.name().1);
         let lines: Vec<_> = lines.map(|(_, line)| line.clone()).collect();
-        last_match(&lines).map(|known| known.line).or_else(|| last_error(&lines)).map(str::to_owned)
+        last_match(&lines)
+            .map(|rule_match| rule_match.line)
+            .or_else(|| last_error(&lines))
+            .map(str::to_owned)
     }
 }
 

@@ -52,22 +52,25 @@ impl<'a> RootCause<'a> {
     }
 
     pub(crate) fn merge(&mut self, other: RootCause<'a>) {
-        let known: Vec<_> = self.affected.iter().map(|(service, _)| service.name()).collect();
-        let more =
-            other.affected.into_iter().filter(|(service, _)| !known.contains(&service.name()));
-        let more: Vec<_> = more.collect();
-        self.affected.extend(more);
+        let affected_names: Vec<_> =
+            self.affected.iter().map(|(service, _)| service.name()).collect();
+        let newly_affected = other
+            .affected
+            .into_iter()
+            .filter(|(service, _)| !affected_names.contains(&service.name()));
+        let newly_affected: Vec<_> = newly_affected.collect();
+        self.affected.extend(newly_affected);
         // Prefer a service that fails over one that only logs the problem.
-        let mut second = other.service;
+        let mut secondary_service = other.service;
         if (!other.service.is_healthy(), other.has_impact)
             > (!self.service.is_healthy(), self.has_impact)
         {
-            second = self.service;
+            secondary_service = self.service;
             (self.service, self.reasons, self.has_impact) =
                 (other.service, other.reasons, other.has_impact);
         }
-        self.also_seen_in.retain(|same| same.name() != second.name());
-        self.also_seen_in.push(second);
+        self.also_seen_in.retain(|same| same.name() != secondary_service.name());
+        self.also_seen_in.push(secondary_service);
         self.also_seen_in.retain(|same| same.name() != self.service.name());
     }
 

@@ -31,15 +31,17 @@ fn failed_request_cause<'a>(
     let failure = RequestFailure::new(&tree, failed, facts);
     let name = service.name().1;
     let text = match counts {
-        Some((failed, all)) => {
+        Some((failed, total)) => {
             format!(
-                "{name} has failed {failed} of {all} requests in ten minutes; this is the last one"
+                "{name} has failed {failed} of {total} requests in ten minutes; this is the last \
+                 one"
             )
         }
         None => format!("{name} has failed a request"),
     };
     let at_ms = Some(trace.spans[failed].start_us / 1000);
-    let counted = Reason { at_ms, ..Reason::new(text, format!("synod why {}", trace.id)) };
+    let failure_count_reason =
+        Reason { at_ms, ..Reason::new(text, format!("synod why {}", trace.id)) };
     let mut root_cause = failure
         .unreachable
         .and_then(|unreachable| find_root_cause(facts, unreachable, true))
@@ -54,9 +56,9 @@ fn failed_request_cause<'a>(
         });
     root_cause.reasons.splice(..0, failure.reasons);
     if root_cause.service.name() == service.name() {
-        root_cause.reasons.insert(0, counted);
+        root_cause.reasons.insert(0, failure_count_reason);
     } else {
-        root_cause.affected.push((service, counted));
+        root_cause.affected.push((service, failure_count_reason));
     }
     Some(root_cause)
 }
@@ -65,16 +67,18 @@ fn crash_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
     let mut recent = service.crashes.iter().filter(|crash| crash.at_ms >= service.recent_since_ms);
     let crash = recent.next_back()?;
     let line = fatal_match(&service.failure_output)
-        .map(|known| known.line)
+        .map(|rule_match| rule_match.line)
         .or_else(|| last_error(&service.failure_output));
     let (rule, description, remedy) = crash.explain(line);
     let mut root_cause = RootCause::new(service, rule, description, &remedy);
     root_cause.reasons.extend(line.map(|line| service.quote_line(line)));
-    let mut ended = crash.reason(service);
-    ended.text.push_str(&match recent.count() {
+    let mut crash_reason = crash.reason(service);
+    crash_reason.text.push_str(&match recent.count() {
         0 => ", and was restarted".to_owned(),
-        more => format!(", and was restarted; {} crashes in ten minutes", more + 1),
+        earlier_crashes => {
+            format!(", and was restarted; {} crashes in ten minutes", earlier_crashes + 1)
+        }
     });
-    root_cause.reasons.push(ended);
+    root_cause.reasons.push(crash_reason);
     Some(root_cause)
 }

@@ -6,7 +6,7 @@ use crate::rules::{DISK_FULL, remedy};
 use crate::{Cause, DiskFacts, Reason, ServiceFacts};
 
 /// The maximum delay between the effect of an exit or stop and its recorded time.
-pub(crate) const LAG_MS: u64 = 2000;
+pub(crate) const RECORDING_LAG_MS: u64 = 2000;
 
 impl ServiceFacts {
     /// Returns `(app, service)`.
@@ -32,9 +32,9 @@ impl ServiceFacts {
 
     /// Returns whether, at `at_ms`, the service was stopped or its current failure had started.
     pub(crate) fn was_down(&self, at_ms: u64) -> bool {
-        let noticed_ms = at_ms.saturating_add(LAG_MS);
+        let noticed_ms = at_ms.saturating_add(RECORDING_LAG_MS);
         let is_failing = !self.is_healthy() && !self.is_stopped();
-        self.stops.iter().any(|stop| stop.start <= noticed_ms && at_ms < stop.end)
+        self.stopped_periods.iter().any(|stop| stop.start <= noticed_ms && at_ms < stop.end)
             || is_failing && self.failing_since_ms.is_none_or(|since_ms| since_ms <= noticed_ms)
     }
 

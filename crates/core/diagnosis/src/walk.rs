@@ -76,11 +76,11 @@ impl<'a> DependencyWalk<'a> {
 
     /// Looks for the root cause in a service that this one failed to connect to.
     fn visit_callees(&mut self, service: &'a ServiceFacts) -> Option<RootCause<'a>> {
-        let known = last_match(service.relevant_output()).map(|known| known.line);
+        let matched = last_match(service.relevant_output()).map(|matched| matched.line);
         // A service that keeps running may print several errors.
         let last = last_error(service.relevant_output())
-            .filter(|_| service.is_healthy() || known.is_none());
-        let (line, other) = last.into_iter().chain(known).find_map(|line| {
+            .filter(|_| service.is_healthy() || matched.is_none());
+        let (line, other) = last.into_iter().chain(matched).find_map(|line| {
             Some((
                 line,
                 self.facts.unreachable_service(service, line, |other| !other.is_healthy())?,
@@ -120,7 +120,7 @@ fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
                     // The service survived this error, but it may have contributed.
                     root_cause.reasons.extend(
                         last_match(service.relevant_output())
-                            .map(|known| service.quote_line(known.line)),
+                            .map(|matched| service.quote_line(matched.line)),
                     );
                     root_cause
                 }

@@ -3,7 +3,7 @@
 use synod_placement::ServiceState;
 
 use super::*;
-use crate::walk::tests::{facts_with, needing, service};
+use crate::walk::tests::{facts_with, service, with_need};
 use crate::{
     Cause, FailedRequests, GatewayResponse, InstanceCrash, ServiceFacts, SystemFacts,
     diagnose_response, diagnose_services, diagnose_trace,
@@ -30,11 +30,11 @@ fn span(id: &str, service: &str, name: &str, [from, to]: [u64; 2]) -> RequestSpa
 }
 
 impl RequestSpan {
-    fn responds(self, status: u16) -> Self {
+    fn with_response(self, status: u16) -> Self {
         Self { role: SpanRole::Server, status: Some(status), is_error: status >= 500, ..self }
     }
 
-    fn calls(self, address: &str, subject: &str) -> Self {
+    fn with_call(self, address: &str, subject: &str) -> Self {
         Self {
             role: SpanRole::Client,
             address: Some(address.into()),
@@ -43,12 +43,12 @@ impl RequestSpan {
         }
     }
 
-    fn gets(self, path: &str, status: u16) -> Self {
-        let call = self.calls(STOCK, &format!("http://{STOCK}{path}"));
+    fn with_stock_call(self, path: &str, status: u16) -> Self {
+        let call = self.with_call(STOCK, &format!("http://{STOCK}{path}"));
         Self { status: Some(status), is_error: status >= 400, ..call }
     }
 
-    fn throws(self, text: &str) -> Self {
+    fn with_exception(self, text: &str) -> Self {
         let (kind, message) = text.split_once(": ").expect("a type and a message");
         let exception =
             SpanException { kind: kind.into(), message: message.into(), stack: String::new() };
@@ -80,7 +80,7 @@ fn shop() -> SystemFacts {
     };
     facts_with(vec![
         ready_at("web", "127.0.0.1:24000"),
-        needing(ready_at("stock", STOCK), "db"),
+        with_need(ready_at("stock", STOCK), "db"),
         ready_at("db", DB),
     ])
 }
@@ -88,7 +88,7 @@ fn shop() -> SystemFacts {
 fn db_stopped(from_ms: u64) -> SystemFacts {
     let mut facts = shop();
     facts.services[2].summary.state = ServiceState::Stopped;
-    facts.services[2].stops.push(from_ms..u64::MAX);
+    facts.services[2].stopped_periods.push(from_ms..u64::MAX);
     facts
 }
 
@@ -97,14 +97,14 @@ fn db_stopped(from_ms: u64) -> SystemFacts {
 fn web_calls_stock(stock: impl IntoIterator<Item = RequestSpan>) -> RequestTrace {
     let error = format!("HTTPError: 500 Server Error for url: http://{STOCK}/x");
     let web = [
-        span("a", "web", "GET /via", [0, 30]).responds(500).throws(&error),
-        span("a.b", "web", "GET", [2, 28]).gets("/x", 500),
+        span("a", "web", "GET /via", [0, 30]).with_response(500).with_exception(&error),
+        span("a.b", "web", "GET", [2, 28]).with_stock_call("/x", 500),
     ];
     trace(web.into_iter().chain(stock).collect::<Vec<_>>())
 }
 
 fn stock_fails() -> RequestSpan {
-    span("a.b.c", "stock", "GET /x", [3, 27]).responds(500)
+    span("a.b.c", "stock", "GET /x", [3, 27]).with_response(500)
 }
 
 #[track_caller]
@@ -121,29 +121,36 @@ fn assert_reason(cause: &Cause, words: &str) {
 
 #[test]
 fn ignores_handled_errors() {
-    let top = || span("a", "web", "GET /", [0, 1526]);
-    let zero = || top().responds(500).throws("ZeroDivisionError: division by zero");
-    let call = |status| span("a.b", "web", "GET", [4, 10]).gets("/nothere", status);
-    let query = || span("a.c", "web", "select", [21, 1525]).calls(DB, "select pg_sleep(1.5)");
-    let divided = "7f failed in shop/web: ZeroDivisionError: division by zero";
-    let cause = check(&trace([zero(), call(404)]), &shop(), "failed", divided);
-    assert_reason(&cause, "/nothere got 404 (that is shop/stock)");
-    check(&trace([zero(), call(503), query()]), &shop(), "failed", divided);
-    let slow = "7f got 200 and took 1526 ms, most of it in shop/web: select pg_sleep(1.5)";
+    let root_span = || span("a", "web", "GET /", [0, 1526]);
+    let zero_division_root =
+        || root_span().with_response(500).with_exception("ZeroDivisionError: division by zero");
+    let call = |status| span("a.b", "web", "GET", [4, 10]).with_stock_call("/nothere", status);
+    let query = || span("a.c", "web", "select", [21, 1525]).with_call(DB, "select pg_sleep(1.5)");
+    let division_problem = "7f failed in shop/web: ZeroDivisionError: division by zero";
     let cause =
-        check(&trace([top().responds(200), call(404), query()]), &shop(), "slow-query", slow);
+        check(&trace([zero_division_root(), call(404)]), &shop(), "failed", division_problem);
+    assert_reason(&cause, "/nothere got 404 (that is shop/stock)");
+    check(&trace([zero_division_root(), call(503), query()]), &shop(), "failed", division_problem);
+    let slow = "7f got 200 and took 1526 ms, most of it in shop/web: select pg_sleep(1.5)";
+    let cause = check(
+        &trace([root_span().with_response(200), call(404), query()]),
+        &shop(),
+        "slow-query",
+        slow,
+    );
     assert_reason(&cause, "/nothere got 404");
-    let raised = top().responds(500).throws("HTTPError: 404 Client Error");
-    let lost =
+    let raised = root_span().with_response(500).with_exception("HTTPError: 404 Client Error");
+    let not_found_problem =
         format!("7f failed in shop/web: GET http://{STOCK}/nothere got 404 (that is shop/stock)");
-    check(&trace([raised, call(404)]), &shop(), "failed", &lost);
+    check(&trace([raised, call(404)]), &shop(), "failed", &not_found_problem);
 }
 
 #[test]
 fn finds_exception_under_successful_span() {
     let problem = format!("7f failed in shop/stock: {TYPE_ERROR}");
     for is_error in [true, false] {
-        let mut handler = span("a.b.c.d.e", "stock", "request handler", [5, 6]).throws(TYPE_ERROR);
+        let mut handler =
+            span("a.b.c.d.e", "stock", "request handler", [5, 6]).with_exception(TYPE_ERROR);
         handler.is_error = is_error;
         handler.exception.as_mut().expect("it throws").stack =
             "TypeError\n    at get (/srv/node_modules/x.js:1:1)\n    at /srv/s.js:7:51\n    at /srv/t.js:1:1".into();
@@ -186,9 +193,9 @@ fn falls_back_to_log_lines() {
 
 #[test]
 fn attributes_aborted_response_to_crash() {
-    let broke =
+    let aborted_span =
         RequestSpan { role: SpanRole::Gateway, message: "it broke off".into(), ..stock_fails() };
-    let (mut trace, mut facts) = (web_calls_stock([broke]), shop());
+    let (mut trace, mut facts) = (web_calls_stock([aborted_span]), shop());
     trace.lines = vec![line("stock", 25, "SyntaxError: no JSON")];
     let crash = |at_ms| vec![InstanceCrash { at_ms, text: "stock/0 exited with code 1".into() }];
     facts.services[1].crashes = crash(60_000);
@@ -206,9 +213,13 @@ fn attributes_aborted_response_to_crash() {
 fn attributes_timeout_to_callee() {
     let timeout = "ReadTimeout: Read timed out.";
     let trace = trace([
-        span("a", "web", "GET /via", [0, 2010]).responds(500).throws(timeout),
-        span("a.b", "web", "GET", [2, 2002]).calls(STOCK, "http://stock/hang").throws(timeout),
-        span("a.b.c", "stock", "GET /hang", [3, 9000]).responds(500).throws(TYPE_ERROR),
+        span("a", "web", "GET /via", [0, 2010]).with_response(500).with_exception(timeout),
+        span("a.b", "web", "GET", [2, 2002])
+            .with_call(STOCK, "http://stock/hang")
+            .with_exception(timeout),
+        span("a.b.c", "stock", "GET /hang", [3, 9000])
+            .with_response(500)
+            .with_exception(TYPE_ERROR),
     ]);
     let problem =
         "7f failed in shop/stock: it did not respond to GET http://stock/hang within 2000 ms";
@@ -217,8 +228,10 @@ fn attributes_timeout_to_callee() {
 
 #[test]
 fn attaches_orphan_span_to_enclosing_span() {
-    let spans =
-        [span("x.a", "web", "GET /via", [0, 30]).responds(500), stock_fails().throws(TYPE_ERROR)];
+    let spans = [
+        span("x.a", "web", "GET /via", [0, 30]).with_response(500),
+        stock_fails().with_exception(TYPE_ERROR),
+    ];
     check(&trace(spans), &shop(), "failed", &format!("7f failed in shop/stock: {TYPE_ERROR}"));
 }
 
@@ -232,7 +245,7 @@ fn handles_cycles_and_overflowing_times() {
     };
     for status in [200, 500] {
         let spans = [make_span("a", "b"), make_span("b", "a"), make_span("c", "c")]
-            .map(|span| span.responds(status));
+            .map(|span| span.with_response(status));
         assert!(diagnose_trace(&trace(spans), &shop()).is_some());
     }
     assert_eq!(diagnose_trace(&trace(Vec::new()), &shop()), None);
@@ -240,35 +253,37 @@ fn handles_cycles_and_overflowing_times() {
 
 #[test]
 fn finds_slow_span_or_repeated_calls() {
-    let top = || span("a", "web", "GET /n1", [0, 1900]).responds(200);
-    let many = |call: &dyn Fn(u64, [u64; 2]) -> Vec<RequestSpan>| {
+    let root_span = || span("a", "web", "GET /n1", [0, 1900]).with_response(200);
+    let trace_with_60_calls = |call: &dyn Fn(u64, [u64; 2]) -> Vec<RequestSpan>| {
         let calls = (0..60).flat_map(|n| call(n, [n * 30, n * 30 + 28]));
-        trace([top()].into_iter().chain(calls).collect::<Vec<_>>())
+        trace([root_span()].into_iter().chain(calls).collect::<Vec<_>>())
     };
-    let items = many(&|n, time| {
-        let call = span(&format!("a.{n}"), "web", "GET", time).gets(&format!("/item/{n}"), 200);
-        vec![call, span(&format!("a.{n}.c"), "stock", "GET /item/:id", time).responds(200)]
+    let items = trace_with_60_calls(&|n, time| {
+        let call =
+            span(&format!("a.{n}"), "web", "GET", time).with_stock_call(&format!("/item/{n}"), 200);
+        vec![call, span(&format!("a.{n}.c"), "stock", "GET /item/:id", time).with_response(200)]
     });
-    let took = "7f took 1900 ms, most of it in shop/web:";
+    let prefix = "7f took 1900 ms, most of it in shop/web:";
     let cause =
-        check(&items, &shop(), "repeated-calls", &format!("{took} 60 × stock GET /item/:id"));
+        check(&items, &shop(), "repeated-calls", &format!("{prefix} 60 × stock GET /item/:id"));
     assert_reason(&cause, "took 1680 ms in total");
-    let rows = many(&|n, time| {
+    let rows = trace_with_60_calls(&|n, time| {
         let query = format!("select * from t where id = {n} and name = 'n {n}'");
-        vec![span(&format!("a.{n}"), "web", "select", time).calls(DB, &query)]
+        vec![span(&format!("a.{n}"), "web", "select", time).with_call(DB, &query)]
     });
     check(
         &rows,
         &shop(),
         "repeated-calls",
-        &format!("{took} 60 × select * from t where id = ? and name = ?"),
+        &format!("{prefix} 60 × select * from t where id = ? and name = ?"),
     );
     // Concurrent calls take only as long as the longest.
-    let concurrent = many(&|n, _| vec![span(&format!("a.{n}"), "web", "wait", [0, 100])]);
-    let cause = check(&concurrent, &shop(), "slow-span", &format!("{took} GET /n1"));
+    let concurrent =
+        trace_with_60_calls(&|n, _| vec![span(&format!("a.{n}"), "web", "wait", [0, 100])]);
+    let cause = check(&concurrent, &shop(), "slow-span", &format!("{prefix} GET /n1"));
     assert_reason(&cause, "took 1800 ms by itself");
     let parts =
-        [top(), span("a.b", "web", "one", [0, 700]), span("a.c", "web", "two", [700, 1300])];
+        [root_span(), span("a.b", "web", "one", [0, 700]), span("a.c", "web", "two", [700, 1300])];
     check(
         &trace(parts),
         &shop(),
@@ -279,8 +294,9 @@ fn finds_slow_span_or_repeated_calls() {
 
 #[test]
 fn uses_service_status_at_time_of_trace() {
-    let trace =
-        trace([span("a", "web", "GET /order", [0, 30]).responds(500).throws(DB_CONNECTION_ERROR)]);
+    let trace = trace([span("a", "web", "GET /order", [0, 30])
+        .with_response(500)
+        .with_exception(DB_CONNECTION_ERROR)]);
     let cause = check(
         &trace,
         &db_stopped(0),
@@ -288,11 +304,12 @@ fn uses_service_status_at_time_of_trace() {
         "7f failed in shop/web, because shop/db is stopped",
     );
     assert_eq!(cause.remedy, "`synod up` starts it");
-    let ends = format!("7f failed in shop/web: {DB} closed the connection (that is shop/db)");
-    check(&trace, &db_stopped(60_000), "nobody-listens", &ends);
-    let mut again = shop();
-    again.services[2].stops.push(0..60_000);
-    check(&trace, &again, "stopped", "7f failed in shop/web: shop/db was stopped at that time");
+    let closed_problem =
+        format!("7f failed in shop/web: {DB} closed the connection (that is shop/db)");
+    check(&trace, &db_stopped(60_000), "nobody-listens", &closed_problem);
+    let mut restarted = shop();
+    restarted.services[2].stopped_periods.push(0..60_000);
+    check(&trace, &restarted, "stopped", "7f failed in shop/web: shop/db was stopped at that time");
 }
 
 #[test]
@@ -321,7 +338,7 @@ fn reports_failed_requests() {
     let mut facts = shop();
     let failing = FailedRequests {
         counts: Some((8, 9)),
-        trace: web_calls_stock([stock_fails().throws(TYPE_ERROR)]),
+        trace: web_calls_stock([stock_fails().with_exception(TYPE_ERROR)]),
     };
     facts.services[0].failed_requests = Some(failing.clone());
     facts.services[1].failed_requests = Some(failing);
@@ -333,8 +350,8 @@ fn reports_failed_requests() {
     let all = diagnose_services(&facts, None);
     assert_eq!((all.len(), &all[0].problem, all[1].rule), (2, &stock, "table-missing"), "{all:#?}");
     let handled = [
-        span("a", "web", "GET /", [0, 9]).responds(200),
-        span("a.b", "web", "GET", [1, 2]).gets("/", 404),
+        span("a", "web", "GET /", [0, 9]).with_response(200),
+        span("a.b", "web", "GET", [1, 2]).with_stock_call("/", 404),
     ];
     assert!(!trace(handled).has_failed_in("shop", "web"));
 }
@@ -364,8 +381,8 @@ fn reports_stopped_dependency() {
 #[test]
 fn attributes_slow_response_to_callee() {
     let slow = trace([
-        span("a", "web", "GET /", [0, 5000]).responds(200),
-        span("a.b", "stock", "GET /x", [10, 4990]).responds(200),
+        span("a", "web", "GET /", [0, 5000]).with_response(200),
+        span("a.b", "stock", "GET /x", [10, 4990]).with_response(200),
     ]);
     assert!(slow.is_slow_in("shop", "web") && !web_calls_stock([]).is_slow_in("shop", "web"));
     let mut facts = shop();

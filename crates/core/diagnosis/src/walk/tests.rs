@@ -19,7 +19,7 @@ pub(crate) fn service(name: &str, state: ServiceState) -> ServiceFacts {
         summary,
         is_from_daemon: true,
         needs: Vec::new(),
-        calls: Vec::new(),
+        callees: Vec::new(),
         failing_since_ms: None,
         instances: Vec::new(),
         addresses: Vec::new(),
@@ -29,14 +29,14 @@ pub(crate) fn service(name: &str, state: ServiceState) -> ServiceFacts {
         port_holder: None,
         recent_since_ms: 0,
         crashes: Vec::new(),
-        stops: Vec::new(),
+        stopped_periods: Vec::new(),
         failed_requests: None,
         slow_request: None,
     }
 }
 
 /// Returns a service whose last run failed with this cause and output.
-fn failed(name: &str, cause: ExitCause, printed: &[&str]) -> ServiceFacts {
+fn failed(name: &str, cause: ExitCause, output: &[&str]) -> ServiceFacts {
     let exit = Exit { cause, failure: true, at_ms: 100, unobserved: false };
     let instance = Instance {
         id: format!("{name}-0-7"),
@@ -58,12 +58,12 @@ fn failed(name: &str, cause: ExitCause, printed: &[&str]) -> ServiceFacts {
     };
     ServiceFacts {
         instances: vec![(instance, None)],
-        failure_output: printed.iter().map(|line| (*line).to_owned()).collect(),
+        failure_output: output.iter().map(|line| (*line).to_owned()).collect(),
         ..service(name, ServiceState::Failed)
     }
 }
 
-pub(crate) fn needing(mut service: ServiceFacts, other: &str) -> ServiceFacts {
+pub(crate) fn with_need(mut service: ServiceFacts, other: &str) -> ServiceFacts {
     service.needs.push(Need { service: other.into(), condition: NeedCondition::Ready });
     service
 }
@@ -72,22 +72,22 @@ pub(crate) fn facts_with(services: Vec<ServiceFacts>) -> SystemFacts {
     SystemFacts { services, ..SystemFacts::default() }
 }
 
-const REFUSED: &str = "FATAL:  password authentication failed for user \"shop\"";
+const AUTH_FAILURE_LINE: &str = "FATAL:  password authentication failed for user \"shop\"";
 
 #[test]
 fn follows_needs_to_failed_service() {
     let facts = facts_with(vec![
-        needing(service("web", ServiceState::Pending), "api"),
-        needing(service("api", ServiceState::Pending), "db"),
+        with_need(service("web", ServiceState::Pending), "api"),
+        with_need(service("api", ServiceState::Pending), "db"),
         failed("db", ExitCause::Code(1), &["Error: No such file or directory: 'pg.conf'"]),
         service("mail", ServiceState::Ready),
     ]);
-    let all = diagnose_services(&facts, None);
-    assert_eq!(all.len(), 1, "{all:#?}");
-    assert_eq!(all[0].problem, "shop/db fails: the file pg.conf is missing");
+    let causes = diagnose_services(&facts, None);
+    assert_eq!(causes.len(), 1, "{causes:#?}");
+    assert_eq!(causes[0].problem, "shop/db fails: the file pg.conf is missing");
     assert!(
-        all[0].reasons.iter().any(|reason| reason.text == "this affects shop/api, shop/web"),
-        "{all:#?}"
+        causes[0].reasons.iter().any(|reason| reason.text == "this affects shop/api, shop/web"),
+        "{causes:#?}"
     );
     let web = &diagnose_services(&facts, Some(("shop", "web")))[0];
     assert_eq!(
@@ -125,13 +125,14 @@ fn infers_callee_from_manifest() {
         diagnose_services(&facts, Some(("shop", "api"))).remove(0).problem
     };
     assert_eq!(problem(&api), "shop/api fails: Redis closed the connection");
-    api.calls = vec!["cache".into()];
+    api.callees = vec!["cache".into()];
     assert_eq!(problem(&api), "shop/api fails, because shop/cache is stopped");
 }
 
 #[test]
 fn reports_output_exit_and_preceding_change() {
-    let mut facts = facts_with(vec![failed("api", ExitCause::Code(1), &["hello", REFUSED])]);
+    let mut facts =
+        facts_with(vec![failed("api", ExitCause::Code(1), &["hello", AUTH_FAILURE_LINE])]);
     let change = |at_ms, app: &str, text: &str| TimelineChange {
         at_ms,
         app: Some(app.into()),
@@ -147,10 +148,10 @@ fn reports_output_exit_and_preceding_change() {
     assert_eq!(api.problem, "shop/api fails: PostgreSQL refuses the password of the user shop");
     let reason: Vec<_> =
         api.reasons.iter().map(|reason| (reason.text.as_str(), reason.at_ms)).collect();
-    let printed = format!("api printed: {REFUSED}");
+    let output = format!("api printed: {AUTH_FAILURE_LINE}");
     let change = "last change before the failure: deployed: env changed";
     let expect = [
-        (printed.as_str(), None),
+        (output.as_str(), None),
         ("exited with code 1, 3 times in a row", Some(100)),
         (change, Some(50)),
     ];
@@ -168,25 +169,25 @@ fn reports_output_exit_and_preceding_change() {
 #[test]
 fn prefers_failing_service_over_logging_one() {
     let mut db = service("db", ServiceState::Ready);
-    db.recent_output = vec![REFUSED.into()];
-    let all = diagnose_services(
-        &facts_with(vec![db, failed("api", ExitCause::Code(1), &[REFUSED])]),
+    db.recent_output = vec![AUTH_FAILURE_LINE.into()];
+    let causes = diagnose_services(
+        &facts_with(vec![db, failed("api", ExitCause::Code(1), &[AUTH_FAILURE_LINE])]),
         None,
     );
-    assert_eq!(all.len(), 1, "{all:#?}");
-    assert!(all[0].problem.starts_with("shop/api fails"), "{all:#?}");
+    assert_eq!(causes.len(), 1, "{causes:#?}");
+    assert!(causes[0].problem.starts_with("shop/api fails"), "{causes:#?}");
     assert!(
-        all[0].reasons.iter().any(|reason| reason.text == "the same problem occurs in shop/db"),
-        "{all:#?}"
+        causes[0].reasons.iter().any(|reason| reason.text == "the same problem occurs in shop/db"),
+        "{causes:#?}"
     );
 }
 
 #[test]
 fn describes_each_exit_cause() {
-    let check = |cause, printed: &[&str], rule: &str, problem: &str| {
-        let all = diagnose_services(&facts_with(vec![failed("api", cause, printed)]), None);
-        assert_eq!((all[0].rule, &*all[0].problem), (rule, problem));
-        assert!(!all[0].remedy.is_empty());
+    let check = |cause, output: &[&str], rule: &str, problem: &str| {
+        let causes = diagnose_services(&facts_with(vec![failed("api", cause, output)]), None);
+        assert_eq!((causes[0].rule, &*causes[0].problem), (rule, problem));
+        assert!(!causes[0].remedy.is_empty());
     };
     let reason = "port http (80) is already in use by process 7; stop that process";
     check(
@@ -246,8 +247,8 @@ fn distinguishes_wrong_port_from_slow_start() {
 fn reports_failing_update() {
     let mut web = failed("web", ExitCause::Code(1), &["KeyError: 'STRIPE_KEY'"]);
     web.summary.state = ServiceState::Updating;
-    let all = diagnose_services(&facts_with(vec![web.clone()]), None);
-    assert_eq!(all[0].problem, "shop/web fails in its new version: KeyError: 'STRIPE_KEY'");
+    let causes = diagnose_services(&facts_with(vec![web.clone()]), None);
+    assert_eq!(causes[0].problem, "shop/web fails in its new version: KeyError: 'STRIPE_KEY'");
     web.instances[0].0.failures = 0;
     assert_eq!(diagnose_services(&facts_with(vec![web]), None), []);
 }
@@ -272,7 +273,7 @@ fn reports_full_disk_without_errors() {
 
 #[test]
 fn diagnoses_gateway_responses() {
-    let facts = facts_with(vec![failed("api", ExitCause::Code(1), &[REFUSED])]);
+    let facts = facts_with(vec![failed("api", ExitCause::Code(1), &[AUTH_FAILURE_LINE])]);
     let url = "http://shop.localhost:8080/".to_owned();
     let response = GatewayResponse {
         url: url.clone(),
@@ -282,9 +283,9 @@ fn diagnoses_gateway_responses() {
         service: Some("shop/api".into()),
         ..GatewayResponse::default()
     };
-    let all = diagnose_response(&response, &facts);
+    let causes = diagnose_response(&response, &facts);
     let refused = "shop/api fails: PostgreSQL refuses the password of the user shop";
-    assert_eq!(all[0].problem, format!("{url} gets 503: {refused}"));
+    assert_eq!(causes[0].problem, format!("{url} gets 503: {refused}"));
 
     let redirect_loop = GatewayResponse {
         status: 302,

@@ -48,7 +48,7 @@ pub(super) async fn collect(
             let mut service = service_facts(status, &addresses, &lines)?;
             history.apply_to(&mut service, &lines)?;
             if let Some(applied) = services.get(&status.name) {
-                service.calls = referenced_services(applied, services.keys());
+                service.callees = referenced_services(applied, services.keys());
             }
             facts.services.push(service);
         }
@@ -132,7 +132,7 @@ fn service_facts(
         summary: status.summary.clone(),
         is_from_daemon: true,
         needs: status.needs.clone(),
-        calls: Vec::new(),
+        callees: Vec::new(),
         failing_since_ms: None,
         instances: instances
             .map(|report| (report.instance.clone(), report.status.clone()))
@@ -144,7 +144,7 @@ fn service_facts(
         port_holder: port.and_then(port_holder),
         recent_since_ms: since_us / 1000,
         crashes: Vec::new(),
-        stops: Vec::new(),
+        stopped_periods: Vec::new(),
         failed_requests: None,
         slow_request: None,
     })
@@ -188,7 +188,7 @@ pub async fn diagnose_offline(data_dir: &DataDir, selector: Option<&str>) -> Res
                 },
                 is_from_daemon: false,
                 needs: Vec::new(),
-                calls: Vec::new(),
+                callees: Vec::new(),
                 failing_since_ms: None,
                 instances: Vec::new(),
                 addresses: Vec::new(),
@@ -198,7 +198,7 @@ pub async fn diagnose_offline(data_dir: &DataDir, selector: Option<&str>) -> Res
                 port_holder: None,
                 recent_since_ms: 0,
                 crashes: Vec::new(),
-                stops: Vec::new(),
+                stopped_periods: Vec::new(),
                 failed_requests: None,
                 slow_request: None,
             });

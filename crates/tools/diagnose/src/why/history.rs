@@ -47,7 +47,7 @@ impl AppHistory {
     pub(super) fn apply_to(&self, service: &mut ServiceFacts, lines: &[LogLine]) -> Result<()> {
         service.failing_since_ms = failing_since_ms(service, &self.exited);
         service.crashes = crashes(service, &self.exited);
-        service.stops = stops(service, &self.stopped, &self.ready)?;
+        service.stopped_periods = stops(service, &self.stopped, &self.ready)?;
         let changes = self.deployed.iter().chain(&self.restarted).chain(&self.stopped);
         let changes = changes.filter(|event| event.is_about(&service.summary.service));
         let changed_ms = changes.map(|event| event.at_us / 1000).max().unwrap_or_default();
