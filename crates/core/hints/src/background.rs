@@ -72,18 +72,19 @@ pub(crate) fn background_hint(
     }
     let (_, marker, foreground_command) = PROGRAMS.iter().find(|(known, ..)| *known == program)?;
     let words = format!(" {} ", last.words[1..].join(" ").replace(';', " "));
-    let is_given = |marker: &&&str| words.contains(&format!(" {marker} "));
-    let configured = config_daemonizes(service, last, read_file);
+    let has_argument = |marker: &&&str| words.contains(&format!(" {marker} "));
+    let config_daemonize_flag = config_daemonizes(service, last, read_file);
     let trigger = match marker {
-        DetachesWith(markers) => match markers.iter().find(is_given) {
+        DetachesWith(markers) => match markers.iter().find(has_argument) {
             Some(marker) => format!(" with {marker}"),
-            None if configured == Some(true) && !words.contains(" --daemonize no ") => {
+            None if config_daemonize_flag == Some(true) && !words.contains(" --daemonize no ") => {
                 " with this configuration".to_owned()
             }
             None => return None,
         },
         DetachesWithout(markers)
-            if configured == Some(false) || markers.iter().any(|marker| is_given(&marker)) =>
+            if config_daemonize_flag == Some(false)
+                || markers.iter().any(|marker| has_argument(&marker)) =>
         {
             return None;
         }

@@ -18,9 +18,9 @@ pub(crate) fn root_hint(service: &Service, commands: &[SimpleCommand]) -> Option
     if service.user.is_some() || service.run_words().iter().any(|word| switches_user(word)) {
         return None;
     }
-    let found =
+    let find_program =
         |command: &SimpleCommand| PROGRAMS.iter().find(|(name, _)| *name == command.program());
-    let (program, user) = commands.iter().find_map(found)?;
+    let (program, user) = commands.iter().find_map(find_program)?;
     let name = &service.name;
     Some(format!(
         "service {name} runs {program}, which refuses to run as root: with `user = \"{user}\"` it runs as \

@@ -18,26 +18,27 @@ pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
         )
     }));
     if !has_shell(&words) {
-        let found = words.iter().find_map(|word| find_shell_expansion(word));
-        hints.extend(found.map(|found| {
-            let remedy = suggest_replacement(app, service, &found);
+        let shell_syntax = words.iter().find_map(|word| find_shell_expansion(word));
+        hints.extend(shell_syntax.map(|shell_syntax| {
+            let remedy = suggest_replacement(app, service, &shell_syntax);
             format!(
-                "service {name} is given {found} literally, because no shell reads `run`: \
+                "service {name} is given {shell_syntax} literally, because no shell reads `run`: \
                  {remedy}"
             )
         }));
     }
     let env_hints = service.env.iter().filter_map(|(key, value)| {
-        let found = value.segments.iter().find_map(|part| match part {
+        let shell_syntax = value.segments.iter().find_map(|part| match part {
             synod_spec::TemplateSegment::Literal(text) => {
                 find_variable(text).filter(|name| is_known_variable(service, name))
             }
             _ => None,
         })?;
-        let remedy = equivalent_reference(app, service, found)
+        let remedy = equivalent_reference(app, service, shell_syntax)
             .map(|reference| format!(": write {reference}"));
         Some(format!(
-            "service {name} is given ${found} literally in env.{key}, because no shell reads it{}",
+            "service {name} is given ${shell_syntax} literally in env.{key}, because no shell \
+             reads it{}",
             remedy.unwrap_or_default()
         ))
     });
@@ -91,9 +92,9 @@ fn is_known_variable(service: &Service, name: &str) -> bool {
 }
 
 /// Suggests a replacement for the shell syntax `found`.
-fn suggest_replacement(app: &App, service: &Service, found: &str) -> String {
+fn suggest_replacement(app: &App, service: &Service, shell_syntax: &str) -> String {
     let shell = "run = [\"sh\", \"-c\", \"exec ...\"]";
-    let name = if found == "~" { Some("HOME") } else { found.strip_prefix('$') };
+    let name = if shell_syntax == "~" { Some("HOME") } else { shell_syntax.strip_prefix('$') };
     match name.and_then(|name| equivalent_reference(app, service, name)) {
         Some(reference) => format!("write {reference}, or {shell}"),
         None => format!("write {shell}"),
