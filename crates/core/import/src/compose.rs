@@ -98,13 +98,14 @@ impl ComposeFile<'_> {
         let overrides = overrides.into_iter().filter(|file| self.project.has(file));
         let included =
             self.root.get("include").map(|node| format!("`include` ({})", self.location(node)));
-        let merge = "save the output of `docker compose config --no-interpolate`, and give that file to \
+        let merge_remedy = "save the output of `docker compose config --no-interpolate`, and give that file to \
                      `synod init --force --from`";
         let dotenv =
             Some(self.path(".env")).filter(|file| file != ".env" && self.project.has(file));
-        let link = "`synod up` reads the .env beside app.toml; move the file there, or link to it";
-        let others = overrides.chain(included).map(|name| issue(name, merge));
-        others.chain(dotenv.map(|file| issue(file, link))).collect()
+        let link_remedy =
+            "`synod up` reads the .env beside app.toml; move the file there, or link to it";
+        let others = overrides.chain(included).map(|name| issue(name, merge_remedy));
+        others.chain(dotenv.map(|file| issue(file, link_remedy))).collect()
     }
 }
 
@@ -115,16 +116,16 @@ fn resolve_extends(node: &YamlNode, services: &[(String, YamlNode)], depth: usiz
     let base = services.iter().find(|(name, _)| Some(name.as_str()) == base);
     let Some((_, base)) = base.filter(|_| depth < services.len()) else { return node.clone() };
     let mut entries = resolve_extends(base, services, depth + 1).entries().to_vec();
-    for (key, own) in node.entries().iter().filter(|(key, _)| key != "extends") {
-        let inherited = entries.iter().position(|(known, _)| known == key);
+    for (key, own_value) in node.entries().iter().filter(|(key, _)| key != "extends") {
+        let inherited = entries.iter().position(|(inherited_key, _)| inherited_key == key);
         let inherited = inherited.map(|index| entries.remove(index).1);
         let is_appended =
             ["env_file", "environment", "expose", "ports", "volumes"].contains(&&**key);
-        let value = match inherited.filter(|_| is_appended && !own.replaces) {
-            Some(inherited) => YamlValue::List([inherited.items(), own.items()].concat()),
-            None => own.value.clone(),
+        let value = match inherited.filter(|_| is_appended && !own_value.overrides_inherited) {
+            Some(inherited) => YamlValue::List([inherited.items(), own_value.items()].concat()),
+            None => own_value.value.clone(),
         };
-        entries.push((key.clone(), YamlNode { value, ..own.clone() }));
+        entries.push((key.clone(), YamlNode { value, ..own_value.clone() }));
     }
     YamlNode { value: YamlValue::Map(entries), ..*node }
 }
@@ -132,7 +133,7 @@ fn resolve_extends(node: &YamlNode, services: &[(String, YamlNode)], depth: usiz
 /// Enables the services of the profiles in `COMPOSE_PROFILES` unconditionally. Enables all services
 /// if none would run otherwise.
 fn choose_profiles(compose: &ComposeFile, services: &mut [DraftService]) {
-    let chosen: Vec<String> = compose
+    let active_profiles: Vec<String> = compose
         .variables
         .get("COMPOSE_PROFILES")
         .iter()
@@ -141,7 +142,7 @@ fn choose_profiles(compose: &ComposeFile, services: &mut [DraftService]) {
         .collect();
     let runs = |service: &DraftService| {
         service.profiles.is_empty()
-            || service.profiles.iter().any(|profile| chosen.contains(profile))
+            || service.profiles.iter().any(|profile| active_profiles.contains(profile))
     };
     let none_runs = !services.iter().any(|service| runs(service) && !service.is_disabled);
     for service in services.iter_mut().filter(|service| !service.profiles.is_empty()) {

@@ -29,8 +29,8 @@ pub(crate) fn parse_stage(text: &str, target: Option<&str>) -> DockerStage {
         let word = word.to_ascii_uppercase();
         if word == "FROM" {
             stages.push(start_stage(without_flags(rest), &stages));
-        } else if let Some((stage, before)) = stages.split_last_mut() {
-            stage.apply_instruction(line, &word, rest.trim(), before);
+        } else if let Some((stage, earlier_stages)) = stages.split_last_mut() {
+            stage.apply_instruction(line, &word, rest.trim(), earlier_stages);
         }
     }
     let wanted =
@@ -58,10 +58,10 @@ impl DockerStage {
     }
 
     /// Handles `COPY --from`: the source stage's steps become part of this stage's build.
-    fn copy(&mut self, rest: &str, before: &[Self]) {
+    fn apply_copy(&mut self, rest: &str, earlier_stages: &[Self]) {
         let from = rest.split_whitespace().find_map(|word| word.strip_prefix("--from="));
-        let by_number = from.and_then(|from| before.get(from.parse::<usize>().ok()?));
-        let by_name = before.iter().find(|stage| Some(&*stage.name) == from);
+        let by_number = from.and_then(|from| earlier_stages.get(from.parse::<usize>().ok()?));
+        let by_name = earlier_stages.iter().find(|stage| Some(&*stage.name) == from);
         for step in by_name.or(by_number).iter().flat_map(|stage| &stage.steps) {
             self.copies_build = true;
             if !self.steps.contains(step) {
@@ -71,9 +71,9 @@ impl DockerStage {
         self.steps.sort_by_key(|(line, _)| *line);
     }
 
-    fn apply_instruction(&mut self, line: usize, instruction: &str, rest: &str, before: &[Self]) {
+    fn apply_instruction(&mut self, line: usize, instruction: &str, rest: &str, previous: &[Self]) {
         match instruction {
-            "COPY" => self.copy(rest, before),
+            "COPY" => self.apply_copy(rest, previous),
             "CMD" => self.cmd = parse_command(rest),
             "ENTRYPOINT" => self.entrypoint = parse_command(rest),
             "ENV" => self.env.extend(parse_env(rest)),
@@ -94,8 +94,8 @@ impl DockerStage {
                 self.steps.extend(steps.into_iter().map(|step| (line, tidy(step))));
             }
             "WORKDIR" => {
-                let before = self.workdir.as_deref().unwrap_or("/");
-                self.workdir = Some(path::join(before, rest.trim_matches('"')));
+                let previous = self.workdir.as_deref().unwrap_or("/");
+                self.workdir = Some(path::join(previous, rest.trim_matches('"')));
             }
             _ => {}
         }

@@ -53,7 +53,7 @@ pub(crate) struct DraftService {
     pub(crate) stop_signal: Option<String>,
     pub(crate) stop_grace: Option<String>,
     /// The directory that the build creates next to the sources.
-    pub(crate) generated: Option<&'static str>,
+    pub(crate) generated_dir: Option<&'static str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,13 +111,13 @@ impl ManifestDraft {
         }
     }
 
-    pub(crate) fn generated(&self) -> Vec<String> {
+    pub(crate) fn generated_dirs(&self) -> Vec<String> {
         let running = self.services.iter().filter(|service| !service.is_disabled);
-        let made = running.flat_map(|service| {
+        let dirs = running.flat_map(|service| {
             let data = service.data.as_ref().and_then(|data| data.split('/').next());
-            data.into_iter().chain(service.generated)
+            data.into_iter().chain(service.generated_dir)
         });
-        made.map(str::to_owned).collect::<BTreeSet<_>>().into_iter().collect()
+        dirs.map(str::to_owned).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 
@@ -141,7 +141,7 @@ impl DraftService {
 
     /// Returns the name or path by which to run `program`. Disables the service if it is not
     /// installed.
-    pub(crate) fn require(&mut self, project: &dyn Project, program: &str) -> String {
+    pub(crate) fn require_program(&mut self, project: &dyn Project, program: &str) -> String {
         project.program(program).unwrap_or_else(|| {
             let remedy = "install it, then uncomment the service, or run `synod init --force`";
             self.disable(format!("`{program}` is not installed"), remedy);

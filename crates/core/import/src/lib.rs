@@ -81,8 +81,9 @@ pub fn import(
 ) -> Result<ImportedManifest, Error> {
     let mut draft = ManifestDraft::new(name);
     let from = from.map(|file| path::join(".", file));
-    let found = || SERVICE_FILES.into_iter().find(|file| project.has(file)).map(str::to_owned);
-    match from.or_else(found) {
+    let find_service_file =
+        || SERVICE_FILES.into_iter().find(|file| project.has(file)).map(str::to_owned);
+    match from.or_else(find_service_file) {
         Some(file) => read(project, &file, &mut draft)?,
         None => packages::read_all(project, &mut draft)?,
     }
@@ -94,7 +95,7 @@ pub fn import(
         manifest: render::manifest(&draft),
         services: draft.names(|service| !service.is_disabled),
         disabled: draft.names(|service| service.is_disabled),
-        generated: draft.generated(),
+        generated: draft.generated_dirs(),
         source: draft.source,
         issues: draft.issues,
     })

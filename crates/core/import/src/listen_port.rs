@@ -13,7 +13,7 @@ use crate::project::ProjectSource;
 
 const GATEWAY_PORT: u16 = 8080;
 /// Ports below this require root.
-const UNPRIVILEGED: u16 = 1024;
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 static READS_PORT: LazyLock<Regex> =
     LazyLock::new(|| regex(r#"env\.PORT\b|[(\[]\s*["']PORT["']|\$\{?PORT\b|\{\s*PORT\b.*env"#));
@@ -84,7 +84,7 @@ fn claim_fixed_port(
     let conflict = match others.iter().find(uses_port) {
         Some(other) => format!("service {} has that port", other.name),
         None if port == GATEWAY_PORT => "that is the gateway's port".to_owned(),
-        None if port < UNPRIVILEGED => "that port requires root".to_owned(),
+        None if port < FIRST_UNPRIVILEGED_PORT => "that port requires root".to_owned(),
         None if service.instances.is_some() => "only one instance can have that port".to_owned(),
         None => {
             service.comment(format!(

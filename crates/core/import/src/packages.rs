@@ -32,16 +32,16 @@ pub(crate) fn read(
     let mut files = Vec::new();
     for stack in LanguageStack::detect_all(project, dir)? {
         for program in &stack.programs {
-            let listening = match program.serves {
+            let listen_port = match program.serving_mode {
                 ServingMode::InstancePort => ListenPort::Variable,
-                _ => ListenPort::detect(&project.sources(&program.sources)),
+                _ => ListenPort::detect(&project.sources(&program.source_dir)),
             };
-            let has_port =
-                program.serves != ServingMode::NotDetected || listening != ListenPort::Unknown;
+            let has_port = program.serving_mode != ServingMode::NotDetected
+                || listen_port != ListenPort::Unknown;
             let mut service = draft.new_service(service_name(program, has_port), dir);
             stack.configure(program, project, &mut service);
             if has_port {
-                listening.assign(&mut service, &draft.services);
+                listen_port.assign(&mut service, &draft.services);
             }
             service.add_dotenv(project);
             describe_ports(program, &mut service);
@@ -55,7 +55,7 @@ pub(crate) fn read(
 }
 
 fn service_name(program: &DetectedProgram, has_port: bool) -> &str {
-    match (&program.name, &*program.sources) {
+    match (&program.name, &*program.source_dir) {
         (Some(name), _) => name,
         (None, ".") if has_port => "web",
         (None, ".") => "main",
@@ -65,7 +65,7 @@ fn service_name(program: &DetectedProgram, has_port: bool) -> &str {
 
 fn describe_ports(program: &DetectedProgram, service: &mut DraftService) {
     match service.ports.first_mut() {
-        Some(port) if program.serves == ServingMode::Grpc => port.protocol = "grpc",
+        Some(port) if program.serving_mode == ServingMode::Grpc => port.protocol = "grpc",
         Some(_) => {}
         None => service.comment(
             "It seems to have no port. If it serves HTTP on $PORT, add ports.http = \"auto\"; if \

@@ -94,8 +94,8 @@ impl dyn Project + '_ {
 
     /// Returns the subdirectories of `dir` that may hold sources, sorted.
     pub(crate) fn directories(&self, dir: &str) -> Vec<String> {
-        let own = self.searchable_entries(dir).into_iter().filter(|entry| entry.is_dir);
-        own.map(|entry| path::join(dir, &entry.name)).collect()
+        let subdirs = self.searchable_entries(dir).into_iter().filter(|entry| entry.is_dir);
+        subdirs.map(|entry| path::join(dir, &entry.name)).collect()
     }
 
     /// Returns the directories under `dir` that match a workspace pattern, such as `crates/*`.
@@ -120,17 +120,17 @@ impl dyn Project + '_ {
 
     /// Returns the sources under `dir`, in breadth-first order.
     pub(crate) fn sources(&self, dir: &str) -> Vec<ProjectSource> {
-        let (mut sources, mut seen, mut len) = (Vec::new(), 0, 0);
+        let (mut sources, mut entry_count, mut total_bytes) = (Vec::new(), 0, 0);
         let mut dirs = std::collections::VecDeque::from([dir.to_owned()]);
-        while let Some(dir) = dirs.pop_front().filter(|_| seen < ENTRIES_MAX) {
+        while let Some(dir) = dirs.pop_front().filter(|_| entry_count < ENTRIES_MAX) {
             for entry in self.searchable_entries(&dir) {
-                seen += 1;
+                entry_count += 1;
                 let path = path::join(&dir, &entry.name);
                 if entry.is_dir {
                     dirs.push_back(path);
-                } else if is_source(&entry.name) && len < SOURCES_LEN_MAX {
+                } else if is_source(&entry.name) && total_bytes < SOURCES_LEN_MAX {
                     let text = self.text(&path).unwrap_or_default();
-                    len += text.len();
+                    total_bytes += text.len();
                     sources.push(ProjectSource { path, text });
                 }
             }

@@ -48,7 +48,7 @@ pub(crate) struct LanguageStack {
     tool: &'static str,
     /// The command that installs packages; compilers do that by themselves.
     install: Option<String>,
-    generated: Option<&'static str>,
+    generated_dir: Option<&'static str>,
     executables: ExecutableLocation,
     pub(crate) programs: Vec<DetectedProgram>,
 }
@@ -71,11 +71,11 @@ enum ExecutableLocation {
 pub(crate) struct DetectedProgram {
     pub(crate) name: Option<String>,
     /// The source directory.
-    pub(crate) sources: String,
+    pub(crate) source_dir: String,
     /// The build step that runs after packages are installed.
     pub(crate) build: Option<String>,
     pub(crate) run: RunCommand,
-    pub(crate) serves: ServingMode,
+    pub(crate) serving_mode: ServingMode,
     /// The reason for choosing this command; becomes a comment in the manifest.
     pub(crate) reason: String,
 }
@@ -136,22 +136,22 @@ impl LanguageStack {
         project: &dyn Project,
         service: &mut DraftService,
     ) {
-        let mut is_found = false;
+        let mut runs_installed_package = false;
         // Try Node first: it matches packages by name, whereas Python claims almost any program.
         for stack in stacks.iter().rev() {
             let Some(install) = &stack.install else { continue };
             stack.add_step(install, project, service);
-            is_found =
-                is_found || service.run.as_mut().is_some_and(|run| stack.executables.rewrite(run));
+            runs_installed_package = runs_installed_package
+                || service.run.as_mut().is_some_and(|run| stack.executables.rewrite(run));
         }
-        if !is_found {
+        if !runs_installed_package {
             require_program(project, service);
         }
     }
 
     fn add_step(&self, step: &str, project: &dyn Project, service: &mut DraftService) {
-        service.require(project, self.tool);
-        service.generated = self.generated.or(service.generated);
+        service.require_program(project, self.tool);
+        service.generated_dir = self.generated_dir.or(service.generated_dir);
         service.add_build_step(step);
     }
 }
@@ -200,7 +200,7 @@ fn rewrite_for_venv(words: &mut Vec<String>) -> bool {
 fn require_program(project: &dyn Project, service: &mut DraftService) {
     let program = service.run.as_ref().and_then(RunCommand::program).map(str::to_owned);
     let Some(program) = program.filter(|program| !program.contains(['/', '$'])) else { return };
-    let found = service.require(project, &program);
+    let found = service.require_program(project, &program);
     if let Some(run) = &mut service.run {
         run.texts_mut()[0] = found;
     }

@@ -17,7 +17,7 @@ pub(crate) struct YamlNode {
     pub(crate) line: usize,
     pub(crate) value: YamlValue,
     /// Whether the node is tagged `!override` or `!reset`, and so replaces an inherited value.
-    pub(crate) replaces: bool,
+    pub(crate) overrides_inherited: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,13 +35,17 @@ impl YamlNode {
     /// Parses the first document in `text`.
     pub(crate) fn parse(text: &str) -> Result<Self, YamlError> {
         let events = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
-        let mut reader = YamlReader { events, anchors: BTreeMap::new(), nodes: 0 };
-        Ok(reader.node(0)?.unwrap_or(Self { line: 1, value: YamlValue::Null, replaces: false }))
+        let mut reader = YamlReader { events, anchors: BTreeMap::new(), node_count: 0 };
+        Ok(reader.read_node(0)?.unwrap_or(Self {
+            line: 1,
+            value: YamlValue::Null,
+            overrides_inherited: false,
+        }))
     }
 
     /// Returns the value of `key`, unless it is null.
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
-        let found = self.entries().iter().find(|(known, _)| known == key);
+        let found = self.entries().iter().find(|(existing_key, _)| existing_key == key);
         found.map(|(_, node)| node).filter(|node| node.value != YamlValue::Null)
     }
 
@@ -93,16 +97,16 @@ impl YamlNode {
 struct YamlReader<'a> {
     events: Parser<'a, StrInput<'a>>,
     anchors: BTreeMap<usize, YamlNode>,
-    nodes: usize,
+    node_count: usize,
 }
 
 impl<'a> YamlReader<'a> {
     /// Reads the next node. Returns `None` at the end of a list, a map or the document.
-    fn node(&mut self, depth: usize) -> Result<Option<YamlNode>, YamlError> {
+    fn read_node(&mut self, depth: usize) -> Result<Option<YamlNode>, YamlError> {
         let Some((event, span)) = self.event()? else { return Ok(None) };
         let line = span.start.line();
         self.check_limits(line, 1, depth)?;
-        let replaces = match &event {
+        let overrides_inherited = match &event {
             Event::MappingStart(_, tag) | Event::Scalar(.., tag) | Event::SequenceStart(_, tag) => {
                 tag.as_ref().is_some_and(|tag| ["override", "reset"].contains(&&*tag.suffix))
             }
@@ -115,7 +119,7 @@ impl<'a> YamlReader<'a> {
             Event::SequenceStart(anchor, _) => (self.list(depth)?, anchor),
             _ => return Ok(None),
         };
-        let node = YamlNode { line, value, replaces };
+        let node = YamlNode { line, value, overrides_inherited };
         if anchor != 0 {
             self.anchors.insert(anchor, node.clone());
         }
@@ -131,8 +135,8 @@ impl<'a> YamlReader<'a> {
     }
 
     fn check_limits(&mut self, line: usize, nodes: usize, depth: usize) -> Result<(), YamlError> {
-        self.nodes += nodes;
-        if self.nodes > NODES_MAX || depth > DEPTH_MAX {
+        self.node_count += nodes;
+        if self.node_count > NODES_MAX || depth > DEPTH_MAX {
             return Err((line, "the document is too large, or nested too deeply".to_owned()));
         }
         Ok(())
@@ -147,29 +151,29 @@ impl<'a> YamlReader<'a> {
     }
 
     fn list(&mut self, depth: usize) -> Result<YamlValue, YamlError> {
-        let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
+        let items = std::iter::from_fn(|| self.read_node(depth + 1).transpose());
         items.collect::<Result<_, _>>().map(YamlValue::List)
     }
 
     fn map(&mut self, depth: usize) -> Result<YamlValue, YamlError> {
         let (mut entries, mut merged) = (Vec::<(String, YamlNode)>::new(), Vec::new());
-        while let Some(key) = self.node(depth + 1)? {
+        while let Some(key) = self.read_node(depth + 1)? {
             let value =
-                self.node(depth + 1)?.ok_or((key.line, "a key lacks its value".to_owned()))?;
+                self.read_node(depth + 1)?.ok_or((key.line, "a key lacks its value".to_owned()))?;
             let node = YamlNode { line: key.line, ..value };
             match key.text() {
                 None => return Err((key.line, "a key must be text".to_owned())),
                 Some("<<") => {
                     merged.extend(node.items().iter().flat_map(YamlNode::entries).cloned());
                 }
-                Some(name) if entries.iter().any(|(known, _)| known == name) => {
+                Some(name) if entries.iter().any(|(existing_key, _)| existing_key == name) => {
                     return Err((key.line, format!("the key `{name}` appears twice; remove one")));
                 }
                 Some(name) => entries.push((name.to_owned(), node)),
             }
         }
         for (name, node) in merged {
-            if entries.iter().all(|(known, _)| *known != name) {
+            if entries.iter().all(|(existing_key, _)| *existing_key != name) {
                 entries.push((name, node));
             }
         }

@@ -18,7 +18,7 @@ pub(super) struct Container {
     pub(super) port: Option<u16>,
     pub(super) is_published: bool,
     /// The source directory; `None` for third-party software.
-    pub(super) sources: Option<String>,
+    pub(super) source_dir: Option<String>,
 }
 
 impl Container {
@@ -39,7 +39,7 @@ impl Container {
         origin.import_env(&mut service);
         import_environment(compose, &node, &mut service);
         report_variables(compose, &node, &mut service);
-        let (port, sources) = match image::KnownServer::for_image(&origin.stage.base) {
+        let (port, source_dir) = match image::KnownServer::for_image(&origin.stage.base) {
             Some(server) => {
                 if let Some(file) = &origin.dockerfile {
                     let problem =
@@ -52,9 +52,10 @@ impl Container {
                 (Some(server.configure(compose, &node, &mut mounts, &mut service, draft)), None)
             }
             None => {
-                let serves =
+                let serving_mode =
                     program::configure(compose, &node, &origin, &mut mounts, &mut service)?;
-                let port = ports.assign(compose, &origin, serves, &mut service, &draft.services);
+                let port =
+                    ports.assign(compose, &origin, serving_mode, &mut service, &draft.services);
                 health::import(compose, &node, &mut service);
                 (port, origin.dir.clone())
             }
@@ -70,7 +71,7 @@ impl Container {
         let (name, index, is_published) =
             (name.to_owned(), draft.services.len(), ports.is_published);
         draft.services.push(service);
-        Ok(Self { name, node, index, port, is_published, sources })
+        Ok(Self { name, node, index, port, is_published, source_dir })
     }
 
     /// Returns the container's dependencies, each with its condition.
@@ -95,12 +96,14 @@ impl Container {
 
     /// Returns the host names by which other containers reach this one.
     pub(super) fn hosts(&self) -> impl Iterator<Item = &str> {
-        let own =
+        let explicit_names =
             ["container_name", "hostname"].into_iter().filter_map(|key| self.node.get_text(key));
         let networks = self.node.get("networks").map(YamlNode::entries).unwrap_or_default();
         let aliases = networks.iter().flat_map(|(_, network)| network.get_items("aliases"));
-        let all =
-            [self.name.as_str()].into_iter().chain(own).chain(aliases.filter_map(YamlNode::text));
+        let all = [self.name.as_str()]
+            .into_iter()
+            .chain(explicit_names)
+            .chain(aliases.filter_map(YamlNode::text));
         all.filter(|host| !host.is_empty() && *host != "localhost")
     }
 }
@@ -137,8 +140,9 @@ fn import_settings(compose: &ComposeFile, node: &YamlNode, service: &mut DraftSe
 fn import_environment(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
     // Env files override the Dockerfile's `ENV`.
     for file in service.env_files.clone() {
-        let set = variables::parse_file(&compose.project.text(&file).unwrap_or_default());
-        service.env.retain(|(name, _)| !set.contains_key(name));
+        let file_variables =
+            variables::parse_file(&compose.project.text(&file).unwrap_or_default());
+        service.env.retain(|(name, _)| !file_variables.contains_key(name));
     }
     for item in node.get_items("environment") {
         let pairs: Vec<(&str, Option<&str>)> = match &item.value {
@@ -178,7 +182,7 @@ fn report_variables(compose: &ComposeFile, node: &YamlNode, service: &mut DraftS
     let line = node.get_text("command").unwrap_or_default();
     for word in shlex::split(line).unwrap_or_default().iter().filter(|word| !word.contains(' ')) {
         let value = compose.variables.resolve(word);
-        if variables::has_any(word) && (value.is_empty() || value.contains(' ')) {
+        if variables::contains_variable(word) && (value.is_empty() || value.contains(' ')) {
             let problem = format!(
                 "{word} in its command becomes exactly one argument, even if it is empty or \
                      has spaces"

@@ -28,7 +28,7 @@ pub(super) fn import(compose: &ComposeFile, node: &YamlNode, service: &mut Draft
     let path =
         regex(URL).captures(&line).map(|found| found.get(2).map_or("/", |path| path.as_str()));
     // Paths and ports are only valid in the container, and a variable may hold a secret.
-    let has_variable = words.iter().any(|word| variables::has_any(word));
+    let has_variable = words.iter().any(|word| variables::contains_variable(word));
     let is_portable = !has_variable && !regex(r"/|\d\d").is_match(&line);
     match path.filter(|path| !path.contains('$') && !service.ports.is_empty()) {
         Some(path) => service.ready = Some(format!("http:{path}")),

@@ -39,14 +39,14 @@ pub(super) fn replace(
     let hosts: Vec<ContainerHost> = containers.iter().filter_map(host).collect();
     for container in containers {
         let service = &mut services[container.index];
-        let sources = container.sources.as_ref().filter(|_| service.run.is_some());
+        let sources = container.source_dir.as_ref().filter(|_| service.run.is_some());
         let sources =
             sources.map(|dir| sources_with_dotenv(compose, dir, service)).unwrap_or_default();
         for host in &hosts {
             host.inline_env_file_values(compose, service);
             host.inline_env_references(compose, service);
             if !host.replace_in(compose, service) && host.service.name != service.name {
-                host.report_in(&sources, service);
+                host.report_uses_in_sources(&sources, service);
             }
         }
     }
@@ -132,8 +132,9 @@ impl ContainerHost {
         let reference = regex(r"\$\{env\.(\w+)(?::-([^}]*))?\}");
         let mut secrets = Vec::new();
         for text in service.texts_mut().filter(|text| !text.contains("$$")) {
-            let value = |found: &Captures| {
-                let (name, default) = (&found[1], found.get(2).map_or("", |text| text.as_str()));
+            let value = |matched: &Captures| {
+                let (name, default) =
+                    (&matched[1], matched.get(2).map_or("", |text| text.as_str()));
                 match compose.variables.get(name) {
                     Some(value) if self.appears_in(name, value) && is_plain_address(value) => {
                         value.to_owned()
@@ -145,7 +146,7 @@ impl ContainerHost {
                         secrets.extend(self.appears_in(name, value).then(|| name.to_owned()));
                         format!("${{env.{name}}}")
                     }
-                    _ => found[0].to_owned(),
+                    _ => matched[0].to_owned(),
                 }
             };
             *text = reference.replace_all(text, value).into_owned();
@@ -205,8 +206,8 @@ impl ContainerHost {
 
     fn with_references(&self, text: &str) -> String {
         let address = format!("{}:{}", self.reference("host"), self.reference("port"));
-        let replacement = |found: &Captures| {
-            let around = |a, b| found.get(a).or(found.get(b)).map_or("", |part| part.as_str());
+        let replacement = |matched: &Captures| {
+            let around = |a, b| matched.get(a).or(matched.get(b)).map_or("", |part| part.as_str());
             format!("{}{address}{}", around(1, 3), around(2, 4))
         };
         self.address.replace_all(text, replacement).into_owned()
@@ -215,24 +216,27 @@ impl ContainerHost {
     /// Sets `DB_PORT` next to `DB_HOST`, since the host no longer has its default port.
     fn set_port_variable(&self, compose: &ComposeFile, name: &str, service: &mut DraftService) {
         let part = regex("(?i)HOST(NAME)?|ADDR(ESS)?|SERVER$");
-        let Some(found) = part.find_iter(name).last() else { return };
-        let word = if found.as_str().starts_with(char::is_uppercase) { "PORT" } else { "port" };
-        let sibling = format!("{}{word}{}", &name[..found.start()], &name[found.end()..]);
+        let Some(matched) = part.find_iter(name).last() else { return };
+        let word = if matched.as_str().starts_with(char::is_uppercase) { "PORT" } else { "port" };
+        let port_variable = format!("{}{word}{}", &name[..matched.start()], &name[matched.end()..]);
         let keeps_port = self.service.ports[0].fixed.is_some_and(|port| Some(port) == self.port);
-        if !compose.environment(service).contains_key(&sibling) && !keeps_port {
+        if !compose.environment(service).contains_key(&port_variable) && !keeps_port {
             let problem = format!(
                 "{name} refers to the host {}, which gets a different port than in its \
                      container",
                 self.names[0]
             );
-            service.add_issue(problem, format!("make sure that it reads the port from {sibling}"));
+            service.add_issue(
+                problem,
+                format!("make sure that it reads the port from {port_variable}"),
+            );
         }
-        if sibling != "PORT" {
-            service.set_env(&sibling, self.reference("port"));
+        if port_variable != "PORT" {
+            service.set_env(&port_variable, self.reference("port"));
         }
     }
 
-    fn report_in(&self, sources: &[ProjectSource], service: &mut DraftService) {
+    fn report_uses_in_sources(&self, sources: &[ProjectSource], service: &mut DraftService) {
         let mentions_host = |line: &str| {
             self.names.iter().any(|name| line.contains(name))
                 && (self.address.is_match(line) || self.mention.is_match(line))

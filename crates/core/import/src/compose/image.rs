@@ -16,7 +16,7 @@ pub(super) struct KnownServer {
     arguments: &'static str,
     /// Builds the task that initializes a new data directory.
     prepare: Option<fn(&ComposeFile, &mut Mounts, &mut DraftService) -> DraftService>,
-    ready: &'static str,
+    ready_check: &'static str,
     /// The user to run as, if the server refuses to run as root.
     user: Option<&'static str>,
     /// Prefixes of the account variables that only the image's entrypoint script reads.
@@ -29,7 +29,7 @@ const DEFAULTS: KnownServer = KnownServer {
     port: 0,
     arguments: "",
     prepare: None,
-    ready: "",
+    ready_check: "",
     user: None,
     account_prefixes: &[],
 };
@@ -38,7 +38,7 @@ const REDIS: KnownServer = KnownServer {
     program: "redis-server",
     port: 6379,
     arguments: r#"--bind 127.0.0.1 --port $PORT --dir "$SYNOD_DATA""#,
-    ready: "log:Ready to accept connections",
+    ready_check: "log:Ready to accept connections",
     account_prefixes: &["REDIS_ARGS", "REDIS_PASSWORD", "VALKEY_PASSWORD"],
     ..DEFAULTS
 };
@@ -48,7 +48,7 @@ const MYSQL: KnownServer = KnownServer {
     port: 3306,
     arguments: r#"--no-defaults --datadir="$SYNOD_DATA" --socket=socket --bind-address=127.0.0.1 --port=$PORT"#,
     prepare: Some(prepare_mariadb),
-    ready: "log:ready for connections",
+    ready_check: "log:ready for connections",
     user: Some("mysql"),
     account_prefixes: &["MARIADB_", "MYSQL_"],
 };
@@ -62,7 +62,7 @@ const SERVERS: [KnownServer; 7] = [
         port: 5432,
         arguments: r#"-D "$SYNOD_DATA" -p $PORT -k "" -c lc_messages=C"#,
         prepare: Some(postgres::prepare),
-        ready: "log:ready to accept connections",
+        ready_check: "log:ready to accept connections",
         user: Some("postgres"),
         account_prefixes: &["POSTGRESQL_"],
     },
@@ -112,7 +112,7 @@ impl KnownServer {
             self.arguments.contains("SYNOD_DATA").then(|| format!("{DATA_DIR}/{}", service.name));
         service.instances = None;
         service.ports.push(DraftPort { protocol: "tcp", ..DraftPort::AUTO });
-        service.ready = (!self.ready.is_empty()).then(|| self.ready.to_owned());
+        service.ready = (!self.ready_check.is_empty()).then(|| self.ready_check.to_owned());
         if let Some(user) = self.user.filter(|_| project.is_root()) {
             service.user = Some(user.to_owned());
             service.comment("It refuses to run as root. Remove `user` where Synod is not root.");
@@ -126,8 +126,11 @@ impl KnownServer {
         mounts.replace_paths(service);
         let mut options = service.run.take().map(|run| run.texts().to_vec()).unwrap_or_default();
         let port = take_port(&mut options).unwrap_or(self.port);
-        let script =
-            format!("exec {} {}", shell_quote(&service.require(project, name)), self.arguments);
+        let script = format!(
+            "exec {} {}",
+            shell_quote(&service.require_program(project, name)),
+            self.arguments
+        );
         service.run = Some(self.command(script, options, service));
         self.report_image_features(compose, node, service);
         if let Some(prepare) = self.prepare {
@@ -208,7 +211,7 @@ fn prepare_mariadb(
     _: &mut Mounts,
     server: &mut DraftService,
 ) -> DraftService {
-    let install = shell_quote(&server.require(compose.project, "mariadb-install-db"));
+    let install = shell_quote(&server.require_program(compose.project, "mariadb-install-db"));
     let script = format!(
         r#"test -e "$SYNOD_DATA/mysql" && exit
 {install} --no-defaults --datadir="$SYNOD_DATA" --auth-root-authentication-method=normal --skip-test-db

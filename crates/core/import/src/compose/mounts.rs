@@ -75,7 +75,11 @@ impl Mounts {
 
     /// Returns the sources of the bind mounts under `dir` that satisfy `can_take`, and marks them
     /// as handled.
-    pub(super) fn take(&mut self, dir: &str, can_take: impl Fn(&str) -> bool) -> Vec<String> {
+    pub(super) fn claim_bind_mounts(
+        &mut self,
+        dir: &str,
+        can_take: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
         let mut taken = Vec::new();
         for mount in self.mounts.iter_mut().filter(|mount| strip_dir(&mount.target, dir).is_some())
         {

@@ -38,7 +38,7 @@ impl ContainerPorts {
         &self,
         compose: &ComposeFile,
         origin: &ContainerOrigin,
-        serves: ServingMode,
+        serving_mode: ServingMode,
         service: &mut DraftService,
         others: &[DraftService],
     ) -> Option<u16> {
@@ -48,27 +48,27 @@ impl ContainerPorts {
             return first.map(|(port, _)| *port);
         }
         let sources = origin.dir.as_ref().map(|dir| compose.project.sources(dir));
-        let in_sources = ListenPort::detect(&sources.unwrap_or_default());
+        let detected_port = ListenPort::detect(&sources.unwrap_or_default());
         // Workers share sources and Dockerfile with their server, but have a command of their own.
         let is_declared = first.is_some_and(|(_, location)| location != "EXPOSE");
         bind_to_loopback(service);
         let passes_port = first.is_some_and(|(port, _)| rewrite_port(*port, service))
-            || serves == ServingMode::InstancePort
+            || serving_mode == ServingMode::InstancePort
             || service.run.as_ref().is_some_and(RunCommand::uses_instance_port);
         let may_serve = is_declared || passes_port || !origin.has_own_command;
-        let listening = match (first, in_sources) {
+        let listen_port = match (first, detected_port) {
             _ if !may_serve => return None,
             _ if passes_port => ListenPort::Variable,
-            (None, ListenPort::Unknown) if serves == ServingMode::NotDetected => return None,
+            (None, ListenPort::Unknown) if serving_mode == ServingMode::NotDetected => return None,
             (Some((port, location)), ListenPort::Unknown) if !reads_port(service) => {
                 ListenPort::Fixed(*port, location.clone())
             }
             (Some(_), ListenPort::Unknown) => ListenPort::Variable,
-            (_, in_sources) => in_sources,
+            (_, detected_port) => detected_port,
         };
-        listening.assign(service, others);
+        listen_port.assign(service, others);
         self.note_extra_ports(service);
-        let fixed = if let ListenPort::Fixed(port, _) = listening { Some(port) } else { None };
+        let fixed = if let ListenPort::Fixed(port, _) = listen_port { Some(port) } else { None };
         let variable = service.env("PORT").and_then(|port| port.parse().ok());
         if fixed.is_none() {
             service.env.retain(|(name, _)| name != "PORT");
@@ -134,8 +134,8 @@ fn rewrite_port(port: u16, service: &mut DraftService) -> bool {
 /// Replaces `0.0.0.0` with loopback: outside a container it would expose the service to the
 /// network.
 fn bind_to_loopback(service: &mut DraftService) {
-    let all = regex(r"(^|[^\d.])0\.0\.0\.0($|[^\d./])");
+    let wildcard_address = regex(r"(^|[^\d.])0\.0\.0\.0($|[^\d./])");
     for text in service.texts_mut() {
-        *text = all.replace_all(text, "${1}127.0.0.1${2}").into_owned();
+        *text = wildcard_address.replace_all(text, "${1}127.0.0.1${2}").into_owned();
     }
 }

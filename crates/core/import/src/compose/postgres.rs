@@ -21,7 +21,7 @@ pub(super) fn prepare(
         if server.is_disabled {
             name.to_owned()
         } else {
-            shell_quote(&server.require(compose.project, name))
+            shell_quote(&server.require_program(compose.project, name))
         }
     });
     let names = escape_references("PGUSER=${POSTGRES_USER:-postgres} db=${POSTGRES_DB:-$PGUSER}");
@@ -72,7 +72,8 @@ fn sql_files(compose: &ComposeFile, mounts: &mut Mounts) -> String {
         let entries = compose.project.entries(dir);
         !entries.is_empty() && entries.iter().all(|entry| is_sql(&entry.name))
     };
-    let sources = mounts.take(INIT_SCRIPTS_DIR, |source| is_sql(source) || has_only_sql(source));
+    let sources =
+        mounts.claim_bind_mounts(INIT_SCRIPTS_DIR, |source| is_sql(source) || has_only_sql(source));
     let word = |source: &String| {
         shell_quote(&path::relative(".", source)) + if is_sql(source) { "" } else { "/*.sql" }
     };

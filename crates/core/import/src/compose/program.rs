@@ -11,11 +11,11 @@ use crate::yaml::{YamlNode, YamlValue};
 use crate::{Error, path};
 
 /// Init processes that only wrap a container's real command.
-const INITS: [&str; 3] = ["dumb-init", "tini", "tini-static"];
+const INIT_PROGRAMS: [&str; 3] = ["dumb-init", "tini", "tini-static"];
 /// Reverse proxy images.
-const PROXIES: [&str; 6] = ["caddy", "envoy", "haproxy", "httpd", "nginx", "traefik"];
+const PROXY_IMAGES: [&str; 6] = ["caddy", "envoy", "haproxy", "httpd", "nginx", "traefik"];
 /// Base images, which provide a language or an OS but no application.
-const BASES: [&str; 14] = [
+const BASE_IMAGES: [&str; 14] = [
     "alpine", "bash", "bun", "busybox", "debian", "deno", "golang", "maven", "node", "php",
     "python", "ruby", "rust", "ubuntu",
 ];
@@ -39,33 +39,37 @@ pub(super) fn configure(
     };
     service.dir = origin.dir.clone().unwrap_or_else(|| ".".to_owned());
     let is_project_code =
-        origin.dockerfile.is_some() || BASES.contains(&image_name(&origin.stage.base));
+        origin.dockerfile.is_some() || BASE_IMAGES.contains(&image_name(&origin.stage.base));
     // The command of an image that only serves files, if any, is that of its web server.
-    let is_proxy = PROXIES.contains(&image_name(&origin.stage.base));
+    let is_proxy = PROXY_IMAGES.contains(&image_name(&origin.stage.base));
     let is_unbuilt = origin.stage.copies_build && stacks.is_empty();
-    let given = command(compose, node, &origin.stage)
+    let container_command = command(compose, node, &origin.stage)
         .filter(|_| is_project_code && !is_proxy && !is_unbuilt);
-    let built = stacks.iter().find_map(|stack| {
+    let detected_program = stacks.iter().find_map(|stack| {
         let is_named = |name: &Option<String>| name.as_deref() == Some(&service.name);
         let named = stack.programs.iter().find(|program| is_named(&program.name));
         Some((stack, named.or(stack.programs.first())?))
     });
-    let mut serves = ServingMode::NotDetected;
-    match (given, built) {
-        (Some(run), built) if !built.is_some_and(|(stack, _)| stack.is_compiled()) => {
+    let mut serving_mode = ServingMode::NotDetected;
+    match (container_command, detected_program) {
+        (Some(run), detected_program)
+            if !detected_program.is_some_and(|(stack, _)| stack.is_compiled()) =>
+        {
             service.run = Some(run);
             mounts.replace_paths(service);
             LanguageStack::add_dependencies(&stacks, project, service);
-            report_missing_files(compose, service);
-            if built.is_some_and(|(_, program)| program.serves != ServingMode::NotDetected) {
-                serves = ServingMode::Http;
+            disable_if_program_missing(compose, service);
+            if detected_program
+                .is_some_and(|(_, program)| program.serving_mode != ServingMode::NotDetected)
+            {
+                serving_mode = ServingMode::Http;
             }
         }
-        (given, Some((stack, program))) => {
+        (container_command, Some((stack, program))) => {
             mounts.replace_paths(service);
             stack.configure(program, project, service);
-            serves = program.serves;
-            report_arguments(given.as_ref(), service);
+            serving_mode = program.serving_mode;
+            report_arguments(container_command.as_ref(), service);
         }
         (_, None) => disable_unsupported(compose, node, origin, service),
     }
@@ -74,7 +78,7 @@ pub(super) fn configure(
         match_language_version(compose, &origin.stage.base, service);
         origin.report_working_dir(compose, node, service);
     }
-    Ok(serves)
+    Ok(serving_mode)
 }
 
 /// Returns the compose file's `entrypoint` and `command`, or else the Dockerfile's.
@@ -93,7 +97,7 @@ fn command(compose: &ComposeFile, node: &YamlNode, stage: &DockerStage) -> Optio
     };
     let mut words =
         [entrypoint.unwrap_or_else(|| from_image(&stage.entrypoint)), arguments].concat();
-    if words.first().is_some_and(|word| INITS.contains(&path::name(word))) {
+    if words.first().is_some_and(|word| INIT_PROGRAMS.contains(&path::name(word))) {
         words = words.into_iter().skip(1).skip_while(|word| word.starts_with('-')).collect();
     }
     RunCommand::from_words(words)
@@ -118,7 +122,7 @@ fn disable_unsupported(
 ) {
     let (image, location) = (&origin.stage.base, compose.location(node));
     let (problem, remedy) = match &origin.dir {
-        _ if PROXIES.contains(&image_name(&origin.stage.base)) => (
+        _ if PROXY_IMAGES.contains(&image_name(&origin.stage.base)) => (
             format!("it runs the image {image} ({location}), and Synod runs no containers"),
             "the gateway replaces a reverse proxy: write its rules as [route.NAME]. To serve \
              files, install the server and set `run`",
@@ -161,13 +165,13 @@ fn match_language_version(compose: &ComposeFile, image: &str, service: &mut Draf
 }
 
 /// Disables a service whose program exists only in the image.
-fn report_missing_files(compose: &ComposeFile, service: &mut DraftService) {
+fn disable_if_program_missing(compose: &ComposeFile, service: &mut DraftService) {
     let Some(RunCommand::Words(words)) = service.run.clone() else { return };
     let is_missing = |word: &&String| {
-        let is_made =
+        let is_created_by_build =
             ["./.venv/", ".venv/", "node_modules/"].iter().any(|dir| word.starts_with(dir));
         let is_file = word.contains('/') && !word.contains([' ', '$', ':', '=']);
-        is_file && !is_made && !compose.project.has(&path::join(&service.dir, word))
+        is_file && !is_created_by_build && !compose.project.has(&path::join(&service.dir, word))
     };
     if let Some(word) = words.iter().take(1).find(is_missing) {
         let problem = format!("it runs {word}, which does not exist outside its image");
@@ -177,10 +181,12 @@ fn report_missing_files(compose: &ComposeFile, service: &mut DraftService) {
 
 /// Reports the arguments of the container's command. That command is not used, because a compiled
 /// program has a different path outside the image.
-fn report_arguments(given: Option<&RunCommand>, service: &mut DraftService) {
-    let has_more = |given: &&RunCommand| given.program().is_none() || given.texts().len() > 1;
-    if let Some(given) = given.filter(has_more) {
-        let problem = format!("its container runs `{}`", given.texts().join(" "));
+fn report_arguments(container_command: Option<&RunCommand>, service: &mut DraftService) {
+    let has_arguments = |container_command: &&RunCommand| {
+        container_command.program().is_none() || container_command.texts().len() > 1
+    };
+    if let Some(container_command) = container_command.filter(has_arguments) {
+        let problem = format!("its container runs `{}`", container_command.texts().join(" "));
         service.add_issue(problem, "add the arguments that it needs to `run`");
     }
 }

@@ -12,12 +12,12 @@ const IMAGE_SETUP: &str = "(add|user|group)(add|group|mod|user)|(apk|apt|apt-get
 const COVERED_BY_BUILD: &str = "(bundle|pnpm|poetry|yarn) install|cargo (build|fetch|install --path)|go (build|mod)|\
     mvn|npm (ci|install|i)( --\\S+)*$|uv sync|yarn( --\\S+)*$|\
     (python3? -m )?pip3? install( --\\S+)* (-r (\\S*/)?requirements\\.txt|(-e )?\\.)( --\\S+)*$";
-const SCRIPTS: &str = "(npm|pnpm|yarn) run|(pnpm|yarn) build";
+const PACKAGE_SCRIPTS: &str = "(npm|pnpm|yarn) run|(pnpm|yarn) build";
 
 pub(super) fn import(origin: &ContainerOrigin, service: &mut DraftService) {
     let Some(file) = &origin.dockerfile else { return };
-    let [image_setup, covered_by_build, scripts] =
-        [IMAGE_SETUP, COVERED_BY_BUILD, SCRIPTS].map(|starts| regex(&format!("^({starts})( |$)")));
+    let [image_setup, covered_by_build, scripts] = [IMAGE_SETUP, COVERED_BY_BUILD, PACKAGE_SCRIPTS]
+        .map(|starts| regex(&format!("^({starts})( |$)")));
     for (line, step) in &origin.stage.steps {
         let is_done = service
             .build

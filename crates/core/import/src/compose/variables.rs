@@ -80,7 +80,7 @@ impl ComposeVariables {
     }
 }
 
-pub(super) fn has_any(text: &str) -> bool {
+pub(super) fn contains_variable(text: &str) -> bool {
     pieces(text).len() > 1
 }
 
@@ -97,7 +97,7 @@ pub(super) fn unsupported_conditionals(text: &str) -> impl Iterator<Item = &str>
 
 /// Returns whether a manifest can express this default, which must be plain text without `}`.
 fn is_plain(default: &str) -> bool {
-    !has_any(default) && !default.contains('}')
+    !contains_variable(default) && !default.contains('}')
 }
 
 /// Parses an env file. An invalid file yields no variables; `synod up` reports the error.

@@ -25,7 +25,7 @@ pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageSt
         file: FILE,
         tool: "cargo",
         install: None,
-        generated: Some("target"),
+        generated_dir: Some("target"),
         executables: ExecutableLocation::Compiled,
         programs,
     }))
@@ -47,16 +47,16 @@ fn programs(project: &dyn Project, dir: &str, package: &DocumentMut) -> Vec<Dete
         return Vec::new();
     };
     let uses = |name: &str| item(package, &["dependencies", name]).is_some();
-    let serves = match (FRAMEWORKS.into_iter().any(uses), uses("tonic")) {
+    let serving_mode = match (FRAMEWORKS.into_iter().any(uses), uses("tonic")) {
         (true, _) => ServingMode::Http,
         (false, true) => ServingMode::Grpc,
         (false, false) => ServingMode::NotDetected,
     };
     let program = |binary: String| DetectedProgram {
-        sources: dir.to_owned(),
+        source_dir: dir.to_owned(),
         build: Some(format!("cargo build --release --target-dir target -p {}", shell_quote(name))),
         run: RunCommand::Words(vec![format!("target/release/{}", escape_references(&binary))]),
-        serves,
+        serving_mode,
         reason: format!("A binary of {}.", path::join(dir, FILE)),
         name: Some(binary),
     };

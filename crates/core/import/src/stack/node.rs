@@ -39,15 +39,16 @@ pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageSt
     for member in &members {
         let Some(package) = self::package(project, member)? else { continue };
         let runner =
-            ScriptRunner { tool, member: Some(path::relative(dir, member)), sources: member };
+            ScriptRunner { tool, member: Some(path::relative(dir, member)), source_dir: member };
         // A library's `dev` only compiles it.
         let is_app = |program: &DetectedProgram| {
-            program.serves != ServingMode::NotDetected || package["scripts"]["start"].is_string()
+            program.serving_mode != ServingMode::NotDetected
+                || package["scripts"]["start"].is_string()
         };
         programs.extend(script_program(&package, &runner).filter(is_app));
     }
     if programs.is_empty() {
-        let runner = ScriptRunner { tool, member: None, sources: dir };
+        let runner = ScriptRunner { tool, member: None, source_dir: dir };
         programs.extend(
             script_program(&package, &runner).or_else(|| main_file_program(project, dir, &package)),
         );
@@ -59,7 +60,7 @@ pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageSt
         file: FILE,
         tool,
         install: (!packages.is_empty() || !members.is_empty()).then(|| install.to_owned()),
-        generated: Some("node_modules"),
+        generated_dir: Some("node_modules"),
         executables: ExecutableLocation::NodeModules(packages),
         programs,
     }))
@@ -70,7 +71,7 @@ struct ScriptRunner<'a> {
     tool: &'static str,
     /// The package's path relative to the workspace root.
     member: Option<String>,
-    sources: &'a str,
+    source_dir: &'a str,
 }
 
 impl ScriptRunner<'_> {
@@ -135,12 +136,16 @@ fn script_program(package: &Value, runner: &ScriptRunner) -> Option<DetectedProg
     let needs_build = name == "start" && !builds_itself && script("build").is_some();
     Some(DetectedProgram {
         name: None,
-        sources: runner.sources.to_owned(),
+        source_dir: runner.source_dir.to_owned(),
         build: needs_build
             .then(|| runner.words("build").map(shell_quote).collect::<Vec<_>>().join(" ")),
         run: RunCommand::Words(words),
-        serves: if uses_instance_port { ServingMode::InstancePort } else { serving_mode(package) },
-        reason: format!("The script `{name}` of {}: {line}", path::join(runner.sources, FILE)),
+        serving_mode: if uses_instance_port {
+            ServingMode::InstancePort
+        } else {
+            serving_mode(package)
+        },
+        reason: format!("The script `{name}` of {}: {line}", path::join(runner.source_dir, FILE)),
     })
 }
 
@@ -150,10 +155,10 @@ fn main_file_program(project: &dyn Project, dir: &str, package: &Value) -> Optio
     let file = files.find(|file| project.has_in(dir, file))?;
     Some(DetectedProgram {
         name: None,
-        sources: dir.to_owned(),
+        source_dir: dir.to_owned(),
         build: None,
         run: RunCommand::Words(vec!["node".to_owned(), escape_references(file)]),
-        serves: serving_mode(package),
+        serving_mode: serving_mode(package),
         reason: format!("{FILE} has no script `start`, so Node runs {file}."),
     })
 }

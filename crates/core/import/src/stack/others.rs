@@ -19,15 +19,15 @@ pub(super) fn go(project: &dyn Project, dir: &str) -> Option<LanguageStack> {
         DetectedProgram {
             build: Some(format!("go build -o {} {}", shell_quote(&binary), shell_quote(&from))),
             run: RunCommand::Words(vec![escape_references(&binary)]),
-            serves: ServingMode::NotDetected,
+            serving_mode: ServingMode::NotDetected,
             reason: format!("The Go program in {package}/."),
-            sources: package,
+            source_dir: package,
             name,
         }
     };
     let packages = [dir.to_owned()].into_iter().chain(project.glob_dirs(dir, "cmd/*"));
     let programs = packages.filter(is_main).map(program).collect();
-    Some(LanguageStack { generated: Some(".bin"), programs, ..stack })
+    Some(LanguageStack { generated_dir: Some(".bin"), programs, ..stack })
 }
 
 pub(super) fn maven(project: &dyn Project, dir: &str) -> Option<LanguageStack> {
@@ -36,13 +36,13 @@ pub(super) fn maven(project: &dyn Project, dir: &str) -> Option<LanguageStack> {
     let port = if is_spring { " --server.port=$PORT" } else { "" };
     let program = DetectedProgram {
         name: None,
-        sources: dir.to_owned(),
+        source_dir: dir.to_owned(),
         build: Some("mvn --quiet -DskipTests package".to_owned()),
         run: RunCommand::Shell(format!("exec java -jar target/*.jar{port}")),
-        serves: if is_spring { ServingMode::InstancePort } else { ServingMode::NotDetected },
+        serving_mode: if is_spring { ServingMode::InstancePort } else { ServingMode::NotDetected },
         reason: "The jar that Maven builds. Name it if there are several.".to_owned(),
     };
-    Some(LanguageStack { generated: Some("target"), programs: vec![program], ..stack })
+    Some(LanguageStack { generated_dir: Some("target"), programs: vec![program], ..stack })
 }
 
 pub(super) fn ruby(project: &dyn Project, dir: &str) -> Option<LanguageStack> {
@@ -51,10 +51,10 @@ pub(super) fn ruby(project: &dyn Project, dir: &str) -> Option<LanguageStack> {
     let found = servers.into_iter().find(|(file, _)| project.has_in(dir, file));
     let program = |(file, server)| DetectedProgram {
         name: None,
-        sources: dir.to_owned(),
+        source_dir: dir.to_owned(),
         build: None,
         run: RunCommand::from_plain(&format!("{server} -p {INSTANCE_PORT}")),
-        serves: ServingMode::InstancePort,
+        serving_mode: ServingMode::InstancePort,
         reason: format!("The server of {file}."),
     };
     let (install, programs) =
@@ -78,7 +78,7 @@ fn base_stack(
         file,
         tool,
         install: None,
-        generated: None,
+        generated_dir: None,
         executables: ExecutableLocation::Compiled,
         programs: Vec::new(),
     })

@@ -27,23 +27,23 @@ pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageSt
         None if project.has_in(dir, REQUIREMENTS) => REQUIREMENTS,
         None => return Ok(None),
     };
-    let (tool, install) = install(project, dir, pyproject.as_ref());
-    let program = |(run, serves, reason): PythonEntryPoint| {
+    let (tool, install) = install_command(project, dir, pyproject.as_ref());
+    let program = |(run, serving_mode, reason): PythonEntryPoint| {
         let build = lacks_uvicorn(project, dir, &run).then(|| match tool {
             "uv" => "uv pip install uvicorn".to_owned(),
             _ => ".venv/bin/pip install uvicorn".to_owned(),
         });
-        DetectedProgram { name: None, sources: dir.to_owned(), build, run, serves, reason }
+        DetectedProgram { name: None, source_dir: dir.to_owned(), build, run, serving_mode, reason }
     };
-    let found = django(project, dir)
-        .or_else(|| project.sources(dir).iter().find_map(|source| application(dir, source)))
-        .or_else(|| script(pyproject.as_ref()?))
-        .or_else(|| main_file(project, dir));
+    let found = django_entry_point(project, dir)
+        .or_else(|| project.sources(dir).iter().find_map(|source| web_app_entry_point(dir, source)))
+        .or_else(|| script_entry_point(pyproject.as_ref()?))
+        .or_else(|| main_file_entry_point(project, dir));
     Ok(Some(LanguageStack {
         file,
         tool,
         install: Some(install),
-        generated: Some(".venv"),
+        generated_dir: Some(".venv"),
         executables: ExecutableLocation::Venv,
         programs: found.map(program).into_iter().collect(),
     }))
@@ -54,7 +54,7 @@ fn describes_package(pyproject: &DocumentMut) -> bool {
     item(pyproject, &["project"]).or(item(pyproject, &["tool", "poetry"])).is_some()
 }
 
-fn install(
+fn install_command(
     project: &dyn Project,
     dir: &str,
     pyproject: Option<&DocumentMut>,
@@ -67,7 +67,9 @@ fn install(
         return ("poetry", "python3 -m venv .venv && poetry install".to_owned());
     }
     let arguments = match pyproject {
-        Some(pyproject) if !project.has_in(dir, REQUIREMENTS) || script(pyproject).is_some() => {
+        Some(pyproject)
+            if !project.has_in(dir, REQUIREMENTS) || script_entry_point(pyproject).is_some() =>
+        {
             pip_arguments(pyproject)
         }
         _ => format!("-r {REQUIREMENTS}"),
@@ -79,7 +81,8 @@ fn install(
 /// dependencies.
 fn pip_arguments(pyproject: &DocumentMut) -> String {
     let listed = item(pyproject, &["project", "dependencies"]).and_then(Item::as_array);
-    let is_package = pyproject.contains_key("build-system") || script(pyproject).is_some();
+    let is_package =
+        pyproject.contains_key("build-system") || script_entry_point(pyproject).is_some();
     match listed.filter(|listed| !is_package && !listed.is_empty()) {
         None => "-e .".to_owned(),
         Some(listed) => listed
@@ -97,7 +100,7 @@ fn lacks_uvicorn(project: &dyn Project, dir: &str, run: &RunCommand) -> bool {
     run.program() == Some("uvicorn") && !lists.any(includes_uvicorn)
 }
 
-fn django(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
+fn django_entry_point(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
     let run =
         RunCommand::from_plain(&format!("python manage.py runserver 127.0.0.1:{INSTANCE_PORT}"));
     let reason = "Django's development server. In production run gunicorn or uvicorn.".to_owned();
@@ -105,7 +108,7 @@ fn django(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
 }
 
 /// Returns the server command for a module that defines a web application.
-fn application(
+fn web_app_entry_point(
     dir: &str,
     ProjectSource { path, text }: &ProjectSource,
 ) -> Option<PythonEntryPoint> {
@@ -128,7 +131,7 @@ fn application(
     Some((run, ServingMode::InstancePort, format!("{path} has a {framework} application.")))
 }
 
-fn script(pyproject: &DocumentMut) -> Option<PythonEntryPoint> {
+fn script_entry_point(pyproject: &DocumentMut) -> Option<PythonEntryPoint> {
     let scripts = item(pyproject, &["project", "scripts"]);
     let scripts = scripts.or(item(pyproject, &["tool", "poetry", "scripts"]))?;
     let (name, _) = scripts.as_table_like()?.iter().next()?;
@@ -136,7 +139,7 @@ fn script(pyproject: &DocumentMut) -> Option<PythonEntryPoint> {
     Some((RunCommand::Words(vec![escape_references(name)]), ServingMode::NotDetected, reason))
 }
 
-fn main_file(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
+fn main_file_entry_point(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
     let usual = ["main.py", "app.py", "server.py", "worker.py", "bot.py"];
     let file = usual.into_iter().find(|file| project.has_in(dir, file))?;
     Some((

@@ -15,13 +15,13 @@ CMD ["gunicorn", "app:app", "-b", "0.0.0.0:8000"]
 #[track_caller]
 fn check_with(
     compose: &str,
-    more: &[(&str, &str)],
+    extra_files: &[(&str, &str)],
     lines: &str,
     issues: &[&str],
 ) -> ImportedManifest {
     let web =
         [("compose.yaml", compose), ("web/Dockerfile", DOCKERFILE), ("web/requirements.txt", "")];
-    check(&[more, &web].concat(), lines, issues)
+    check(&[extra_files, &web].concat(), lines, issues)
 }
 
 #[test]
