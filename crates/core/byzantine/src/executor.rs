@@ -296,7 +296,7 @@ fn check_command(keyspaces: &Keyspaces, command: &Command) -> Result<(), PbftCal
     );
     match keyspaces.check(command) {
         _ if is_internal => Err(PbftCallError::Unsupported),
-        Err(Error::FeatureLevel { .. }) => Err(PbftCallError::Unsupported),
+        Err(Error::FeatureLevelTooLow { .. }) => Err(PbftCallError::Unsupported),
         checked => checked.map_err(PbftCallError::Rejected),
     }
 }

@@ -65,25 +65,25 @@ pub(crate) fn check_txn(txn: &Txn, limits: &RequestLimits) -> Result<(), Error> 
 
 /// Checks list lengths and keys. As in etcd, each nesting level subtracts the length of its longest
 /// list from `budget`.
-fn check_shape(txn: &Txn, budget: usize, max: usize, levels: usize) -> Result<(), Error> {
-    if levels == 0 {
+fn check_shape(txn: &Txn, ops_left: usize, ops_max: usize, depth_left: usize) -> Result<(), Error> {
+    if depth_left == 0 {
         return Err(Error::NestedTooDeep { max: NESTING_MAX });
     }
     let longest = txn.compares.len().max(txn.then.len()).max(txn.otherwise.len());
-    let Some(remaining) = budget.checked_sub(longest) else {
-        return Err(Error::TooManyOps { max });
+    let Some(remaining) = ops_left.checked_sub(longest) else {
+        return Err(Error::TooManyOps { max: ops_max });
     };
     for compare in &txn.compares {
         compare.range.check()?;
     }
     for op in txn.then.iter().chain(&txn.otherwise) {
         match op {
-            Op::Append(append) => check_append(append, max)?,
+            Op::Append(append) => check_append(append, ops_max)?,
             Op::Delete(delete) => delete.range.check()?,
             Op::Put(put) if put.key.is_empty() => return Err(Error::EmptyKey),
             Op::Put(_) => {}
             Op::Range(range) => range.range.check()?,
-            Op::Txn(nested) => check_shape(nested, remaining, max, levels - 1)?,
+            Op::Txn(nested) => check_shape(nested, remaining, ops_max, depth_left - 1)?,
         }
     }
     Ok(())

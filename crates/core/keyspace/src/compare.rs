@@ -24,22 +24,18 @@ impl KeyCheck {
     fn holds(&self, kv: Option<&KeyValue>) -> bool {
         match self {
             Self::Absent => kv.is_none(),
-            Self::CreateRevision(ordering, expected) => {
-                ordering.holds(kv.map(|kv| kv.create_revision).unwrap_or_default().cmp(expected))
+            Self::CreateRevision(op, expected) => {
+                op.holds(kv.map(|kv| kv.create_revision).unwrap_or_default().cmp(expected))
             }
-            Self::Lease(ordering, expected) => {
+            Self::Lease(op, expected) => {
                 let lease = kv.and_then(|kv| kv.lease).map_or(0, synod_base::LeaseId::get);
-                ordering.holds(lease.cmp(expected))
+                op.holds(lease.cmp(expected))
             }
-            Self::ModRevision(ordering, expected) => {
-                ordering.holds(kv.map(|kv| kv.mod_revision).unwrap_or_default().cmp(expected))
+            Self::ModRevision(op, expected) => {
+                op.holds(kv.map(|kv| kv.mod_revision).unwrap_or_default().cmp(expected))
             }
-            Self::Value(ordering, expected) => {
-                kv.is_some_and(|kv| ordering.holds(kv.value.cmp(expected)))
-            }
-            Self::Version(ordering, expected) => {
-                ordering.holds(kv.map_or(0, |kv| kv.version).cmp(expected))
-            }
+            Self::Value(op, expected) => kv.is_some_and(|kv| op.holds(kv.value.cmp(expected))),
+            Self::Version(op, expected) => op.holds(kv.map_or(0, |kv| kv.version).cmp(expected)),
         }
     }
 }

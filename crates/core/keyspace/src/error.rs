@@ -26,7 +26,7 @@ pub enum Error {
         "the request needs feature level {needed}, and the cluster has {level}; the level rises \
          automatically once every voter runs a release that supports it"
     )]
-    FeatureLevel {
+    FeatureLevelTooLow {
         /// The level that introduced the command.
         needed: u32,
         /// The cluster's current level.
@@ -66,7 +66,7 @@ pub enum Error {
         "the records of keyspace {keyspace} use {used} of {quota} bytes: raise the quota, or \
          keep fewer records"
     )]
-    RecordsFull { keyspace: KeyspaceId, used: u64, quota: u64 },
+    RecordQuotaExceeded { keyspace: KeyspaceId, used: u64, quota: u64 },
     /// Retention has dropped the requested records.
     #[error("the records before position {oldest} are no longer retained; resume reading there")]
     RecordsDropped { oldest: Position },
@@ -78,7 +78,7 @@ pub enum Error {
     },
     /// A newer record matches the query of the append's condition.
     #[error("the append conflicts with the record at position {position}; read it and retry")]
-    RecordMatches { position: Position },
+    AppendConflict { position: Position },
     /// The request's response is no longer cached. The request either ran exactly once, or arrived
     /// too late and will never run.
     #[error(
@@ -92,7 +92,7 @@ pub enum Error {
     SessionExpired { client: ClientId },
     /// The stream has more or fewer records than an append expects.
     #[error("the stream is at revision {found}, not {expected}; read it and retry")]
-    StreamRevision {
+    StreamRevisionMismatch {
         expected: Revision,
         /// Zero if the stream does not exist.
         found: Revision,

@@ -82,15 +82,15 @@ impl Keyspaces {
         let lease = match put.lease {
             LeaseChange::Clear => None,
             LeaseChange::Keep => current.expect("the plan checked the key").lease,
-            LeaseChange::Set(attach) => Some(attach.lease),
+            LeaseChange::Set(attachment) => Some(attachment.lease),
         };
         let prev = keyspace.put(index, &key, value, lease);
-        let old = prev.as_ref().and_then(|prev| prev.lease);
-        if let Some(old) = old.filter(|old| Some(*old) != lease) {
-            self.leases.detach(put.keyspace, &key, old);
+        let old_lease = prev.as_ref().and_then(|prev| prev.lease);
+        if let Some(old_lease) = old_lease.filter(|old_lease| Some(*old_lease) != lease) {
+            self.leases.detach(put.keyspace, &key, old_lease);
         }
-        if let LeaseChange::Set(attach) = put.lease {
-            self.leases.attach(put.keyspace, &key, attach);
+        if let LeaseChange::Set(attachment) = put.lease {
+            self.leases.attach(put.keyspace, &key, attachment);
         }
         OpResponse::Put { key, prev: prev.filter(|_| put.return_prev) }
     }

@@ -35,7 +35,7 @@ pub(crate) struct EventHistory {
     /// Total size of all events ever pushed. Only differences are meaningful.
     total_bytes: u64,
     /// Events at the front that belong to revisions below the floor.
-    leftover: usize,
+    leftover_events: usize,
 }
 
 /// The events of an aligned run of [`CHUNK_REVISIONS`] revisions.
@@ -60,7 +60,7 @@ struct RevisionEntry {
 impl EventHistory {
     /// Creates an empty history whose first revision will be `next`.
     pub(crate) fn new(next: Revision) -> Self {
-        Self { chunks: VecDeque::new(), floor: next, next, total_bytes: 0, leftover: 0 }
+        Self { chunks: VecDeque::new(), floor: next, next, total_bytes: 0, leftover_events: 0 }
     }
 
     /// Returns the bytes that an event adds to the history: its overhead, plus the superseded
@@ -141,12 +141,12 @@ impl EventHistory {
     /// Removes the oldest event if it is below `limit`. The floor rises before a revision's first
     /// event is removed, so readers never see a partial revision.
     pub(crate) fn pop_below(&mut self, limit: Revision) -> Option<Arc<Event>> {
-        if self.leftover == 0 {
+        if self.leftover_events == 0 {
             if self.floor >= limit.min(self.next) {
                 return None;
             }
             let leftover = self.events(self.floor).len();
-            self.leftover = leftover;
+            self.leftover_events = leftover;
             let chunk = self.chunks.front_mut().expect("a revision below next is in a chunk");
             chunk.revisions.pop_front();
             self.floor = self.floor.next();
@@ -154,8 +154,8 @@ impl EventHistory {
         let chunk = self.chunks.front_mut().expect("leftover events are in the first chunk");
         let event = chunk.events.pop_front().expect("leftover is nonzero");
         chunk.popped += 1;
-        self.leftover -= 1;
-        if chunk.revisions.is_empty() && self.leftover == 0 {
+        self.leftover_events -= 1;
+        if chunk.revisions.is_empty() && self.leftover_events == 0 {
             self.chunks.pop_front();
         }
         Some(event)
@@ -176,7 +176,7 @@ impl EventHistory {
         }
         let chunk_of = |revision: Revision| revision.get() / CHUNK_REVISIONS;
         // If the first chunk holds only leftover events, it ends below the floor.
-        let first = if self.leftover > 0 { self.floor.get() - 1 } else { self.floor.get() };
+        let first = if self.leftover_events > 0 { self.floor.get() - 1 } else { self.floor.get() };
         let chunk_index = chunk_of(revision) - first / CHUNK_REVISIONS;
         let chunk = self.chunks.get(usize::try_from(chunk_index).ok()?)?;
         let chunk_start = self.floor.get().max(chunk_of(revision) * CHUNK_REVISIONS);

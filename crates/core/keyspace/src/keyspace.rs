@@ -274,9 +274,9 @@ impl Keyspace {
 
     /// Skips `by` revisions and discards the history. Every revision needs an event, so a marker
     /// key is then written and deleted.
-    pub(crate) fn skip_revisions(&mut self, by: u64, index: LogIndex, time: Time) {
+    pub(crate) fn skip_revisions(&mut self, count: u64, index: LogIndex, time: Time) {
         self.compact_and_trim(self.history.next());
-        self.revision = Revision::new(self.revision.get().saturating_add(by));
+        self.revision = Revision::new(self.revision.get().saturating_add(count));
         self.history = EventHistory::new(self.revision.next());
         let key = Bytes::from(SKIP_MARKER_KEY);
         self.put(index, &key, Bytes::default(), None);
@@ -328,8 +328,8 @@ impl Keyspace {
         if let Some(budget) = &self.history_budget {
             budget.encode(&mut item);
         }
-        if self.streams.retained != RetentionState::default() {
-            self.streams.retained.encode(&mut item);
+        if self.streams.retention_state != RetentionState::default() {
+            self.streams.retention_state.encode(&mut item);
         }
         self.streams.earlier_gaps.iter().for_each(|gap| gap.encode(&mut item));
         item

@@ -92,7 +92,7 @@ impl Keyspaces {
 
     fn check_level(&self, command: &Command) -> Result<(), Error> {
         let (needed, level) = (command.feature_level(), self.config.feature_level);
-        if needed > level { Err(Error::FeatureLevel { needed, level }) } else { Ok(()) }
+        if needed > level { Err(Error::FeatureLevelTooLow { needed, level }) } else { Ok(()) }
     }
 
     /// Applies the entry at `index`. The same entries give the same state on every member.
@@ -165,7 +165,7 @@ impl Keyspaces {
         command: &Command,
     ) -> Result<ApplyEffects, Error> {
         self.check_level(command)?;
-        let mut applied = match command {
+        let mut effects = match command {
             Command::Compact { keyspace, revision } => self.compact(*keyspace, *revision)?,
             Command::CreateKeyspace { name, quota_bytes } => {
                 self.create_keyspace(name, *quota_bytes)?
@@ -176,7 +176,7 @@ impl Keyspaces {
                 let dropped = did_drop.then_some((*keyspace, *below)).into_iter().collect();
                 ApplyEffects { dropped, ..ApplyEffects::default() }
             }
-            Command::LeaseExpire { expired } => self.expire(index, now, expired),
+            Command::LeaseExpire { expired } => self.expire_leases(index, now, expired),
             Command::LeaseGrant { id, ttl } => {
                 let lease = self.leases.grant(index, *id, *ttl, now)?;
                 ApplyEffects {
@@ -184,10 +184,10 @@ impl Keyspaces {
                     ..ApplyEffects::default()
                 }
             }
-            Command::LeaseRevoke { id } => self.revoke(index, now, *id)?,
+            Command::LeaseRevoke { id } => self.revoke_lease(index, now, *id)?,
             Command::LeaseRevokeIf { id, keys, compares } => {
                 match self.may_revoke(*id, keys, compares)? {
-                    true => self.revoke(index, now, *id)?,
+                    true => self.revoke_lease(index, now, *id)?,
                     false => ApplyEffects::default(),
                 }
             }
@@ -223,9 +223,10 @@ impl Keyspaces {
                 ApplyEffects::default()
             }
             Command::SetRetention { keyspace, quota_bytes, retention } => {
-                let retained = &mut self.try_keyspace_mut(*keyspace)?.streams.retained;
-                retained.quota_bytes = quota_bytes.unwrap_or(retained.quota_bytes);
-                retained.retention = retention.unwrap_or(retained.retention);
+                let retention_state =
+                    &mut self.try_keyspace_mut(*keyspace)?.streams.retention_state;
+                retention_state.quota_bytes = quota_bytes.unwrap_or(retention_state.quota_bytes);
+                retention_state.retention = retention.unwrap_or(retention_state.retention);
                 ApplyEffects::default()
             }
             Command::SkipRevisions { keyspace, past } => {
@@ -235,9 +236,9 @@ impl Keyspaces {
         };
         self.set_clock(now);
         let maintenance_slot = self.maintenance_slot(index);
-        self.enforce_budgets(maintenance_slot, &mut applied);
-        self.trim_step(maintenance_slot, &applied);
-        Ok(applied)
+        self.enforce_budgets(maintenance_slot, &mut effects);
+        self.trim_step(maintenance_slot, &effects);
+        Ok(effects)
     }
 
     /// Advances the clock and expires idle sessions.
@@ -318,14 +319,15 @@ impl Keyspaces {
     /// # Errors
     /// Fails if the keyspace is unknown.
     pub fn oldest_record(&self, keyspace: KeyspaceId) -> Result<Position, Error> {
-        Ok(self.keyspace(keyspace)?.streams.retained.oldest)
+        Ok(self.keyspace(keyspace)?.streams.retention_state.oldest)
     }
 
     /// Returns the id, retention and oldest position of each keyspace with bounded retention.
     pub fn retentions(&self) -> impl Iterator<Item = (KeyspaceId, &RecordRetention, Position)> {
-        let bounded = |keyspace: &&Keyspace| keyspace.streams.retained.retention.is_bounded();
+        let bounded =
+            |keyspace: &&Keyspace| keyspace.streams.retention_state.retention.is_bounded();
         self.keyspaces.iter().filter(bounded).map(|Keyspace { id, streams, .. }| {
-            (*id, &streams.retained.retention, streams.retained.oldest)
+            (*id, &streams.retention_state.retention, streams.retention_state.oldest)
         })
     }
 
@@ -338,7 +340,7 @@ impl Keyspaces {
     pub fn stream(&self, keyspace: KeyspaceId, name: &[u8]) -> Result<(Revision, Position), Error> {
         let streams = &self.keyspace(keyspace)?.streams;
         let StreamHead { revision, position } = streams.head(NameHash::new(name));
-        let is_retained = position >= streams.retained.oldest;
+        let is_retained = position >= streams.retention_state.oldest;
         Ok((revision, if is_retained { position } else { Position::ZERO }))
     }
 
@@ -438,13 +440,13 @@ impl Keyspaces {
 
     /// Skips `by` revisions and `by` positions in every keyspace, discarding history but keeping
     /// records. This is not a command: it prepares the state that a new cluster starts with.
-    pub fn skip_revisions(&mut self, by: u64) {
+    pub fn skip_revisions(&mut self, count: u64) {
         // Members of earlier releases could not read a state with records.
         let has_streams = self.config.feature_level >= 4;
         for keyspace in &mut self.keyspaces {
-            keyspace.skip_revisions(by, self.applied, self.clock);
+            keyspace.skip_revisions(count, self.applied, self.clock);
             if has_streams {
-                keyspace.streams.skip_positions(keyspace.id, by, self.config.feature_level);
+                keyspace.streams.skip_positions(keyspace.id, count, self.config.feature_level);
             }
         }
     }
@@ -515,9 +517,9 @@ impl Keyspaces {
         let mut keyspace = Keyspace::new(id, name, quota_bytes, revision, history);
         // The cluster may have been restored from a backup that predates this keyspace, so skip the
         // positions that the old cluster may have used.
-        let gap_end = self.keyspaces.first().map(|first| first.streams.retained.gap_end());
-        if let Some(by) = gap_end.filter(|by| *by > 0) {
-            keyspace.streams.skip_positions(id, by, self.config.feature_level);
+        let gap_end = self.keyspaces.first().map(|first| first.streams.retention_state.gap_end());
+        if let Some(gap_len) = gap_end.filter(|gap_len| *gap_len > 0) {
+            keyspace.streams.skip_positions(id, gap_len, self.config.feature_level);
         }
         self.push_keyspace(keyspace);
         id
@@ -553,14 +555,14 @@ impl Keyspaces {
     ) -> Result<ApplyEffects, Error> {
         check_skip_target(past)?;
         let slot = self.slot(id)?;
-        let by = past.get().saturating_sub(self.keyspaces[slot].revision.get());
-        if by == 0 {
+        let count = past.get().saturating_sub(self.keyspaces[slot].revision.get());
+        if count == 0 {
             return Ok(ApplyEffects::default());
         }
         // A snapshot in progress needs the history that is about to be discarded.
         self.unpin();
         let keyspace = &mut self.keyspaces[slot];
-        keyspace.skip_revisions(by, index, now);
+        keyspace.skip_revisions(count, index, now);
         let revisions = alloc::vec![(id, keyspace.revision)];
         let (changed, compacted) = (revisions.clone(), revisions);
         Ok(ApplyEffects {
@@ -571,7 +573,12 @@ impl Keyspaces {
         })
     }
 
-    fn revoke(&mut self, index: LogIndex, now: Time, id: LeaseId) -> Result<ApplyEffects, Error> {
+    fn revoke_lease(
+        &mut self,
+        index: LogIndex,
+        now: Time,
+        id: LeaseId,
+    ) -> Result<ApplyEffects, Error> {
         self.leases.get(id).ok_or(Error::LeaseNotFound(id))?;
         self.remove_lease(index, id);
         let changed = self.commit(now);
@@ -600,7 +607,12 @@ impl Keyspaces {
         Ok(attached.iter().all(|attached| keys.contains(&(attached.keyspace, &attached.key))))
     }
 
-    fn expire(&mut self, index: LogIndex, now: Time, expired: &[LeaseExpiry]) -> ApplyEffects {
+    fn expire_leases(
+        &mut self,
+        index: LogIndex,
+        now: Time,
+        expired: &[LeaseExpiry],
+    ) -> ApplyEffects {
         let mut expired_ids = Vec::new();
         for expiry in expired {
             let lease = self.leases.get(expiry.lease);
@@ -646,8 +658,8 @@ impl Keyspaces {
         changed
     }
 
-    fn enforce_budgets(&mut self, maintenance_slot: usize, applied: &mut ApplyEffects) {
-        let ApplyEffects { changed, compacted, .. } = applied;
+    fn enforce_budgets(&mut self, maintenance_slot: usize, effects: &mut ApplyEffects) {
+        let ApplyEffects { changed, compacted, .. } = effects;
         let KeyspacesConfig { history, feature_level, .. } = &self.config;
         for slot in slots_to_maintain(maintenance_slot, changed) {
             let keyspace = &mut self.keyspaces[slot];
@@ -666,21 +678,24 @@ impl Keyspaces {
         usize::try_from(maintenance_slot).expect("less than the number of keyspaces")
     }
 
-    fn trim_step(&mut self, maintenance_slot: usize, applied: &ApplyEffects) {
+    fn trim_step(&mut self, maintenance_slot: usize, effects: &ApplyEffects) {
         if self.pin.is_some() && self.exceeds_hold_limits() {
             mark!(KeyspaceSnapshotGivenUp);
             self.unpin();
         }
-        let appended = applied.appended.first().map(|record| record.keyspace.get() as usize - 1);
-        for slot in
-            appended.into_iter().filter(|slot| *slot != maintenance_slot).chain([maintenance_slot])
+        let appended_slot =
+            effects.appended.first().map(|record| record.keyspace.get() as usize - 1);
+        for slot in appended_slot
+            .into_iter()
+            .filter(|slot| *slot != maintenance_slot)
+            .chain([maintenance_slot])
         {
             let keyspace = &mut self.keyspaces[slot];
-            keyspace.streams.sweep(keyspace.id, STREAMS_MAX);
+            keyspace.streams.evict_empty_streams(keyspace.id, STREAMS_MAX);
         }
-        for slot in slots_to_maintain(maintenance_slot, &applied.changed) {
+        for slot in slots_to_maintain(maintenance_slot, &effects.changed) {
             let keyspace = &self.keyspaces[slot];
-            let is_changed = applied.changed.iter().any(|(changed, _)| *changed == keyspace.id);
+            let is_changed = effects.changed.iter().any(|(changed, _)| *changed == keyspace.id);
             let added = if is_changed { keyspace.last_event_count } else { 0 };
             self.trim_keyspace(slot, &mut (TRIM_STEP + 2 * added));
         }

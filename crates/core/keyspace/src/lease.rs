@@ -21,7 +21,7 @@ pub struct Lease {
     /// with the same id.
     pub generation: u64,
     /// The timestamp of the granting entry.
-    pub granted: Time,
+    pub granted_at: Time,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl LeaseTable {
             return Err(Error::LeaseExists(id));
         }
         self.generation += 1;
-        let lease = Lease { id, ttl, generation: self.generation, granted: now };
+        let lease = Lease { id, ttl, generation: self.generation, granted_at: now };
         self.restore(lease.clone());
         Ok(lease)
     }

@@ -31,7 +31,7 @@ pub(crate) struct TxnPlan {
     pub(crate) now: Time,
     pub(crate) appended: Vec<StoredRecord>,
     /// Bytes that puts may add, by keyspace.
-    growth: BTreeMap<KeyspaceId, u64>,
+    key_growth: BTreeMap<KeyspaceId, u64>,
     /// Bytes of records that appends may add.
     record_growth: BTreeMap<KeyspaceId, u64>,
 }
@@ -40,16 +40,16 @@ pub(crate) struct TxnPlan {
 #[derive(Debug, Default)]
 pub(crate) struct BranchDecisions {
     len: usize,
-    first: u64,
-    rest: Vec<bool>,
+    inline_bits: u64,
+    overflow: Vec<bool>,
 }
 
 impl BranchDecisions {
     fn push(&mut self, decision: bool) {
         if self.len < u64::BITS as usize {
-            self.first |= u64::from(decision) << self.len;
+            self.inline_bits |= u64::from(decision) << self.len;
         } else {
-            self.rest.push(decision);
+            self.overflow.push(decision);
         }
         self.len += 1;
     }
@@ -58,8 +58,8 @@ impl BranchDecisions {
     pub(crate) fn read_next(&self, txn_index: &mut usize) -> bool {
         assert!(*txn_index < self.len, "each transaction on the path was decided");
         let decision = match txn_index.checked_sub(u64::BITS as usize) {
-            Some(rest) => self.rest[rest],
-            None => self.first >> *txn_index & 1 == 1,
+            Some(rest) => self.overflow[rest],
+            None => self.inline_bits >> *txn_index & 1 == 1,
         };
         *txn_index += 1;
         decision
@@ -156,7 +156,7 @@ impl Keyspaces {
         }
         if keyspace.quota_bytes > 0 {
             let growth = weight(key.len(), value_len) + EventHistory::base_cost();
-            *plan.growth.entry(put.keyspace).or_default() += growth;
+            *plan.key_growth.entry(put.keyspace).or_default() += growth;
         }
         plan.suffixed_keys.extend(resolved);
         Ok(())
@@ -170,7 +170,7 @@ impl Keyspaces {
             // A counter is never removed, and counts as live bytes.
             let growth = weight(put.key.len(), 0);
             if !plan.counters.contains_key(&counter) {
-                *plan.growth.entry(put.keyspace).or_default() += growth;
+                *plan.key_growth.entry(put.keyspace).or_default() += growth;
             }
         }
         let next = plan.counters.entry(counter).or_insert(stored.unwrap_or(0));
@@ -180,7 +180,7 @@ impl Keyspaces {
     }
 
     fn check_quotas(&self, plan: &TxnPlan) -> Result<(), Error> {
-        for (id, growth) in &plan.growth {
+        for (id, growth) in &plan.key_growth {
             let keyspace = self.keyspace(*id)?;
             let used = keyspace.used_bytes(self.config.feature_level);
             let quota = keyspace.quota_bytes;

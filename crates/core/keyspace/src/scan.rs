@@ -87,7 +87,7 @@ pub struct RangeScan {
     /// The keyspace's revision when the scan started.
     newest: Revision,
     /// The last key visited.
-    last: Option<Bytes>,
+    last_key: Option<Bytes>,
     collector: RangeCollector,
     /// Whether the scan restarted because versions that it needed were trimmed.
     restarted: bool,
@@ -113,8 +113,8 @@ impl Keyspaces {
         keyspace.check_range(&request)?;
         let newest = keyspace.revision;
         let read_revision = request.revision.unwrap_or(newest);
-        let (last, collector) = Default::default();
-        Ok(RangeScan { request, read_revision, newest, last, collector, restarted: false })
+        let (last_key, collector) = Default::default();
+        Ok(RangeScan { request, read_revision, newest, last_key, collector, restarted: false })
     }
 
     /// Visits up to `keys_max` more keys. Returns `None` until the scan is complete.
@@ -137,14 +137,14 @@ impl Keyspaces {
             }
             *scan = RangeScan { restarted: true, ..self.scan(scan.request.clone())? };
         }
-        let RangeScan { request, read_revision, newest, last, collector, .. } = scan;
-        let after = last.take();
+        let RangeScan { request, read_revision, newest, last_key, collector, .. } = scan;
+        let after = last_key.take();
         let mut visited = 0;
         for (key, versions) in keyspace.index.range_after(&request.range, after.as_deref()) {
             collector.push(request, versions.at(*read_revision));
             visited += 1;
             if visited == keys_max {
-                *last = Some(key.clone());
+                *last_key = Some(key.clone());
                 return Ok(None);
             }
         }

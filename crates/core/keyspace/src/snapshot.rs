@@ -44,7 +44,7 @@ pub struct SnapshotAbortedError;
 /// A snapshot in progress: the pinned metadata and the position of the next chunk.
 #[derive(Clone, Debug)]
 pub struct SnapshotCursor {
-    pin: u64,
+    pin_number: u64,
     header: GroupHeader,
     digest: Digest,
     keyspaces: Vec<KeyspaceMeta>,
@@ -84,7 +84,7 @@ struct KeyspaceMeta {
     compaction: Revision,
     /// The bounds of the recent stream records: exclusive start and inclusive end.
     recent_span: (Position, Position),
-    retained: RetentionState,
+    retention_state: RetentionState,
     earlier_gaps: Vec<PositionGap>,
 }
 
@@ -98,7 +98,7 @@ impl KeyspaceMeta {
             revision: keyspace.revision,
             compaction: keyspace.compaction,
             recent_span: keyspace.streams.recent.span(),
-            retained: keyspace.streams.retained,
+            retention_state: keyspace.streams.retention_state,
             earlier_gaps: keyspace.streams.earlier_gaps.clone(),
         }
     }
@@ -169,7 +169,7 @@ impl Keyspaces {
         };
         let digest = self.digest();
         SnapshotCursor {
-            pin: self.pin_count,
+            pin_number: self.pin_count,
             header,
             digest,
             keyspaces,
@@ -190,7 +190,7 @@ impl Keyspaces {
         if matches!(cursor.section, SnapshotSection::Done) {
             return Ok(None);
         }
-        if self.pin.as_ref().is_none_or(|pin| pin.number != cursor.pin) {
+        if self.pin.as_ref().is_none_or(|pin| pin.number != cursor.pin_number) {
             return Err(SnapshotAbortedError);
         }
         let capacity = bytes_max.min(1 << 20);
@@ -205,7 +205,7 @@ impl Keyspaces {
 
     /// Releases a snapshot, finished or not, so that its history can be freed.
     pub fn end_snapshot(&mut self, cursor: &SnapshotCursor) {
-        if self.pin.as_ref().is_some_and(|pin| pin.number == cursor.pin) {
+        if self.pin.as_ref().is_some_and(|pin| pin.number == cursor.pin_number) {
             self.unpin();
         }
     }
@@ -237,8 +237,8 @@ impl Keyspaces {
                     if let Some(budget) = &meta.history_budget {
                         chunk.add(SnapshotRecord::HistoryBudget(budget));
                     }
-                    if meta.retained != RetentionState::default() {
-                        chunk.add(SnapshotRecord::Retention(&meta.retained));
+                    if meta.retention_state != RetentionState::default() {
+                        chunk.add(SnapshotRecord::Retention(&meta.retention_state));
                     }
                     for gap in &meta.earlier_gaps {
                         chunk.add(SnapshotRecord::EarlierGap(*gap));
@@ -360,8 +360,8 @@ impl Keyspaces {
                 _ => SnapshotSection::Revisions(slot, revision, Some(0)),
             };
         };
-        for (event_index, changed) in events.enumerate().skip(event) {
-            chunk.add(SnapshotRecord::EventKey(&changed.kv.key));
+        for (event_index, revision_event) in events.enumerate().skip(event) {
+            chunk.add(SnapshotRecord::EventKey(&revision_event.kv.key));
             chunk.visits += 1;
             if chunk.is_full() && event_index + 1 < count {
                 return SnapshotSection::Revisions(slot, revision, Some(event_index + 1));
@@ -477,8 +477,8 @@ fn fill_versions<'a>(
         let next = versions.peek().map(|next| next.mod_revision);
         // Below the first event a key needs its newest version only, and no tombstone.
         let superseded = next.is_some_and(|next| next < first) || kv.is_tombstone();
-        let done = last.is_some_and(|last| kv.mod_revision <= last);
-        if done || (kv.mod_revision < first && superseded) {
+        let is_written = last.is_some_and(|last| kv.mod_revision <= last);
+        if is_written || (kv.mod_revision < first && superseded) {
             continue;
         }
         if !key_written {

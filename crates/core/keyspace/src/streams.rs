@@ -36,7 +36,7 @@ pub(crate) struct StreamHead {
 pub(crate) struct StreamTable {
     pub(crate) heads: SnapshotMap<NameHash, StreamHead, LinearHashMap<StreamHead>>,
     pub(crate) recent: RecentRecords,
-    pub(crate) retained: RetentionState,
+    pub(crate) retention_state: RetentionState,
     /// The gaps before the one in `retained`, newest first. Includes only gaps that still had
     /// recent records before them at the last restore.
     pub(crate) earlier_gaps: Vec<PositionGap>,
@@ -47,14 +47,14 @@ impl StreamTable {
     /// Checks an append's condition and the quota. `planned` accumulates the bytes that the
     /// transaction appends. Duplicates are not counted, so a retry of a successful append cannot
     /// exceed the quota.
-    pub(crate) fn check(&self, append: &Append, planned: &mut u64) -> Result<(), Error> {
+    pub(crate) fn check(&self, append: &Append, planned_bytes: &mut u64) -> Result<(), Error> {
         self.check_condition(append)?;
-        if self.retained.quota_bytes > 0 {
+        if self.retention_state.quota_bytes > 0 {
             let is_new = |record: &&StreamRecord| self.find_duplicate(record).is_none();
             let weight = |record: &StreamRecord| record.weight(&append.stream);
-            *planned += append.records.iter().filter(is_new).map(weight).sum::<u64>();
+            *planned_bytes += append.records.iter().filter(is_new).map(weight).sum::<u64>();
         }
-        self.retained.check_quota(append.keyspace, *planned)
+        self.retention_state.check_quota(append.keyspace, *planned_bytes)
     }
 
     /// Returns the position of a recent record with the same deduplication key.
@@ -66,7 +66,7 @@ impl StreamTable {
     fn find(&self, dedup_key: NameHash) -> Option<Position> {
         self.recent
             .find(dedup_key)
-            .map(|position| self.gaps().fold(position, |at, gap| gap.unshift(at)))
+            .map(|position| self.gaps().fold(position, |shifted, gap| gap.unshift(shifted)))
     }
 
     fn check_condition(&self, append: &Append) -> Result<(), Error> {
@@ -88,12 +88,12 @@ impl StreamTable {
                 let is_new = position == Position::ZERO && *expected == Revision::ZERO;
                 match found == *expected || is_new {
                     true => Ok(()),
-                    false => Err(Error::StreamRevision { expected: *expected, found }),
+                    false => Err(Error::StreamRevisionMismatch { expected: *expected, found }),
                 }
             }
             AppendCondition::Unmatched { query, after } => {
                 match self.recent.newest_match(query, *after)? {
-                    Some(position) => Err(Error::RecordMatches { position }),
+                    Some(position) => Err(Error::AppendConflict { position }),
                     None => Ok(()),
                 }
             }
@@ -118,7 +118,7 @@ impl StreamTable {
                 positions.push(position);
                 continue;
             }
-            self.retained.bytes += record.weight(&append.stream);
+            self.retention_state.bytes += record.weight(&append.stream);
             let position =
                 self.push(append.keyspace, RecordSummary::from_record(record, dedup_key));
             appended.push(StoredRecord {
@@ -141,8 +141,11 @@ impl StreamTable {
 
     pub(crate) fn head(&self, stream: NameHash) -> StreamHead {
         // An unknown stream may have been evicted, so its revisions must not restart at zero.
-        let new = StreamHead { revision: self.retained.evicted_revision, position: Position::ZERO };
-        self.heads.get(&stream).copied().unwrap_or(new)
+        let unknown_head = StreamHead {
+            revision: self.retention_state.evicted_revision,
+            position: Position::ZERO,
+        };
+        self.heads.get(&stream).copied().unwrap_or(unknown_head)
     }
 
     pub(crate) fn set_head(&mut self, keyspace: KeyspaceId, stream: NameHash, head: StreamHead) {

@@ -18,7 +18,7 @@ pub struct WatchIndex {
     prefixes: BTreeMap<(KeyspaceId, Bytes), BTreeSet<u64>>,
     /// Number of distinct prefixes of each length.
     prefix_lens: BTreeMap<(KeyspaceId, usize), usize>,
-    others: BTreeMap<KeyspaceId, BTreeMap<u64, KeyRange>>,
+    other_ranges: BTreeMap<KeyspaceId, BTreeMap<u64, KeyRange>>,
 }
 
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ impl WatchIndex {
                 self.keys.entry((keyspace, key.clone())).or_default().insert(watcher);
             }
             WatchTarget::Other => {
-                self.others.entry(keyspace).or_default().insert(watcher, range.clone());
+                self.other_ranges.entry(keyspace).or_default().insert(watcher, range.clone());
             }
             WatchTarget::Prefix(prefix) => {
                 let watchers = self.prefixes.entry((keyspace, prefix.clone())).or_default();
@@ -81,7 +81,7 @@ impl WatchIndex {
                 remove_from(&mut self.keys, &(keyspace, key), watcher);
             }
             WatchTarget::Other => {
-                if let Some(others) = self.others.get_mut(&keyspace) {
+                if let Some(others) = self.other_ranges.get_mut(&keyspace) {
                     others.remove(&watcher);
                 }
             }
@@ -114,7 +114,7 @@ impl WatchIndex {
                 found.extend(watchers);
             }
         }
-        for (watcher, range) in self.others.get(&keyspace).into_iter().flatten() {
+        for (watcher, range) in self.other_ranges.get(&keyspace).into_iter().flatten() {
             if range.contains(key) {
                 found.push(*watcher);
             }

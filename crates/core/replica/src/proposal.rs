@@ -106,7 +106,7 @@ impl ProposalHandler<'_> {
         // again.
         let result = match self.machine.keyspaces().check(&request.command) {
             // After startup, the entry that raised the level may not be applied yet.
-            Err(KeyspaceError::FeatureLevel { .. })
+            Err(KeyspaceError::FeatureLevelTooLow { .. })
                 if self.machine.applied().index < self.proposals.recovered =>
             {
                 Err(Error::Busy)

@@ -54,13 +54,13 @@ impl AppScope {
                         (ProblemKind::ConditionTooOld, "position", position.get())
                     }
                     KeyspaceError::RecordExists { position }
-                    | KeyspaceError::RecordMatches { position } => {
+                    | KeyspaceError::AppendConflict { position } => {
                         (ProblemKind::ConflictingEvent, "position", position.get())
                     }
                     KeyspaceError::RecordsDropped { oldest } => {
                         (ProblemKind::EventsGone, "oldest", oldest.get())
                     }
-                    KeyspaceError::StreamRevision { found, .. } => {
+                    KeyspaceError::StreamRevisionMismatch { found, .. } => {
                         (ProblemKind::StreamChanged, "revision", found.get())
                     }
                     KeyspaceError::TooManyOps { max } => {

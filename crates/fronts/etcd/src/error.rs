@@ -197,7 +197,7 @@ impl From<KeyspaceError> for Error {
             KeyspaceError::Compacted { .. } => Self::Compacted,
             KeyspaceError::DuplicateKey => Self::DuplicateKey,
             KeyspaceError::EmptyKey => Self::EmptyKey,
-            KeyspaceError::FeatureLevel { .. } => Self::NotCapable,
+            KeyspaceError::FeatureLevelTooLow { .. } => Self::NotCapable,
             KeyspaceError::FutureRevision { .. } => Self::FutureRevision,
             KeyspaceError::KeyNotFound => Self::KeyNotFound,
             KeyspaceError::LeaseExists(_) => Self::LeaseExists,
@@ -213,12 +213,12 @@ impl From<KeyspaceError> for Error {
             | KeyspaceError::InvalidName
             | KeyspaceError::PositionTooOld { .. }
             | KeyspaceError::RecordExists { .. }
-            | KeyspaceError::RecordMatches { .. }
-            | KeyspaceError::RecordsFull { .. }
+            | KeyspaceError::AppendConflict { .. }
+            | KeyspaceError::RecordQuotaExceeded { .. }
             | KeyspaceError::RecordsDropped { .. }
             | KeyspaceError::ResponseEvicted { .. }
             | KeyspaceError::SessionExpired { .. }
-            | KeyspaceError::StreamRevision { .. }
+            | KeyspaceError::StreamRevisionMismatch { .. }
             | KeyspaceError::TooManyKeyspaces { .. }
             | KeyspaceError::TooManyTags { .. }
             | KeyspaceError::UnknownKeyspace(_) => Self::Internal,
@@ -363,7 +363,7 @@ mod tests {
                 "etcdserver: too many operations in txn request".into(),
             ),
             (
-                KeyspaceError::FeatureLevel { needed: 2, level: 1 }.into(),
+                KeyspaceError::FeatureLevelTooLow { needed: 2, level: 1 }.into(),
                 Code::FailedPrecondition,
                 "etcdserver: not capable".into(),
             ),

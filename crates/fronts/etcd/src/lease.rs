@@ -76,7 +76,7 @@ async fn revoke(ctx: &CallContext, id: LeaseId) -> Result<(), Error> {
             Ok(CommandOutcome::LeaseRevoked(_)) => return Ok(()),
             Ok(_) => {}
             // Some members still run a release that can only revoke without a condition.
-            Err(StoreError::Rejected(KeyspaceError::FeatureLevel { .. })) => break,
+            Err(StoreError::Rejected(KeyspaceError::FeatureLevelTooLow { .. })) => break,
             Err(error) => return Err(error.into()),
         }
         let access = RequiredAccess::Keys(vec![KeyAccess::WriteAttached(id)]);

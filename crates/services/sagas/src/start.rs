@@ -87,7 +87,7 @@ pub(crate) async fn insert_record(
     };
     match result {
         Ok(response) => Ok(SagaPresence::Running { is_new: response.succeeded }),
-        Err(StoreError::Rejected(KeyspaceError::StreamRevision { .. })) => {
+        Err(StoreError::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {
             let ended = end_event::read(store, keyspace, id).await?;
             ended.map(SagaPresence::Ended).ok_or_else(|| SagaError::Expired { id: id.to_owned() })
         }

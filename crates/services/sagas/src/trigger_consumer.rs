@@ -215,7 +215,7 @@ impl TriggerConsumer {
         triggers.advance(to);
         triggers.is_paused = false;
         match checkpoint.commit(store, triggers.clone(), Txn::new(ops.clone())).await {
-            Err(Error::Rejected(KeyspaceError::StreamRevision { .. })) => {}
+            Err(Error::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {}
             result => return result,
         }
         // A saga of the batch has already ended, and the error does not identify it.
@@ -223,7 +223,7 @@ impl TriggerConsumer {
         let singles: Vec<_> = ops.into_iter().map(start).collect();
         for result in join_all(singles).await {
             match result {
-                Ok(_) | Err(Error::Rejected(KeyspaceError::StreamRevision { .. })) => {}
+                Ok(_) | Err(Error::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {}
                 Err(error) => return Err(error),
             }
         }

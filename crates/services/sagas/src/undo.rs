@@ -63,7 +63,7 @@ pub(crate) async fn undo_saga(
             Ok(response) if response.succeeded => {
                 return Ok(SagaPresence::Running { is_new: false });
             }
-            Ok(_) | Err(StoreError::Rejected(KeyspaceError::StreamRevision { .. })) => {}
+            Ok(_) | Err(StoreError::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {}
             Err(error) => return Err(error.into()),
         }
     }

@@ -121,7 +121,7 @@ impl StoredRecord {
     /// Fails if `bytes` is not exactly one record.
     pub fn decode(keyspace: KeyspaceId, bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Reader::new(bytes);
-        let appended = Self {
+        let stored = Self {
             keyspace,
             position: Position::decode(&mut input)?,
             time: Time::decode(&mut input)?,
@@ -130,7 +130,7 @@ impl StoredRecord {
             stream: Bytes::decode(&mut input)?,
             record: StreamRecord::decode(&mut input)?,
         };
-        if input.remaining() > 0 { Err(input.error("the end of the record")) } else { Ok(appended) }
+        if input.remaining() > 0 { Err(input.error("the end of the record")) } else { Ok(stored) }
     }
 }
 
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn stored_record_encoding_is_stable() {
-        let appended = StoredRecord {
+        let stored = StoredRecord {
             keyspace: KeyspaceId::new(9),
             stream: "s".into(),
             revision: Revision::new(3),
@@ -174,15 +174,15 @@ mod tests {
             record: StreamRecord { kind: "k".into(), ..StreamRecord::default() },
         };
         let mut bytes = Vec::new();
-        appended.encode(&mut bytes);
+        stored.encode(&mut bytes);
         let numbers = [1_u64, 2, 3, 4].map(u64::to_le_bytes).concat();
         let rest = b"\x01\0\0\0s\x01\0\0\0k\0\0\0\0\0\0\0\0\0";
         assert_eq!(bytes, [&numbers[..], rest].concat());
-        assert_eq!(appended.weight(), bytes.len() as u64);
-        assert_eq!(StoredRecord::decode(appended.keyspace, &bytes), Ok(appended.clone()));
-        assert_eq!(StoredRecordHeader::decode(&bytes), Ok(appended.header()));
+        assert_eq!(stored.weight(), bytes.len() as u64);
+        assert_eq!(StoredRecord::decode(stored.keyspace, &bytes), Ok(stored.clone()));
+        assert_eq!(StoredRecordHeader::decode(&bytes), Ok(stored.header()));
         bytes.push(0);
-        assert!(StoredRecord::decode(appended.keyspace, &bytes).is_err());
+        assert!(StoredRecord::decode(stored.keyspace, &bytes).is_err());
     }
 
     #[test]

@@ -78,7 +78,7 @@ impl Encode for Lease {
         self.id.encode(out);
         encode_duration(self.ttl, out);
         self.generation.encode(out);
-        self.granted.encode(out);
+        self.granted_at.encode(out);
     }
 }
 
@@ -88,7 +88,7 @@ impl Decode for Lease {
             id: LeaseId::decode(input)?,
             ttl: decode_duration(input)?,
             generation: u64::decode(input)?,
-            granted: Time::decode(input)?,
+            granted_at: Time::decode(input)?,
         })
     }
 }
@@ -122,7 +122,7 @@ mod tests {
             id: LeaseId::new(9),
             ttl: Duration::from_secs(4),
             generation: 1,
-            granted: Time::from_nanos(8),
+            granted_at: Time::from_nanos(8),
         };
         let hex = "0900000000000000 0400000000000000 00000000 0100000000000000 0800000000000000";
         assert_golden(&lease, hex);

@@ -273,7 +273,7 @@ impl Encode for Error {
                 out.push(15);
                 return id.encode(out);
             }
-            Self::FeatureLevel { needed, level } => {
+            Self::FeatureLevelTooLow { needed, level } => {
                 out.push(16);
                 needed.encode(out);
                 return level.encode(out);
@@ -285,15 +285,15 @@ impl Encode for Error {
                 return newest.encode(out);
             }
             Self::PositionTooOld { position } => (19, position.get()),
-            Self::RecordMatches { position } => (20, position.get()),
-            Self::StreamRevision { expected, found } => {
+            Self::AppendConflict { position } => (20, position.get()),
+            Self::StreamRevisionMismatch { expected, found } => {
                 out.push(21);
                 expected.encode(out);
                 return found.encode(out);
             }
             Self::TooManyTags { max } => (22, *max as u64),
             Self::RecordExists { position } => (23, position.get()),
-            Self::RecordsFull { keyspace, used, quota } => {
+            Self::RecordQuotaExceeded { keyspace, used, quota } => {
                 out.push(24);
                 keyspace.encode(out);
                 used.encode(out);
@@ -339,21 +339,23 @@ impl Decode for Error {
             13 => Self::TooManyKeyspaces { max: decode_usize(input)? },
             14 => Self::TooManyOps { max: decode_usize(input)? },
             15 => Self::UnknownKeyspace(KeyspaceId::decode(input)?),
-            16 => Self::FeatureLevel { needed: u32::decode(input)?, level: u32::decode(input)? },
+            16 => {
+                Self::FeatureLevelTooLow { needed: u32::decode(input)?, level: u32::decode(input)? }
+            }
             17 => Self::EmptyStreamName,
             18 => Self::FuturePosition {
                 requested: Position::decode(input)?,
                 newest: Position::decode(input)?,
             },
             19 => Self::PositionTooOld { position: Position::decode(input)? },
-            20 => Self::RecordMatches { position: Position::decode(input)? },
-            21 => Self::StreamRevision {
+            20 => Self::AppendConflict { position: Position::decode(input)? },
+            21 => Self::StreamRevisionMismatch {
                 expected: Revision::decode(input)?,
                 found: Revision::decode(input)?,
             },
             22 => Self::TooManyTags { max: decode_usize(input)? },
             23 => Self::RecordExists { position: Position::decode(input)? },
-            24 => Self::RecordsFull {
+            24 => Self::RecordQuotaExceeded {
                 keyspace: KeyspaceId::decode(input)?,
                 used: u64::decode(input)?,
                 quota: u64::decode(input)?,

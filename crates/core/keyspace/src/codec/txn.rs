@@ -104,17 +104,17 @@ impl Decode for Compare {
 
 impl Encode for KeyCheck {
     fn encode(&self, out: &mut Vec<u8>) {
-        let (tag, ordering) = match self {
-            Self::Version(ordering, _) => (0, Some(ordering)),
-            Self::CreateRevision(ordering, _) => (1, Some(ordering)),
-            Self::ModRevision(ordering, _) => (2, Some(ordering)),
-            Self::Value(ordering, _) => (3, Some(ordering)),
-            Self::Lease(ordering, _) => (4, Some(ordering)),
+        let (tag, op) = match self {
+            Self::Version(op, _) => (0, Some(op)),
+            Self::CreateRevision(op, _) => (1, Some(op)),
+            Self::ModRevision(op, _) => (2, Some(op)),
+            Self::Value(op, _) => (3, Some(op)),
+            Self::Lease(op, _) => (4, Some(op)),
             Self::Absent => (5, None),
         };
         out.push(tag);
-        if let Some(ordering) = ordering {
-            ordering.encode(out);
+        if let Some(op) = op {
+            op.encode(out);
         }
         match self {
             Self::Absent => {}
@@ -157,10 +157,10 @@ impl Encode for Put {
         match &self.lease {
             LeaseChange::Clear => out.push(0),
             LeaseChange::Keep => out.push(1),
-            LeaseChange::Set(attach) => {
+            LeaseChange::Set(attachment) => {
                 out.push(2);
-                attach.lease.encode(out);
-                attach.on_expiry.encode(out);
+                attachment.lease.encode(out);
+                attachment.on_expiry.encode(out);
             }
         }
         self.return_prev.encode(out);
@@ -280,14 +280,14 @@ mod tests {
     fn rejects_excessive_nesting() {
         let nested =
             |levels: usize| (1..levels).fold(Txn::default(), |txn, _| Txn::new(vec![Op::Txn(txn)]));
-        assert_golden_round_trip(&nested(NESTING_MAX));
+        assert_round_trip(&nested(NESTING_MAX));
         let bytes = synod_base::encode_to_vec(&nested(NESTING_MAX + 1));
         assert!(synod_base::decode_all::<Txn>(&bytes).is_err());
         let deep = synod_base::encode_to_vec(&nested(5_000));
         assert!(synod_base::decode_all::<Txn>(&deep).is_err());
     }
 
-    fn assert_golden_round_trip(txn: &Txn) {
+    fn assert_round_trip(txn: &Txn) {
         let bytes = synod_base::encode_to_vec(txn);
         assert_eq!(&synod_base::decode_all::<Txn>(&bytes).expect("decodes"), txn);
     }

@@ -179,9 +179,9 @@ impl SnapshotRecord<'_> {
                 name.encode(out);
                 head.encode(out);
             }
-            Self::Retention(retained) => {
+            Self::Retention(retention_state) => {
                 out.push(17);
-                retained.encode(out);
+                retention_state.encode(out);
             }
             Self::EarlierGap(gap) => {
                 out.push(18);
@@ -213,7 +213,7 @@ impl DecodedRecord {
                 revision: Revision::decode(input)?,
                 compaction: Revision::decode(input)?,
                 recent_span: (Position::ZERO, Position::ZERO),
-                retained: RetentionState::default(),
+                retention_state: RetentionState::default(),
                 earlier_gaps: Vec::new(),
             }),
             3 => Self::Revision {

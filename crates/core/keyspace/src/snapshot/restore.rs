@@ -47,7 +47,7 @@ pub struct KeyspacesRestorer {
     /// The session that subsequent replies belong to.
     session: Option<ClientId>,
     /// The digest from the end record.
-    end: Option<Digest>,
+    expected_digest: Option<Digest>,
 }
 
 impl KeyspacesRestorer {
@@ -55,7 +55,14 @@ impl KeyspacesRestorer {
     #[must_use]
     pub fn new(hold_limits: HoldLimits) -> Self {
         let state = Keyspaces::empty(KeyspacesConfig { hold_limits, ..KeyspacesConfig::default() });
-        Self { hold_limits, header: None, state, builder: None, session: None, end: None }
+        Self {
+            hold_limits,
+            header: None,
+            state,
+            builder: None,
+            session: None,
+            expected_digest: None,
+        }
     }
 
     /// Applies the next chunk.
@@ -80,7 +87,7 @@ impl KeyspacesRestorer {
     /// # Errors
     /// Fails if chunks are missing or the digests differ.
     pub fn finish(self) -> Result<Keyspaces, RestoreError> {
-        let expected = self.end.ok_or(RestoreError::Incomplete)?;
+        let expected = self.expected_digest.ok_or(RestoreError::Incomplete)?;
         let found = self.state.digest();
         if expected != found {
             return Err(RestoreError::DigestMismatch { expected, found });
@@ -90,7 +97,7 @@ impl KeyspacesRestorer {
 
     /// Applies one record. The error describes the expected input.
     fn apply_record(&mut self, record: DecodedRecord) -> Result<(), &'static str> {
-        if self.end.is_some() {
+        if self.expected_digest.is_some() {
             return Err("the end");
         }
         if self.header.is_some() == matches!(record, DecodedRecord::Header(_)) {
@@ -115,8 +122,8 @@ impl KeyspacesRestorer {
             DecodedRecord::HistoryBudget(budget) => {
                 self.builder()?.keyspace.history_budget = Some(budget);
             }
-            DecodedRecord::Retention(retained) => {
-                self.builder()?.keyspace.streams.retained = retained;
+            DecodedRecord::Retention(retention_state) => {
+                self.builder()?.keyspace.streams.retention_state = retention_state;
             }
             DecodedRecord::EarlierGap(gap) => {
                 self.builder()?.keyspace.streams.earlier_gaps.push(gap);
@@ -177,7 +184,7 @@ impl KeyspacesRestorer {
             }
             DecodedRecord::End(digest) => {
                 self.finish_keyspace()?;
-                self.end = Some(digest);
+                self.expected_digest = Some(digest);
             }
         }
         Ok(())

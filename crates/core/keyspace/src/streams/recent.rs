@@ -80,7 +80,7 @@ impl RecordSummary {
 /// A sliding window over the summaries of the newest records.
 #[derive(Clone, Debug)]
 pub(crate) struct RecentRecords {
-    max: usize,
+    window_len: usize,
     /// The newest record.
     last: Position,
     /// Contiguous up to `last`. May extend before the window while a snapshot is in progress.
@@ -102,9 +102,9 @@ impl Default for RecentRecords {
 
 impl RecentRecords {
     /// Creates an empty window that starts after position `last`.
-    pub(crate) fn new(last: Position, max: usize) -> Self {
+    pub(crate) fn new(last: Position, window_len: usize) -> Self {
         Self {
-            max,
+            window_len,
             last,
             summaries: VecDeque::new(),
             bytes: 0,
@@ -131,8 +131,8 @@ impl RecentRecords {
     /// Returns the oldest position in the window, or the next position if the window is empty.
     pub(crate) fn oldest(&self) -> Position {
         let first = self.first_stored();
-        let newest = self.last.get().saturating_sub(self.max as u64);
-        first.max(Position::new(newest + 1))
+        let last_outside = self.last.get().saturating_sub(self.window_len as u64);
+        first.max(Position::new(last_outside + 1))
     }
 
     /// Returns the oldest position still in memory.
@@ -157,9 +157,9 @@ impl RecentRecords {
     }
 
     /// Returns a copy of the records after `after`, shifted forward by `by` positions.
-    pub(crate) fn shifted(&self, after: Position, by: u64) -> Self {
+    pub(crate) fn shifted(&self, after: Position, distance: u64) -> Self {
         let after = after.get().max(self.oldest().get() - 1);
-        let mut shifted = Self::new(Position::new(after.saturating_add(by)), self.max);
+        let mut shifted = Self::new(Position::new(after.saturating_add(distance)), self.window_len);
         for (_, summary) in self.iter_from(Position::new(after + 1)) {
             shifted.push(summary.clone());
         }

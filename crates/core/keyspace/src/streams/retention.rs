@@ -93,7 +93,7 @@ impl RetentionState {
     pub(super) fn check_quota(&self, keyspace: KeyspaceId, bytes: u64) -> Result<(), Error> {
         let (used, quota) = (self.bytes, self.quota_bytes);
         if quota > 0 && bytes > 0 && used + bytes > quota {
-            return Err(Error::RecordsFull { keyspace, used, quota });
+            return Err(Error::RecordQuotaExceeded { keyspace, used, quota });
         }
         Ok(())
     }
@@ -103,48 +103,50 @@ impl StreamTable {
     /// Drops the records before `below`, which total `bytes`, and returns whether it did. If the
     /// oldest position is no longer `from`, the proposal is stale and has no effect.
     pub(crate) fn drop_before(&mut self, from: Position, below: Position, bytes: u64) -> bool {
-        let retained = &mut self.retained;
-        let is_valid = retained.oldest == from && from < below && below <= self.recent.last();
+        let state = &mut self.retention_state;
+        let is_valid = state.oldest == from && from < below && below <= self.recent.last();
         if is_valid {
-            retained.oldest = below;
-            retained.bytes = retained.bytes.saturating_sub(bytes);
+            state.oldest = below;
+            state.bytes = state.bytes.saturating_sub(bytes);
         }
         is_valid
     }
 
     /// Returns the gaps, newest first.
     pub(super) fn gaps(&self) -> impl Iterator<Item = PositionGap> {
-        core::iter::once(self.retained.gap).chain(self.earlier_gaps.iter().copied())
+        core::iter::once(self.retention_state.gap).chain(self.earlier_gaps.iter().copied())
     }
 
     /// Skips `by` positions. Below feature level 5 the state has one gap, so the records before the previous gap are no
     /// longer recognized as duplicates.
-    pub(crate) fn skip_positions(&mut self, keyspace: KeyspaceId, by: u64, feature_level: u32) {
+    pub(crate) fn skip_positions(&mut self, keyspace: KeyspaceId, count: u64, feature_level: u32) {
         let last = self.recent.last();
         if feature_level >= 5 {
             let mut oldest = self.recent.oldest();
-            let needed = self.gaps().take_while(|gap| {
+            let needed_gaps = self.gaps().take_while(|gap| {
                 let is_needed = oldest <= gap.end();
                 oldest = gap.unshift(oldest);
                 is_needed
             });
-            self.earlier_gaps = needed.collect();
-            self.recent = self.recent.shifted(Position::ZERO, by);
+            self.earlier_gaps = needed_gaps.collect();
+            self.recent = self.recent.shifted(Position::ZERO, count);
         } else {
-            self.recent = self.recent.shifted(self.retained.gap.end(), by);
+            self.recent = self.recent.shifted(self.retention_state.gap.end(), count);
         }
-        self.retained.gap = PositionGap { last, len: by };
+        self.retention_state.gap = PositionGap { last, len: count };
         self.digest = self.recomputed_digest(keyspace);
     }
 
     /// Evicts a few streams without retained records, if there are more than `max` streams. New
     /// streams then start after the highest evicted revision, so that no stream reuses a revision.
-    pub(crate) fn sweep(&mut self, keyspace: KeyspaceId, max: usize) {
-        let RetentionState { oldest, sweep_cursor: (from, below), quota_bytes, .. } = self.retained;
+    pub(crate) fn evict_empty_streams(&mut self, keyspace: KeyspaceId, streams_max: usize) {
+        let RetentionState { oldest, sweep_cursor: (from, below), quota_bytes, .. } =
+            self.retention_state;
         // If the quota fits no record, no stream's revision is needed again.
-        let max = if (1..RECORD_OVERHEAD as u64).contains(&quota_bytes) { 0 } else { max };
+        let streams_max =
+            if (1..RECORD_OVERHEAD as u64).contains(&quota_bytes) { 0 } else { streams_max };
         let in_progress = from > NameHash(0);
-        if self.heads.len() <= max || !in_progress && below >= oldest {
+        if self.heads.len() <= streams_max || !in_progress && below >= oldest {
             return;
         }
         let below = if in_progress { below } else { oldest };
@@ -153,12 +155,13 @@ impl StreamTable {
         for (stream, head) in heads.iter().take(SWEEP_STEP) {
             if head.position < below {
                 self.heads.remove(stream);
-                self.retained.evicted_revision = self.retained.evicted_revision.max(head.revision);
+                self.retention_state.evicted_revision =
+                    self.retention_state.evicted_revision.max(head.revision);
                 self.digest.remove(&head_digest_item(keyspace, *stream, *head));
             }
         }
         let next = heads.get(SWEEP_STEP).map(|(next, _)| *next).unwrap_or_default();
-        self.retained.sweep_cursor = (next, below);
+        self.retention_state.sweep_cursor = (next, below);
     }
 }
 
@@ -255,13 +258,15 @@ mod tests {
         append(&mut streams, "kept", None).expect("unconditional append");
         streams.drop_before(Position::ZERO, Position::new(41), 0);
         let heads = |streams: &mut StreamTable, max| {
-            (0..50).for_each(|_| streams.sweep(KEYSPACE, max));
+            (0..50).for_each(|_| streams.evict_empty_streams(KEYSPACE, max));
             assert_eq!(streams.digest(), streams.recomputed_digest(KEYSPACE));
             streams.heads.iter().count()
         };
         assert_eq!(heads(&mut streams, 21), 21, "all streams fit");
-        let expected =
-            Err(Error::StreamRevision { expected: Revision::ZERO, found: Revision::new(2) });
+        let expected = Err(Error::StreamRevisionMismatch {
+            expected: Revision::ZERO,
+            found: Revision::new(2),
+        });
         assert_eq!(append(&mut streams, "7", Some(0)), expected);
         assert_eq!(append(&mut streams, "7", Some(2)), Ok(3));
         assert_eq!(heads(&mut streams, 1), 2, "only streams with records are left");

@@ -171,9 +171,9 @@ fn limits_ops_and_nesting() {
     let gets = |count: usize| vec![get("k"); count];
     assert!(group.txn(Txn::new(gets(4))).is_ok());
     assert_eq!(group.txn(Txn::new(gets(5))), Err(Error::TooManyOps { max: 4 }));
-    let around = |ops: Vec<Op>| Txn::new(vec![get("k"), Op::Txn(Txn::new(ops))]);
-    assert!(group.txn(around(gets(2))).is_ok());
-    assert_eq!(group.txn(around(gets(3))), Err(Error::TooManyOps { max: 4 }));
+    let with_nested = |ops: Vec<Op>| Txn::new(vec![get("k"), Op::Txn(Txn::new(ops))]);
+    assert!(group.txn(with_nested(gets(2))).is_ok());
+    assert_eq!(group.txn(with_nested(gets(3))), Err(Error::TooManyOps { max: 4 }));
 
     let mut group = TestGroup::new();
     let nested =
@@ -366,9 +366,9 @@ fn feature_level_never_decreases() {
     let mut group = TestGroup::new();
     assert_eq!(group.state.feature_level(), 1);
     let before = group.state.digest();
-    for (level, expect) in [(3, 3), (2, 3), (3, 3)] {
+    for (level, expected) in [(3, 3), (2, 3), (3, 3)] {
         group.apply(Command::RaiseFeatures { level }).expect("accepted");
-        assert_eq!(group.state.feature_level(), expect);
+        assert_eq!(group.state.feature_level(), expected);
     }
     assert_ne!(group.state.digest(), before);
 }
@@ -469,7 +469,7 @@ fn skip_keeps_records_and_dedup_keys() {
     let since =
         |after| AppendCondition::Unmatched { query: query.clone(), after: Position::new(after) };
     let position = Position::new(2004);
-    assert_eq!(append(&mut group, "e", since(2003)), Err(Error::RecordMatches { position }));
+    assert_eq!(append(&mut group, "e", since(2003)), Err(Error::AppendConflict { position }));
     assert_eq!(append(&mut group, "e", since(2004)), Ok((5, 2005)));
     let position = Position::new(7);
     assert_eq!(append(&mut group, "f", since(7)), Err(Error::PositionTooOld { position }));
@@ -477,17 +477,17 @@ fn skip_keeps_records_and_dedup_keys() {
     let create = Command::CreateKeyspace { name: "younger than the backup".into(), quota_bytes: 0 };
     group.apply(create).expect("accepted");
     let append = Append::new(KeyspaceId::new(2), "s", vec![StreamRecord::default()]);
-    let done = group.txn(Txn::new(vec![Op::Append(append)])).expect("accepted");
+    let response = group.txn(Txn::new(vec![Op::Append(append)])).expect("accepted");
     let positions = vec![Position::new(2004)];
     let expect = OpResponse::Append { revision: Revision::new(1), positions };
-    assert_eq!(done.responses, [expect]);
+    assert_eq!(response.responses, [expect]);
 }
 
 #[test]
 fn command_requires_its_feature_level() {
     let mut group = TestGroup::new();
     let skip = || Command::SkipRevisions { keyspace: SYNOD, past: Revision::new(1000) };
-    let rejected = Error::FeatureLevel { needed: 2, level: 1 };
+    let rejected = Error::FeatureLevelTooLow { needed: 2, level: 1 };
     assert_eq!(group.state.check(&skip()), Err(rejected.clone()));
     assert_eq!(group.apply(skip()), Err(rejected));
     group.apply(Command::RaiseFeatures { level: 2 }).expect("accepted");
@@ -618,7 +618,7 @@ fn record_quota_rejects_appends_until_drop() {
     for stream in ["a", "b"] {
         group.txn(append(SYNOD, stream)).expect("within quota");
     }
-    let full = Error::RecordsFull { keyspace: SYNOD, used: 900, quota: 1000 };
+    let full = Error::RecordQuotaExceeded { keyspace: SYNOD, used: 900, quota: 1000 };
     assert_eq!(group.txn(append(SYNOD, "c")), Err(full));
     group.txn(append(KeyspaceId::new(2), "c")).expect("it has no quota");
     group.put("k", "v");
@@ -634,6 +634,6 @@ fn record_quota_rejects_appends_until_drop() {
     assert_eq!(group.state.stream(SYNOD, b"a"), expected, "revisions are not reused");
     assert_eq!(
         group.txn(append(SYNOD, "b")).map(drop),
-        Err(Error::RecordsFull { keyspace: SYNOD, used: 900, quota: 1000 })
+        Err(Error::RecordQuotaExceeded { keyspace: SYNOD, used: 900, quota: 1000 })
     );
 }

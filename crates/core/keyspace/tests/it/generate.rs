@@ -49,23 +49,23 @@ fn revision() -> impl Strategy<Value = Revision> {
     (0_u64..60).prop_map(Revision::new)
 }
 
-fn ordering() -> impl Strategy<Value = CompareOp> {
+fn compare_op() -> impl Strategy<Value = CompareOp> {
     select(&[CompareOp::Equal, CompareOp::Greater, CompareOp::Less, CompareOp::NotEqual][..])
 }
 
-fn check() -> impl Strategy<Value = KeyCheck> {
+fn key_check() -> impl Strategy<Value = KeyCheck> {
     prop_oneof![
         Just(KeyCheck::Absent),
-        (ordering(), revision()).prop_map(|(o, n)| KeyCheck::CreateRevision(o, n)),
-        (ordering(), 0_u64..5).prop_map(|(o, n)| KeyCheck::Lease(o, n)),
-        (ordering(), revision()).prop_map(|(o, n)| KeyCheck::ModRevision(o, n)),
-        (ordering(), value()).prop_map(|(o, v)| KeyCheck::Value(o, v.into())),
-        (ordering(), 0_u64..4).prop_map(|(o, n)| KeyCheck::Version(o, n)),
+        (compare_op(), revision()).prop_map(|(o, n)| KeyCheck::CreateRevision(o, n)),
+        (compare_op(), 0_u64..5).prop_map(|(o, n)| KeyCheck::Lease(o, n)),
+        (compare_op(), revision()).prop_map(|(o, n)| KeyCheck::ModRevision(o, n)),
+        (compare_op(), value()).prop_map(|(o, v)| KeyCheck::Value(o, v.into())),
+        (compare_op(), 0_u64..4).prop_map(|(o, n)| KeyCheck::Version(o, n)),
     ]
 }
 
 fn compare() -> impl Strategy<Value = Compare> {
-    (keyspace(), key_range(), check()).prop_map(|(keyspace, range, check)| Compare {
+    (keyspace(), key_range(), key_check()).prop_map(|(keyspace, range, check)| Compare {
         keyspace,
         range,
         check,

@@ -134,7 +134,7 @@ fn scan_reads_its_starting_revision() {
     (0..100).for_each(|n| _ = group.put(&format!("{n:02}"), "old"));
     let mut request = RangeRequest::new(SYNOD, KeyRange::Span("10".into(), "90".into()));
     request.limit = Some(50);
-    let whole = group.state.range(&request).expect("readable");
+    let expected = group.state.range(&request).expect("readable");
     let mut scan = group.state.scan(request.clone()).expect("readable");
     let (keyspace, from) = scan.required_history();
     group.state.hold_history(keyspace, Some(from)).expect("exists");
@@ -150,7 +150,7 @@ fn scan_reads_its_starting_revision() {
         group.state.trim(1000);
     };
     assert!(steps > 10);
-    assert_eq!(read, whole);
+    assert_eq!(read, expected);
 
     // Without a hold the versions are trimmed, and the scan restarts.
     let mut scan = group.state.scan(request.clone()).expect("readable");

@@ -25,8 +25,8 @@ pub(crate) struct ModelError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ModelVersion {
     pub(crate) value: Vec<u8>,
-    pub(crate) create: u64,
-    pub(crate) modified: u64,
+    pub(crate) create_revision: u64,
+    pub(crate) mod_revision: u64,
     pub(crate) version: u64,
     pub(crate) lease: ModelAttachment,
 }
@@ -69,13 +69,13 @@ pub(crate) enum ModelResponse {
 }
 
 impl GroupModel {
-    pub(crate) fn new(spaces: usize) -> Self {
+    pub(crate) fn new(keyspaces: usize) -> Self {
         let (log, records) = Default::default();
         let space =
             ModelKeyspace { revision: 1, compaction: 0, live: BTreeMap::new(), log, records };
-        let spaces = vec![space; spaces];
+        let keyspaces = vec![space; keyspaces];
         Self {
-            keyspaces: spaces,
+            keyspaces,
             leases: BTreeMap::new(),
             generation: 0,
             counters: BTreeMap::new(),
@@ -184,7 +184,7 @@ impl GroupModel {
         }
         let before = self.clone();
         let mut path = Vec::new();
-        let mut response = self.branch(&before, index, txn, &mut path)?;
+        let mut response = self.run_branch(&before, index, txn, &mut path)?;
         for (slot, write) in path.iter().enumerate() {
             if path[..slot].iter().any(|other| write.conflicts(other)) {
                 return Err(ModelError);
@@ -200,7 +200,7 @@ impl GroupModel {
         Ok(response)
     }
 
-    fn branch(
+    fn run_branch(
         &mut self,
         before: &Self,
         index: u64,
@@ -239,7 +239,7 @@ impl GroupModel {
                 }
                 Op::Put(put) => self.put(before, index, put, path)?,
                 Op::Range(range) => OpResponse::Range(self.range(before, range)?),
-                Op::Txn(nested) => OpResponse::Txn(self.branch(before, index, nested, path)?),
+                Op::Txn(nested) => OpResponse::Txn(self.run_branch(before, index, nested, path)?),
             });
         }
         Ok(TxnResponse { succeeded, changed: Vec::new(), responses })
@@ -348,13 +348,13 @@ impl ModelKeyspace {
         }
     }
 
-    fn write(&mut self, index: u64, key: &[u8], to: Option<(Vec<u8>, ModelAttachment)>) {
+    fn write(&mut self, index: u64, key: &[u8], new_value: Option<(Vec<u8>, ModelAttachment)>) {
         let revision = self.revision + 1;
         let before = self.live.get(key).cloned();
-        let after = to.map(|(value, lease)| ModelVersion {
+        let after = new_value.map(|(value, lease)| ModelVersion {
             value,
-            create: before.as_ref().map_or(revision, |before| before.create),
-            modified: revision,
+            create_revision: before.as_ref().map_or(revision, |before| before.create_revision),
+            mod_revision: revision,
             version: before.as_ref().map_or(1, |before| before.version + 1),
             lease,
         });
@@ -411,8 +411,8 @@ pub(crate) fn kv(key: &[u8], version: &ModelVersion) -> KeyValue {
     KeyValue {
         key: key.into(),
         value: version.value.clone().into(),
-        create_revision: Revision::new(version.create),
-        mod_revision: Revision::new(version.modified),
+        create_revision: Revision::new(version.create_revision),
+        mod_revision: Revision::new(version.mod_revision),
         version: version.version,
         lease: version.lease.map(|(lease, _)| LeaseId::new(lease)),
     }
@@ -421,8 +421,8 @@ pub(crate) fn kv(key: &[u8], version: &ModelVersion) -> KeyValue {
 fn event(change: &ModelEvent) -> Event {
     let tombstone = ModelVersion {
         value: Vec::new(),
-        create: 0,
-        modified: change.revision,
+        create_revision: 0,
+        mod_revision: change.revision,
         version: 0,
         lease: None,
     };
@@ -459,12 +459,12 @@ fn check_range(range: &KeyRange) -> Result<(), ModelError> {
     if *range == KeyRange::key("") { Err(ModelError) } else { Ok(()) }
 }
 
-fn check_sizes(txn: &Txn, left: usize) -> Result<(), ModelError> {
+fn check_sizes(txn: &Txn, ops_left: usize) -> Result<(), ModelError> {
     let longest = txn.compares.len().max(txn.then.len()).max(txn.otherwise.len());
-    let left = left.checked_sub(longest).ok_or(ModelError)?;
+    let ops_left = ops_left.checked_sub(longest).ok_or(ModelError)?;
     for op in txn.then.iter().chain(&txn.otherwise) {
         if let Op::Txn(nested) = op {
-            check_sizes(nested, left)?;
+            check_sizes(nested, ops_left)?;
         }
     }
     Ok(())
@@ -518,20 +518,24 @@ fn check_single_write(
 
 fn holds(space: &ModelKeyspace, compare: &Compare) -> bool {
     let keys: Vec<_> = space.live.iter().filter(|(key, _)| compare.range.contains(key)).collect();
-    let zero = ModelVersion { value: Vec::new(), create: 0, modified: 0, version: 0, lease: None };
+    let zero = ModelVersion {
+        value: Vec::new(),
+        create_revision: 0,
+        mod_revision: 0,
+        version: 0,
+        lease: None,
+    };
     let check = |version: &ModelVersion, exists: bool| {
-        let (ordering, found) = match &compare.check {
+        let (op, found) = match &compare.check {
             KeyCheck::Absent => return !exists,
-            KeyCheck::CreateRevision(ordering, n) => (ordering, version.create.cmp(&n.get())),
-            KeyCheck::Lease(ordering, n) => {
-                (ordering, version.lease.map_or(0, |(lease, _)| lease).cmp(n))
-            }
-            KeyCheck::ModRevision(ordering, n) => (ordering, version.modified.cmp(&n.get())),
+            KeyCheck::CreateRevision(op, n) => (op, version.create_revision.cmp(&n.get())),
+            KeyCheck::Lease(op, n) => (op, version.lease.map_or(0, |(lease, _)| lease).cmp(n)),
+            KeyCheck::ModRevision(op, n) => (op, version.mod_revision.cmp(&n.get())),
             KeyCheck::Value(_, _) if !exists => return false,
-            KeyCheck::Value(ordering, value) => (ordering, version.value[..].cmp(value)),
-            KeyCheck::Version(ordering, n) => (ordering, version.version.cmp(n)),
+            KeyCheck::Value(op, value) => (op, version.value[..].cmp(value)),
+            KeyCheck::Version(op, n) => (op, version.version.cmp(n)),
         };
-        match ordering {
+        match op {
             CompareOp::Equal => found.is_eq(),
             CompareOp::Greater => found.is_gt(),
             CompareOp::Less => found.is_lt(),

@@ -58,7 +58,7 @@ fn sequence_lag() -> impl Strategy<Value = u64> {
 }
 
 fn config(budget: Option<u64>) -> KeyspacesConfig {
-    let idle = Duration::from_nanos(session_model::IDLE);
+    let idle = Duration::from_nanos(session_model::IDLE_TIMEOUT_NANOS);
     let sessions_max = session_model::SESSIONS_MAX;
     let sessions = SessionBudget { idle, sessions_max, ..SessionBudget::default() };
     let default = KeyspacesConfig {
@@ -174,8 +174,8 @@ impl ModelRun {
         lag: u64,
         command: &Command,
     ) -> Result<(), TestCaseError> {
-        let done = self.model.sessions.open.get(&client).map(|(_, done)| done);
-        let newest = done.and_then(|done| done.keys().next_back()).copied();
+        let results = self.model.sessions.open.get(&client).map(|(_, results)| results);
+        let newest = results.and_then(|results| results.keys().next_back()).copied();
         let sequence = match lag {
             1000.. => newest.unwrap_or(0) + lag - 1000,
             _ => newest.map_or(0, |newest| (newest + 1).saturating_sub(lag)),
@@ -263,10 +263,13 @@ impl ModelRun {
         for (keyspace, revision) in &applied.changed {
             let space = &self.model.keyspaces[keyspace.get() as usize - 1];
             prop_assert_eq!(space.revision, revision.get());
-            let at = revision.get();
+            let revision_number = revision.get();
             let events: Vec<Event> =
                 self.state.events(*keyspace, *revision).map(|event| (**event).clone()).collect();
-            prop_assert_eq!(events, space.changes(&KeyRange::all(), at, at));
+            prop_assert_eq!(
+                events,
+                space.changes(&KeyRange::all(), revision_number, revision_number)
+            );
         }
         for appended in &applied.appended {
             let space = &self.model.keyspaces[appended.keyspace.get() as usize - 1];
@@ -393,29 +396,29 @@ impl ModelRun {
 }
 
 /// Only keyspace 1 was warmed up.
-fn shift_command(command: &mut Command, by: u64) {
+fn shift_command(command: &mut Command, offset: u64) {
     match command {
         Command::Compact { keyspace, revision } if keyspace.get() == 1 => {
-            *revision = Revision::new(revision.get() + by);
+            *revision = Revision::new(revision.get() + offset);
         }
-        Command::Txn(txn) => shift_txn(txn, by),
+        Command::Txn(txn) => shift_txn(txn, offset),
         _ => {}
     }
 }
 
-fn shift_txn(txn: &mut Txn, by: u64) {
+fn shift_txn(txn: &mut Txn, offset: u64) {
     for op in txn.then.iter_mut().chain(&mut txn.otherwise) {
         match op {
-            Op::Range(range) => shift_range(range, by),
-            Op::Txn(nested) => shift_txn(nested, by),
+            Op::Range(range) => shift_range(range, offset),
+            Op::Txn(nested) => shift_txn(nested, offset),
             Op::Append(_) | Op::Delete(_) | Op::Put(_) => {}
         }
     }
 }
 
-fn shift_range(request: &mut RangeRequest, by: u64) {
+fn shift_range(request: &mut RangeRequest, offset: u64) {
     if request.keyspace.get() == 1 {
-        request.revision = request.revision.map(|revision| Revision::new(revision.get() + by));
+        request.revision = request.revision.map(|revision| Revision::new(revision.get() + offset));
     }
 }
 
@@ -444,9 +447,9 @@ fn check_stats(state: &Keyspaces, model: &GroupModel) -> Result<(), TestCaseErro
 }
 
 fn check_sessions(state: &Keyspaces, model: &GroupModel) -> Result<(), TestCaseError> {
-    let expected = model.sessions.open.iter().map(|(client, (used, _))| ClientSession {
+    let expected = model.sessions.open.iter().map(|(client, (last_used, _))| ClientSession {
         client: ClientId::new(*client),
-        last_used: Time::from_nanos(*used),
+        last_used: Time::from_nanos(*last_used),
     });
     prop_assert!(state.sessions().eq(expected), "{:?}", model.sessions);
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use synod_keyspace::{CommandOutcome, Error, SESSION_WINDOW};
 
 /// The idle timeout in nanoseconds. In random runs, each entry advances the clock by one.
-pub(crate) const IDLE: u64 = 60;
+pub(crate) const IDLE_TIMEOUT_NANOS: u64 = 60;
 pub(crate) const SESSIONS_MAX: usize = 4;
 
 type CachedResult = Result<CommandOutcome, Error>;
@@ -31,23 +31,26 @@ impl SessionModel {
     /// Advances the clock and expires idle sessions.
     pub(crate) fn advance_clock(&mut self, now: u64) {
         self.clock = self.clock.max(now);
-        self.open.retain(|_, (used, _)| *used + IDLE >= self.clock);
+        self.open.retain(|_, (last_used, _)| *last_used + IDLE_TIMEOUT_NANOS >= self.clock);
     }
 
     pub(crate) fn open(&mut self, client: u64, now: u64) {
         self.opened.push(client);
         self.open.insert(client, (now, BTreeMap::new()));
         if self.open.len() > SESSIONS_MAX {
-            let longest = self.open.iter().map(|(client, (used, _))| (*used, *client)).min();
+            let longest =
+                self.open.iter().map(|(client, (last_used, _))| (*last_used, *client)).min();
             self.open.remove(&longest.expect("many").1);
         }
     }
 
     pub(crate) fn dedup_status(&self, client: u64, sequence: u64, now: u64) -> ModelDedupStatus {
-        let Some((used, done)) = self.open.get(&client) else { return ModelDedupStatus::Expired };
-        let newest = done.keys().next_back().copied().unwrap_or(sequence);
-        match done.get(&sequence) {
-            _ if used + IDLE < now => ModelDedupStatus::Expired,
+        let Some((last_used, results)) = self.open.get(&client) else {
+            return ModelDedupStatus::Expired;
+        };
+        let newest = results.keys().next_back().copied().unwrap_or(sequence);
+        match results.get(&sequence) {
+            _ if last_used + IDLE_TIMEOUT_NANOS < now => ModelDedupStatus::Expired,
             _ if newest >= sequence + SESSION_WINDOW => ModelDedupStatus::Evicted,
             Some(response) => ModelDedupStatus::Done(response.clone()),
             None => ModelDedupStatus::New,
@@ -61,9 +64,9 @@ impl SessionModel {
         now: u64,
         response: CachedResult,
     ) {
-        if let Some((used, done)) = self.open.get_mut(&client) {
-            *used = now;
-            done.insert(sequence, response);
+        if let Some((last_used, results)) = self.open.get_mut(&client) {
+            *last_used = now;
+            results.insert(sequence, response);
         }
     }
 }

@@ -242,21 +242,25 @@ fn close_drops_cached_responses() {
 fn idle_session_expires() {
     let idle = Duration::from_secs(10);
     let mut group = with_sessions(SessionBudget { idle, ..SessionBudget::default() });
-    let (busy, lazy) = (group.open_session(), group.open_session());
+    let (active_client, idle_client) = (group.open_session(), group.open_session());
     for sequence in 1..=3 {
         group.now = group.now + Duration::from_secs(5);
-        group.apply_in_session(busy, sequence, counter_put()).expect("in use");
-        assert_eq!(clients(&group).contains(&lazy), sequence < 3, "after {sequence} times 5 s");
+        group.apply_in_session(active_client, sequence, counter_put()).expect("in use");
+        assert_eq!(
+            clients(&group).contains(&idle_client),
+            sequence < 3,
+            "after {sequence} times 5 s"
+        );
     }
-    let expired = Err(Error::SessionExpired { client: lazy });
-    assert_eq!(group.apply_in_session(lazy, 1, counter_put()), expired);
+    let expired = Err(Error::SessionExpired { client: idle_client });
+    assert_eq!(group.apply_in_session(idle_client, 1, counter_put()), expired);
     // A late request expires the session, and an earlier timestamp does not revive it.
     let now = group.now;
     group.now = now + Duration::from_secs(11);
-    let expired = Err(Error::SessionExpired { client: busy });
-    assert_eq!(group.apply_in_session(busy, 4, counter_put()), expired);
+    let expired = Err(Error::SessionExpired { client: active_client });
+    assert_eq!(group.apply_in_session(active_client, 4, counter_put()), expired);
     group.now = now;
-    assert_eq!(group.apply_in_session(busy, 4, counter_put()), expired);
+    assert_eq!(group.apply_in_session(active_client, 4, counter_put()), expired);
     assert_eq!(key_count(&group), 3);
 }
 
@@ -285,25 +289,25 @@ fn cached_responses_survive_snapshot() {
     let mut group = TestGroup::new();
     let client = group.open_session();
     group.apply_in_session(client, 1, counter_put()).expect("accepted");
-    let done = group.apply_in_session(client, 2, counter_put()).expect("accepted");
+    let original = group.apply_in_session(client, 2, counter_put()).expect("accepted");
     let missing = Command::LeaseRevoke { id: LeaseId::new(9) };
     let rejected = group.apply_in_session(client, 3, missing.clone());
     assert!(rejected.is_err());
     group.apply_in_session(client, 1 + SESSION_WINDOW, counter_put()).expect("accepted");
-    let used: Vec<_> = group.state.sessions().collect();
+    let sessions: Vec<_> = group.state.sessions().collect();
     for bytes_max in [1, 100, 1 << 20] {
         let chunks = snapshot_chunks(&mut group.state, bytes_max);
         let state = restore(&chunks).expect("valid snapshot");
         assert_eq!(state.digest(), group.state.digest());
         assert_eq!(state.digest(), state.recomputed_digest());
-        assert_eq!(state.sessions().collect::<Vec<_>>(), used);
+        assert_eq!(state.sessions().collect::<Vec<_>>(), sessions);
         group.state = state;
     }
     let evicted = Err(Error::ResponseEvicted { client, sequence: 1 });
     assert_eq!(group.apply_in_session(client, 1, counter_put()), evicted);
     assert_eq!(
         group.apply_in_session(client, 2, counter_put()).expect("cached").outcome,
-        done.outcome
+        original.outcome
     );
     group.grant_lease(9);
     assert_eq!(group.apply_in_session(client, 3, missing), rejected);

@@ -25,11 +25,11 @@ impl ModelKeyspace {
         }
         let mut positions = Vec::new();
         for record in &append.records {
-            let nth = self.find_duplicate(record).unwrap_or_else(|| {
+            let position = self.find_duplicate(record).unwrap_or_else(|| {
                 self.records.push((append.stream.to_vec(), record.clone()));
                 self.records.len()
             });
-            positions.push(Position::new(nth as u64));
+            positions.push(Position::new(position as u64));
         }
         Ok(OpResponse::Append { revision: self.stream_revision(&append.stream), positions })
     }
@@ -37,9 +37,9 @@ impl ModelKeyspace {
     /// Returns the position of the record with the same deduplication key.
     fn find_duplicate(&self, record: &StreamRecord) -> Option<usize> {
         let dedup_key = record.dedup_key.as_ref()?;
-        let nth =
+        let index =
             self.records.iter().position(|(_, old)| old.dedup_key.as_ref() == Some(dedup_key))?;
-        Some(nth + 1)
+        Some(index + 1)
     }
 
     fn condition_holds(&self, append: &Append) -> bool {
@@ -50,10 +50,10 @@ impl ModelKeyspace {
             }
             AppendCondition::Unmatched { query, after } => {
                 let after = usize::try_from(after.get()).expect("small");
-                let fits = |(_, record): &ModelRecord| {
-                    query.any.iter().any(|one| matches_criterion(one, record))
+                let is_match = |(_, record): &ModelRecord| {
+                    query.any.iter().any(|criterion| matches_criterion(criterion, record))
                 };
-                after <= self.records.len() && !self.records[after..].iter().any(fits)
+                after <= self.records.len() && !self.records[after..].iter().any(is_match)
             }
         }
     }

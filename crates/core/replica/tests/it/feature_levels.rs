@@ -14,7 +14,10 @@ fn level_2_command() -> Command {
 }
 
 fn is_feature_level_error(response: &Result<MachineResponse, Error>) -> bool {
-    matches!(response, Err(Error::Rejected(KeyspaceError::FeatureLevel { needed: 2, level: 1 })))
+    matches!(
+        response,
+        Err(Error::Rejected(KeyspaceError::FeatureLevelTooLow { needed: 2, level: 1 }))
+    )
 }
 
 #[test]

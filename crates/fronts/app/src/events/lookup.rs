@@ -82,17 +82,18 @@ async fn probe(
                 _ => Err(unexpected_response()),
             };
         }
-        Err(Error::Rejected(KeyspaceError::StreamRevision { .. })) if names.len() == 1 => {
+        Err(Error::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) if names.len() == 1 => {
             return Ok(LookupResult::None);
         }
-        Err(Error::Rejected(KeyspaceError::StreamRevision { .. })) => {}
+        Err(Error::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {}
         Err(error) => return Err(error),
     }
     // The store reports the first check that fails, and the second append always fails.
     match run(Txn::new(vec![append(AppendCondition::New, names), append(IMPOSSIBLE, &[])])).await {
         Err(Error::Rejected(KeyspaceError::RecordExists { .. })) => Ok(LookupResult::Some),
         Err(Error::Rejected(
-            KeyspaceError::RecordsFull { .. } | KeyspaceError::StreamRevision { .. },
+            KeyspaceError::RecordQuotaExceeded { .. }
+            | KeyspaceError::StreamRevisionMismatch { .. },
         )) => Ok(LookupResult::None),
         Err(error) => Err(error),
         Ok(_) => Err(unexpected_response()),

@@ -32,8 +32,8 @@ fn store_kind(error: &StoreError) -> ProblemKind {
 fn keyspace_error_kind(rejection: &synod_keyspace::Error) -> ProblemKind {
     use synod_keyspace::Error as KeyspaceError;
     match rejection {
-        KeyspaceError::FeatureLevel { .. } => ProblemKind::Unsupported,
-        KeyspaceError::QuotaExceeded { .. } | KeyspaceError::RecordsFull { .. } => {
+        KeyspaceError::FeatureLevelTooLow { .. } => ProblemKind::Unsupported,
+        KeyspaceError::QuotaExceeded { .. } | KeyspaceError::RecordQuotaExceeded { .. } => {
             ProblemKind::StoreFull
         }
         KeyspaceError::TooManyOps { .. } => ProblemKind::TooLarge,
@@ -51,11 +51,11 @@ fn keyspace_error_kind(rejection: &synod_keyspace::Error) -> ProblemKind {
         | KeyspaceError::NestedTooDeep { .. }
         | KeyspaceError::PositionTooOld { .. }
         | KeyspaceError::RecordExists { .. }
-        | KeyspaceError::RecordMatches { .. }
+        | KeyspaceError::AppendConflict { .. }
         | KeyspaceError::RecordsDropped { .. }
         | KeyspaceError::ResponseEvicted { .. }
         | KeyspaceError::SessionExpired { .. }
-        | KeyspaceError::StreamRevision { .. }
+        | KeyspaceError::StreamRevisionMismatch { .. }
         | KeyspaceError::TooManyKeyspaces { .. }
         | KeyspaceError::TooManyTags { .. }
         | KeyspaceError::UnknownKeyspace(_) => ProblemKind::Internal,
@@ -221,7 +221,10 @@ mod tests {
             (StoreError::Busy, ProblemKind::Busy),
             (StoreError::Denied { reason: text() }, ProblemKind::StoreDenied),
             (KeyspaceError::EmptyKey.into(), ProblemKind::Internal),
-            (KeyspaceError::FeatureLevel { needed: 2, level: 1 }.into(), ProblemKind::Unsupported),
+            (
+                KeyspaceError::FeatureLevelTooLow { needed: 2, level: 1 }.into(),
+                ProblemKind::Unsupported,
+            ),
             (
                 KeyspaceError::QuotaExceeded { keyspace, used: 2, quota: 1 }.into(),
                 ProblemKind::StoreFull,

@@ -307,10 +307,10 @@ pub(crate) fn failure_reason(error: &Error) -> &'static str {
         Error::LeaseTtlOutOfRange => "the lease's TTL is out of range",
         Error::QuotaExceeded { .. } => "the keyspace is full",
         Error::RecordExists { .. } => "the record already exists",
-        Error::RecordMatches { .. } => "a conflicting record exists",
+        Error::AppendConflict { .. } => "a conflicting record exists",
         Error::ResponseEvicted { .. } => "the response is no longer cached",
         Error::SessionExpired { .. } => "the session has expired",
-        Error::StreamRevision { .. } => "the stream is at another revision",
+        Error::StreamRevisionMismatch { .. } => "the stream is at another revision",
         _ => "the request is not valid",
     }
 }

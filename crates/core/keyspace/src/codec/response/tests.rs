@@ -26,7 +26,7 @@ fn outcome_encoding_is_stable() {
     let keyspace = CommandOutcome::Keyspace { id: KeyspaceId::new(2), created: true };
     assert_golden(&keyspace, "03 02000000 01");
     let (id, ttl) = (LeaseId::new(7), Duration::from_secs(5));
-    let lease = Lease { id, ttl, generation: 3, granted: Time::from_nanos(4) };
+    let lease = Lease { id, ttl, generation: 3, granted_at: Time::from_nanos(4) };
     let hex = "04 0700000000000000 0500000000000000 00000000 0300000000000000 0400000000000000";
     assert_golden(&CommandOutcome::LeaseGranted(lease), hex);
     assert_golden(&CommandOutcome::LeaseRevoked(id), "05 0700000000000000");
@@ -83,14 +83,14 @@ fn error_encoding_is_stable() {
     assert_golden(&Error::NestedTooDeep { max: 4 }, "09 0400000000000000");
     let full = Error::QuotaExceeded { keyspace, used: 5, quota: 6 };
     assert_golden(&full, "0a 03000000 0500000000000000 0600000000000000");
-    let forgotten = Error::ResponseEvicted { client, sequence: 2 };
-    assert_golden(&forgotten, "0b 0800000000000000 0200000000000000");
+    let evicted = Error::ResponseEvicted { client, sequence: 2 };
+    assert_golden(&evicted, "0b 0800000000000000 0200000000000000");
     assert_golden(&Error::SessionExpired { client }, "0c 0800000000000000");
     assert_golden(&Error::TooManyKeyspaces { max: 4 }, "0d 0400000000000000");
     assert_golden(&Error::TooManyOps { max: 4 }, "0e 0400000000000000");
     assert_golden(&Error::UnknownKeyspace(keyspace), "0f 03000000");
-    assert_golden(&Error::FeatureLevel { needed: 2, level: 1 }, "10 02000000 01000000");
-    let full = Error::RecordsFull { keyspace, used: 5, quota: 6 };
+    assert_golden(&Error::FeatureLevelTooLow { needed: 2, level: 1 }, "10 02000000 01000000");
+    let full = Error::RecordQuotaExceeded { keyspace, used: 5, quota: 6 };
     assert_golden(&full, "18 03000000 0500000000000000 0600000000000000");
     assert_golden(&Error::RecordsDropped { oldest: Position::new(7) }, "19 0700000000000000");
     assert_golden(&Error::RecordExists { position: Position::new(7) }, "17 0700000000000000");
