@@ -403,7 +403,7 @@ impl PbftReplica {
                     offered.map(|(snapshot, _)| PbftInput::SnapshotCreated(snapshot))
                 }
                 // There are no streams, and the next snapshot replaces a corrupt one.
-                MachineNotice::IncomingHeld { .. }
+                MachineNotice::IncomingProgress { .. }
                 | MachineNotice::RecordsArrived
                 | MachineNotice::RecordsRead { .. }
                 | MachineNotice::RecordsWanted { .. }

@@ -128,8 +128,8 @@ impl Backup {
 
     /// Advances every keyspace by `by` revisions, so that clients of the old cluster cannot mistake
     /// a new change for one they have seen. Earlier revisions become unreadable.
-    pub fn skip_revisions(&mut self, by: u64) {
-        self.keyspaces.skip_revisions(by);
+    pub fn skip_revisions(&mut self, count: u64) {
+        self.keyspaces.skip_revisions(count);
     }
 
     /// Returns the state that the new cluster starts with. Every member must make the same changes.
@@ -155,11 +155,12 @@ impl Backup {
             position,
             membership: membership.clone(),
         };
-        let log = first_batch(options, position, &FormatFile::new(bootstrap));
-        let copy = copy_records(self.read, self.records.clone(), self.records_offset);
+        let log_ops = first_batch(options, position, &FormatFile::new(bootstrap));
+        let record_ops = copy_records(self.read, self.records.clone(), self.records_offset);
         let chunk_bytes = options.snapshot_chunk_bytes;
-        let state = BackupWriter::new(self.keyspaces, header, self.records, chunk_bytes, log);
-        copy.chain(state.map(Ok))
+        let snapshot_ops =
+            BackupWriter::new(self.keyspaces, header, self.records, chunk_bytes, log_ops);
+        record_ops.chain(snapshot_ops.map(Ok))
     }
 }
 
@@ -199,7 +200,7 @@ fn check_records(
     let mut verifier = RecordFileVerifier::new(files.to_vec());
     for (_, _, offset, len) in record_chunks(files.to_vec(), records_offset) {
         let corrupt = |reason| BackupError::Corrupt { offset, reason };
-        verifier.skip(&RecordStore::default());
+        verifier.skip_local_bytes(&RecordStore::default());
         let bytes = read(offset, len)?;
         if bytes.len() < len {
             return Err(corrupt("the file ends too early"));
@@ -294,7 +295,7 @@ struct BackupWriter {
     chunk_bytes: usize,
     chunks: u64,
     /// The operations to run after the snapshot; `None` once everything is written.
-    log: Option<Vec<DiskOp>>,
+    log_ops: Option<Vec<DiskOp>>,
 }
 
 impl BackupWriter {
@@ -303,12 +304,12 @@ impl BackupWriter {
         header: SnapshotHeader,
         records: Vec<RecordFile>,
         chunk_bytes: usize,
-        log: Vec<DiskOp>,
+        log_ops: Vec<DiskOp>,
     ) -> Self {
         let cursor = keyspaces.start_snapshot();
         let frames = FrameTracker::default();
-        let log = Some(log);
-        Self { keyspaces, cursor, header, records, frames, chunk_bytes, chunks: 0, log }
+        let log_ops = Some(log_ops);
+        Self { keyspaces, cursor, header, records, frames, chunk_bytes, chunks: 0, log_ops }
     }
 
     fn write(&mut self, kind: FrameKind, payload: &[u8]) -> DiskOp {
@@ -322,7 +323,7 @@ impl Iterator for BackupWriter {
     type Item = Vec<DiskOp>;
 
     fn next(&mut self) -> Option<Vec<DiskOp>> {
-        self.log.as_ref()?;
+        self.log_ops.as_ref()?;
         let index = self.header.position.index;
         let (from, to) = (FileName::SnapshotDraft(index), FileName::Snapshot(index));
         if self.frames.len() == 0 {
@@ -345,7 +346,7 @@ impl Iterator for BackupWriter {
         let mut ops = vec![write, DiskOp::Sync { file: from }];
         ops.extend(sync_ops(self.records.iter().map(RecordFile::name)));
         ops.extend([DiskOp::Rename { from, to }, DiskOp::SyncDirectory]);
-        ops.extend(self.log.take()?);
+        ops.extend(self.log_ops.take()?);
         Some(ops)
     }
 }

@@ -73,15 +73,15 @@ impl BaseState {
         }
         let (keyspaces, file) = reader.finish().expect("the trailer was read");
         let SnapshotMeta { position, membership, .. } = file.meta.clone();
-        let (contents, corrupt) =
+        let (indexes, corrupt) =
             check_records(image, &file.records).map_err(SnapshotLoadError::Read)?;
         if let Some(RecordFileCorruption { file, offset, reason }) = corrupt.first()
             && membership.is_only_voter(identity.member)
         {
             return Err(SnapshotLoadError::Corrupt { file: file.name(), offset: *offset, reason });
         }
-        let corrupt = corrupt.into_iter().map(|damage| damage.file).collect();
-        let records = RecordStore::new(&file.records, contents);
+        let corrupt = corrupt.into_iter().map(|corruption| corruption.file).collect();
+        let records = RecordStore::new(&file.records, indexes);
         let state = MachineState {
             keyspaces,
             records,
@@ -100,7 +100,7 @@ fn check_records(
     files: &[RecordFile],
 ) -> Result<(ActiveIndexes, Vec<RecordFileCorruption>), ImageReadError> {
     let existing = image.files();
-    let (mut contents, mut corrupt) = (ActiveIndexes::new(), Vec::new());
+    let (mut indexes, mut corrupt) = (ActiveIndexes::new(), Vec::new());
     for file in files {
         let read = |offset, len| match image.read(file.name(), offset, len) {
             Ok(bytes) => Ok(Some(bytes)),
@@ -116,14 +116,14 @@ fn check_records(
             let bytes = read(0, usize::try_from(file.len).unwrap_or(usize::MAX))?;
             let bytes = bytes.ok_or((0, "disk read error"));
             bytes.and_then(|bytes| {
-                let contents =
+                let indexes =
                     file.build_index(&bytes).map_err(|offset| (offset, "no intact record"));
-                contents.map(Some)
+                indexes.map(Some)
             })
         };
         match result {
             Ok(file_index) => {
-                contents.extend(file_index.map(|file_index| (file.key(), file_index)));
+                indexes.extend(file_index.map(|file_index| (file.key(), file_index)));
             }
             Err((offset, reason)) => {
                 mark!(ReplicaRecordsDamaged);
@@ -131,5 +131,5 @@ fn check_records(
             }
         }
     }
-    Ok((contents, corrupt))
+    Ok((indexes, corrupt))
 }

@@ -99,8 +99,11 @@ impl StoreDirectory {
                 Err(SnapshotLoadError::Read(error)) => return Err(error.into()),
                 Err(SnapshotLoadError::Corrupt { file, offset, reason }) => {
                     report.corrupt_snapshots.push(FileName::Snapshot(index));
-                    first_error =
-                        first_error.or(Some(MachineOpenError::Snapshot { file, offset, reason }));
+                    first_error = first_error.or(Some(MachineOpenError::CorruptSnapshot {
+                        file,
+                        offset,
+                        reason,
+                    }));
                 }
             }
         }
@@ -146,7 +149,8 @@ fn read_format(
         };
     }
     let bytes = image.read(FileName::Format, 0, 1 << 20)?;
-    let format = FormatFile::read(&bytes).map_err(|source| MachineOpenError::Format { source })?;
+    let format = FormatFile::read(&bytes)
+        .map_err(|source| MachineOpenError::CorruptFormatFile { source })?;
     if format.version != FORMAT_VERSION {
         let (found, supported) = (format.version, FORMAT_VERSION);
         return Err(MachineOpenError::UnsupportedVersion { found, supported });

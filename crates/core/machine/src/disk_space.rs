@@ -75,12 +75,16 @@ impl<M> DiskSpaceManager<'_, M> {
         }
         self.backoff.skip_first_delay();
         self.backoff.expire(now);
-        !self.backoff.is_active()
+        !self.backoff.is_snapshot_delayed()
     }
 
     fn on_receive_failed(&mut self, now: Time, reason: String) {
         let retry_after = self.backoff.record_failure();
-        self.receiver.reject_until(now + retry_after, self.context.retained, self.context.out);
+        self.receiver.reject_until(
+            now + retry_after,
+            self.context.retained_snapshots,
+            self.context.out,
+        );
         self.context.out.warn(MachineWarning::SnapshotReceiveFailed { reason, retry_after });
     }
 
@@ -95,34 +99,34 @@ impl<M> DiskSpaceManager<'_, M> {
             return;
         }
         let retry_after = self.backoff.record_failure();
-        self.backoff.delay_until(now + retry_after);
+        self.backoff.delay_snapshot_until(now + retry_after);
         self.context.out.warn(MachineWarning::SnapshotWriteFailed { reason, retry_after });
     }
 
     /// Removes the snapshots and log segments older than the newest snapshot. Returns whether there
     /// were any.
     fn remove_fallback(&mut self, now: Time) -> bool {
-        let Some(newest) = self.context.retained.newest() else { return false };
-        let has_others = self.context.retained.retain_only(newest, now);
+        let Some(newest) = self.context.retained_snapshots.newest() else { return false };
+        let has_others = self.context.retained_snapshots.retain_only(newest, now);
         self.remove_old_files(now);
         let ops = self.remove_log_until(newest);
         if !has_others && ops.is_empty() {
             return false;
         }
-        self.context.out.send_unless_empty(ops);
+        self.context.out.send_job_unless_empty(ops);
         self.context.out.warn(MachineWarning::FallbackRemoved);
         true
     }
 
     /// Removes obsolete snapshots, log segments and record files.
     pub(crate) fn remove_old_files(&mut self, now: Time) {
-        let mut ops = self.context.retained.remove_old(now);
-        if let Some(index) = self.context.retained.log_needed_after() {
+        let mut ops = self.context.retained_snapshots.remove_old(now);
+        if let Some(index) = self.context.retained_snapshots.log_needed_after() {
             ops.extend(self.remove_log_until(index));
         }
-        let SnapshotWriteContext { writer, state, retained, out, .. } = &mut self.context;
-        out.send_unless_empty(ops);
-        remove_retired(&mut state.records, self.receiver, retained, writer, out);
+        let SnapshotWriteContext { writer, state, retained_snapshots, out, .. } = &mut self.context;
+        out.send_job_unless_empty(ops);
+        remove_retired(&mut state.records, self.receiver, retained_snapshots, writer, out);
     }
 
     /// Returns the operations that remove the log covered by a snapshot at `applied`.

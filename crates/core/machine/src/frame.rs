@@ -3,10 +3,10 @@
 use synod_wal::{FRAME_HEADER_LEN, FrameCodec};
 
 /// Returns whether the bytes at `offset` of a snapshot are whole, intact frames.
-pub(crate) fn are_intact_frames(stream: FrameCodec, offset: u64, bytes: &[u8]) -> bool {
+pub(crate) fn are_intact_frames(codec: FrameCodec, offset: u64, bytes: &[u8]) -> bool {
     let mut consumed = 0;
     while consumed < bytes.len() {
-        match stream.decode(&bytes[consumed..], offset + consumed as u64) {
+        match codec.decode(&bytes[consumed..], offset + consumed as u64) {
             Ok(frame) => consumed += frame.end,
             Err(_) => return false,
         }

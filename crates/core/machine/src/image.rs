@@ -50,7 +50,7 @@ pub(crate) fn read_skipping_bad_blocks(
     image: &impl DirectoryImage,
     file: FileName,
 ) -> Result<(Vec<u8>, usize), ImageReadError> {
-    let (mut bytes, mut unreadable) = (Vec::new(), None);
+    let (mut bytes, mut first_bad_offset) = (Vec::new(), None);
     let mut len = READ_CHUNK_BYTES;
     loop {
         match image.read(file, bytes.len() as u64, len) {
@@ -59,11 +59,11 @@ pub(crate) fn read_skipping_bad_blocks(
                 bytes.extend_from_slice(&part);
                 if is_end {
                     let len = bytes.len();
-                    return Ok((bytes, unreadable.unwrap_or(len)));
+                    return Ok((bytes, first_bad_offset.unwrap_or(len)));
                 }
             }
             Err(error) if error.is_corruption && len == BLOCK_BYTES => {
-                unreadable.get_or_insert(bytes.len());
+                first_bad_offset.get_or_insert(bytes.len());
                 bytes.resize(bytes.len() + BLOCK_BYTES, UNREADABLE);
             }
             Err(error) if error.is_corruption => {

@@ -114,6 +114,6 @@ impl KeyspaceHeads {
 }
 
 fn read_part<M>(file: &SnapshotFile, offset: u64, out: &mut MachineOutbox<M>) -> Option<Ticket> {
-    let len = usize::try_from(file.whole_frames(offset, PART_BYTES)?).ok()?;
+    let len = usize::try_from(file.whole_frames_len(offset, PART_BYTES)?).ok()?;
     Some(out.read_disk(FileName::Snapshot(file.meta.position.index), offset, len))
 }

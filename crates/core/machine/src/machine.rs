@@ -24,7 +24,7 @@ use crate::records::{PageReader, PageReads, RecordStore};
 use crate::repair::{RecordRepairer, RecordRepairs};
 use crate::request::{MachineQuery, RequestToken, WatchId};
 use crate::retained::RetainedSnapshots;
-use crate::retention::{RetentionTimer, due_drops, remove_retired};
+use crate::retention::{RetentionTimer, remove_retired, retention_commands};
 use crate::scan::{RangeScanner, ScanQueue};
 use crate::seal::SnapshotSeal;
 use crate::send::{ChunkReads, SnapshotSender};
@@ -43,7 +43,7 @@ pub struct Machine<M> {
     wal: Wal,
     state: MachineState,
     out: MachineOutbox<M>,
-    halted: Option<String>,
+    halt_reason: Option<String>,
 
     watches: WatchTable,
     scans: ScanQueue,
@@ -51,7 +51,7 @@ pub struct Machine<M> {
     trimmer: HistoryTrimmer,
 
     writer: SnapshotWriter,
-    retained: RetainedSnapshots,
+    retained_snapshots: RetainedSnapshots,
     receiver: SnapshotReceiver,
     loading: Option<SnapshotLoad>,
     chunk_reads: ChunkReads,
@@ -128,7 +128,7 @@ impl<M> Machine<M> {
     /// Returns the reason if the machine has halted.
     #[must_use]
     pub fn halted(&self) -> Option<&str> {
-        self.halted.as_deref()
+        self.halt_reason.as_deref()
     }
 }
 
@@ -156,7 +156,7 @@ impl<M> Machine<M> {
         if self.is_loading() {
             return;
         }
-        self.feeder().on_timeout(now);
+        self.watch_feeder().on_timeout(now);
         if self.scanner().on_timeout(now) {
             self.update_history_holds(now);
         }
@@ -203,7 +203,7 @@ impl<M> Machine<M> {
 
     /// Stops permanently, failing all pending requests and watches.
     pub fn halt(&mut self, reason: &str) {
-        self.halted = Some(reason.into());
+        self.halt_reason = Some(reason.into());
         let stopped = || Error::Stopped { reason: reason.into() };
         for token in self.scans.drain().chain(self.pages.drain()).chain(self.writer.drain()) {
             self.out.reply(token, Err(stopped()));
@@ -276,7 +276,8 @@ impl<M> Machine<M> {
         self.state.records.on_written(ticket);
         let is_log_idle = self.wal.is_synced();
         let is_written = self.write_context().on_durable(now, ticket, is_log_idle);
-        let is_received = self.receiver.on_durable(ticket, &mut self.retained, &mut self.out);
+        let is_received =
+            self.receiver.on_durable(ticket, &mut self.retained_snapshots, &mut self.out);
         if is_written || is_received {
             self.backoff.reset();
         }
@@ -354,7 +355,7 @@ impl<M> Machine<M> {
         if let Command::Compact { .. } = request.command {
             // Deliver pending events first, so that a compaction in the same batch cannot drop
             // them.
-            self.feed_woken(now);
+            self.feed_woken_watches(now);
         }
         self.state.applied = position;
         let clock = self.state.keyspaces.clock();
@@ -378,7 +379,7 @@ impl<M> Machine<M> {
 
     /// Finishes a batch of applied entries by delivering their events to watchers.
     pub fn end_batch(&mut self, now: Time) {
-        self.feed_woken(now);
+        self.feed_woken_watches(now);
         self.trimmer.schedule(now, &mut self.state.keyspaces);
     }
 
@@ -405,7 +406,7 @@ impl<M> Machine<M> {
             MachineQuery::Records { keyspace, selector, bytes_max } => {
                 self.page_reader().on_read_records(token, keyspace, &selector, bytes_max);
             }
-            MachineQuery::Watch(request) => self.feeder().open(now, token, request),
+            MachineQuery::Watch(request) => self.watch_feeder().open(now, token, request),
         }
     }
 
@@ -413,7 +414,7 @@ impl<M> Machine<M> {
     pub fn on_watch_credit(&mut self, now: Time, watch: WatchId, batches: u32) {
         match &mut self.loading {
             Some(loading) => loading.deferred.push(DeferredCall::Credit(watch, batches)),
-            None => self.feeder().on_credit(now, watch, batches),
+            None => self.watch_feeder().on_credit(now, watch, batches),
         }
     }
 
@@ -427,8 +428,8 @@ impl<M> Machine<M> {
 
     /// Returns the commands that drop records beyond each keyspace's retention.
     #[must_use]
-    pub fn due_drops(&self, now: Time) -> Vec<Command> {
-        due_drops(now, &self.state)
+    pub fn retention_commands(&self, now: Time) -> Vec<Command> {
+        retention_commands(now, &self.state)
     }
 }
 
@@ -437,13 +438,13 @@ impl<M> Machine<M> {
     /// Returns whether the log has grown enough for a snapshot, or a corrupt one must be replaced.
     #[must_use]
     pub fn is_snapshot_due(&self) -> bool {
-        self.writer.is_due(&self.options, &self.retained)
+        self.writer.is_due(&self.options, &self.retained_snapshots)
     }
 
     /// Returns whether snapshots are backing off after a failed write.
     #[must_use]
     pub fn is_snapshot_paused(&self) -> bool {
-        self.backoff.is_active()
+        self.backoff.is_snapshot_delayed()
     }
 
     /// Starts a snapshot of the current state. Returns `false` if another is in progress, record
@@ -475,7 +476,7 @@ impl<M> Machine<M> {
     /// startup.
     #[must_use]
     pub fn seal(&self, index: LogIndex) -> Option<&SnapshotSeal> {
-        self.retained.file(index)?.seal.as_ref()
+        self.retained_snapshots.file(index)?.seal.as_ref()
     }
 
     /// Gives the snapshot in progress priority over the log.
@@ -514,7 +515,7 @@ impl<M> Machine<M> {
             // Accept no new snapshot while loading one, because its file must stay.
             return self.receiver.reject_until(
                 now + RECORDS_RETRY_DELAY,
-                &self.retained,
+                &self.retained_snapshots,
                 &mut self.out,
             );
         }
@@ -572,7 +573,7 @@ impl<M> Machine<M> {
         now: Time,
         directory: &StoreDirectory,
         base: BaseState,
-        retained: RetainedSnapshots,
+        retained_snapshots: RetainedSnapshots,
         wal: Wal,
         log_bytes: u64,
     ) -> Self {
@@ -583,13 +584,13 @@ impl<M> Machine<M> {
             wal,
             state: base.state,
             out: MachineOutbox::new(),
-            halted: None,
+            halt_reason: None,
             watches: WatchTable::default(),
             scans: ScanQueue::default(),
             pages: PageReads::default(),
             trimmer: HistoryTrimmer::default(),
             writer: SnapshotWriter::new(log_bytes),
-            retained,
+            retained_snapshots,
             receiver: SnapshotReceiver::default(),
             loading: None,
             chunk_reads: ChunkReads::default(),
@@ -609,7 +610,8 @@ impl<M> Machine<M> {
             matches!(file, FileName::SnapshotDraft(_) | FileName::SnapshotIncoming(_))
         };
         let leftovers = files.iter().filter(is_leftover);
-        self.out.send_unless_empty(leftovers.map(|file| DiskOp::Remove { file: *file }).collect());
+        self.out
+            .send_job_unless_empty(leftovers.map(|file| DiskOp::Remove { file: *file }).collect());
         self.state.records.retire_older(files.iter().filter_map(|file| match file {
             FileName::Records { keyspace, first } => Some((*keyspace, *first)),
             _ => None,
@@ -617,17 +619,23 @@ impl<M> Machine<M> {
     }
 
     /// Passes an entry's effects on to the record files and the watches.
-    fn propagate_effects(&mut self, position: LogPosition, applied: &ApplyEffects) {
+    fn propagate_effects(&mut self, position: LogPosition, effects: &ApplyEffects) {
         let records = &mut self.state.records;
-        records.append(&self.options, position, &applied.appended);
-        for (keyspace, below) in &applied.dropped {
+        records.append(&self.options, position, &effects.appended);
+        for (keyspace, below) in &effects.dropped {
             records.retire(*keyspace, *below);
             self.pages.invalidate(*keyspace);
         }
-        if !applied.dropped.is_empty() {
-            remove_retired(records, &self.receiver, &self.retained, &self.writer, &mut self.out);
+        if !effects.dropped.is_empty() {
+            remove_retired(
+                records,
+                &self.receiver,
+                &self.retained_snapshots,
+                &self.writer,
+                &mut self.out,
+            );
         }
-        for (keyspace, revision) in &applied.changed {
+        for (keyspace, revision) in &effects.changed {
             self.watches.wake(&self.state.keyspaces, *keyspace, *revision);
         }
     }
@@ -704,7 +712,7 @@ impl<M> Machine<M> {
         (self.state.keyspaces, self.state.applied) = (keyspaces, applied);
         self.retention_timer.schedule(now, &self.state.keyspaces);
         self.notify_new_records(previous_heads);
-        self.feeder().resume_after_snapshot(now, previous_heads);
+        self.watch_feeder().resume_after_snapshot(now, previous_heads);
         self.update_history_holds(now);
         self.trimmer.schedule(now, &mut self.state.keyspaces);
     }
@@ -726,7 +734,7 @@ impl<M> Machine<M> {
         if self.state.records.has_unwritten() {
             let ticket = self.out.next_ticket();
             let ops = self.state.records.take_unwritten(ticket);
-            self.out.send_job_as(ticket, ops);
+            self.out.send_job_with_ticket(ticket, ops);
         }
     }
 
@@ -734,12 +742,12 @@ impl<M> Machine<M> {
         let ticket = self.out.next_ticket();
         // The state whose writes stalled may have been replaced.
         if let Some(ops) = self.state.records.retry(ticket) {
-            self.out.send_job_as(ticket, ops);
+            self.out.send_job_with_ticket(ticket, ops);
         }
     }
 
-    fn feed_woken(&mut self, now: Time) {
-        self.feeder().feed_woken(now);
+    fn feed_woken_watches(&mut self, now: Time) {
+        self.watch_feeder().feed_woken(now);
         self.update_history_holds(now);
     }
 
@@ -751,7 +759,7 @@ impl<M> Machine<M> {
 
 /// Split borrows for each component.
 impl<M> Machine<M> {
-    fn feeder(&mut self) -> WatchFeeder<'_, M> {
+    fn watch_feeder(&mut self) -> WatchFeeder<'_, M> {
         let Self { watches, state, options, out, .. } = self;
         WatchFeeder { watches, keyspaces: &state.keyspaces, budget: options.poll, out }
     }
@@ -770,13 +778,13 @@ impl<M> Machine<M> {
     }
 
     fn write_context(&mut self) -> SnapshotWriteContext<'_, M> {
-        let Self { writer, options, identity, state, retained, trimmer, out, .. } = self;
+        let Self { writer, options, identity, state, retained_snapshots, trimmer, out, .. } = self;
         SnapshotWriteContext {
             writer,
             options,
             cluster: identity.cluster,
             state,
-            retained,
+            retained_snapshots,
             trimmer,
             out,
         }
@@ -786,13 +794,13 @@ impl<M> Machine<M> {
         &'a mut self,
         removable_log: RemovableLogFn<'a>,
     ) -> DiskSpaceManager<'a, M> {
-        let Self { writer, options, identity, state, retained, trimmer, out, .. } = self;
+        let Self { writer, options, identity, state, retained_snapshots, trimmer, out, .. } = self;
         let context = SnapshotWriteContext {
             writer,
             options,
             cluster: identity.cluster,
             state,
-            retained,
+            retained_snapshots,
             trimmer,
             out,
         };
@@ -806,23 +814,23 @@ impl<M> Machine<M> {
     }
 
     fn receive_context(&mut self) -> SnapshotReceiveContext<'_, M> {
-        let Self { receiver, options, identity, state, retained, out, .. } = self;
+        let Self { receiver, options, identity, state, retained_snapshots, out, .. } = self;
         SnapshotReceiveContext {
             receiver,
             options,
             cluster: identity.cluster,
             records: &state.records,
-            retained,
+            retained_snapshots,
             out,
         }
     }
 
     fn snapshot_sender(&mut self) -> SnapshotSender<'_, M> {
-        let Self { chunk_reads, identity, retained, writer, repairs, out, .. } = self;
+        let Self { chunk_reads, identity, retained_snapshots, writer, repairs, out, .. } = self;
         SnapshotSender {
             chunk_reads,
             cluster: identity.cluster,
-            retained,
+            retained_snapshots,
             writer,
             suspects: repairs.suspects_mut(),
             out,
@@ -830,7 +838,16 @@ impl<M> Machine<M> {
     }
 
     fn repairer(&mut self) -> RecordRepairer<'_, M> {
-        let Self { repairs, options, identity, state, receiver, retained, out, .. } = self;
-        RecordRepairer { repairs, options, member: identity.member, state, receiver, retained, out }
+        let Self { repairs, options, identity, state, receiver, retained_snapshots, out, .. } =
+            self;
+        RecordRepairer {
+            repairs,
+            options,
+            member: identity.member,
+            state,
+            receiver,
+            retained_snapshots,
+            out,
+        }
     }
 }

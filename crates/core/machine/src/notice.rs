@@ -17,7 +17,7 @@ pub enum MachineNotice {
     Fatal { reason: String },
     /// This member already has the first `held` bytes of the incoming snapshot, so the sender can
     /// skip ahead.
-    IncomingHeld { snapshot: LogPosition, held: u64 },
+    IncomingProgress { snapshot: LogPosition, stored_bytes: u64 },
     /// The transfer has finished. If `is_intact`, the snapshot is durable and can be
     /// [installed](crate::Machine::install_snapshot). Otherwise it differs from the announced one.
     IncomingReceived { snapshot: LogPosition, is_intact: bool },

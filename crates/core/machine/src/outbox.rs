@@ -71,18 +71,18 @@ impl<M> MachineOutbox<M> {
     }
 
     /// Sends a job with a ticket from [`next_ticket`](Self::next_ticket).
-    pub(crate) fn send_job_as(&mut self, ticket: Ticket, ops: Vec<DiskOp>) {
+    pub(crate) fn send_job_with_ticket(&mut self, ticket: Ticket, ops: Vec<DiskOp>) {
         self.push(MachineOutput::Disk(DiskJob { lane: DiskLane::Snapshot, ticket, ops }));
     }
 
     /// Sends a job to the snapshot lane.
     pub(crate) fn send_job(&mut self, ops: Vec<DiskOp>) -> Ticket {
         let ticket = self.next_ticket();
-        self.send_job_as(ticket, ops);
+        self.send_job_with_ticket(ticket, ops);
         ticket
     }
 
-    pub(crate) fn send_unless_empty(&mut self, ops: Vec<DiskOp>) {
+    pub(crate) fn send_job_unless_empty(&mut self, ops: Vec<DiskOp>) {
         if !ops.is_empty() {
             self.send_job(ops);
         }

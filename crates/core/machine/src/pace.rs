@@ -30,7 +30,7 @@ const SCALE: u64 = 1000;
 #[derive(Clone, Copy, Debug)]
 struct PriorityBaseline {
     /// The lowest headroom usage since prioritization, in thousandths.
-    used: u64,
+    headroom_used: u64,
     /// The file's length at prioritization.
     len: u64,
 }
@@ -58,7 +58,7 @@ impl SnapshotPace {
 
     /// Prioritizes the snapshot. Later calls have no effect.
     pub(crate) fn prioritize(&mut self, used: u64, len: u64) {
-        self.priority.get_or_insert(PriorityBaseline { used, len });
+        self.priority.get_or_insert(PriorityBaseline { headroom_used: used, len });
     }
 
     pub(crate) fn is_behind(&self, used: u64, len: u64) -> bool {
@@ -78,16 +78,16 @@ impl SnapshotPace {
 
     /// Returns the limit on pending log bytes. It is reduced while writes are throttled, so that
     /// the backlog does not delay the log for long afterwards.
-    pub(crate) fn pending_bytes_max(&self, usual: usize) -> usize {
-        usual / if self.has_throttled { THROTTLE_DIVISOR } else { 1 }
+    pub(crate) fn pending_bytes_max(&self, configured_max: usize) -> usize {
+        configured_max / if self.has_throttled { THROTTLE_DIVISOR } else { 1 }
     }
 
     /// Returns whether the log has used more headroom than a prioritized snapshot's progress
     /// allows.
     pub(crate) fn is_log_ahead(&mut self, used: u64, len: u64) -> bool {
         let Some(baseline) = self.priority else { return false };
-        let min_used = baseline.used.min(used);
-        self.priority = Some(PriorityBaseline { used: min_used, ..baseline });
+        let min_used = baseline.headroom_used.min(used);
+        self.priority = Some(PriorityBaseline { headroom_used: min_used, ..baseline });
         // Give the log a head start, and leave headroom at the end for writes in flight.
         let share = SCALE / 8 + self.progress(baseline.len, len) / 2;
         (used - min_used) * SCALE > SCALE.saturating_sub(min_used) * share

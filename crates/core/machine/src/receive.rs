@@ -50,8 +50,8 @@ struct PartialSnapshot {
     /// Verifies the record files that follow the snapshot's last frame.
     records: Option<RecordFileVerifier>,
     /// Bytes received, or skipped because they exist locally.
-    held: u64,
-    synced: u64,
+    stored_bytes: u64,
+    synced_bytes: u64,
     /// Whether the data failed verification. Further chunks are ignored.
     is_corrupt: bool,
 }
@@ -158,7 +158,7 @@ impl PartialSnapshot {
 
     /// Verifies the next chunk, and returns the operations that store it.
     fn push(&mut self, offset: u64, bytes: &[u8], local: &RecordStore) -> Vec<DiskOp> {
-        let Some(overlap) = self.held.checked_sub(offset) else {
+        let Some(overlap) = self.stored_bytes.checked_sub(offset) else {
             self.is_corrupt = true;
             return Vec::new();
         };
@@ -169,8 +169,8 @@ impl PartialSnapshot {
         else {
             return Vec::new();
         };
-        let offset = self.held;
-        self.held += bytes.len() as u64;
+        let offset = self.stored_bytes;
+        self.stored_bytes += bytes.len() as u64;
         let ops = match &mut self.records {
             None => self.push_frames(offset, bytes),
             Some(records) => match records.push(bytes) {
@@ -188,7 +188,7 @@ impl PartialSnapshot {
             let expected = self.reader.records();
             let records =
                 self.records.get_or_insert_with(|| RecordFileVerifier::new(expected.to_vec()));
-            self.held += records.skip(local);
+            self.stored_bytes += records.skip_local_bytes(local);
         }
         ops
     }
@@ -200,8 +200,8 @@ impl PartialSnapshot {
         }
         let file = self.draft();
         let mut ops = vec![DiskOp::Write { file, offset, bytes: bytes.to_vec() }];
-        if self.held - self.synced >= SYNC_AFTER_BYTES {
-            self.synced = self.held;
+        if self.stored_bytes - self.synced_bytes >= SYNC_AFTER_BYTES {
+            self.synced_bytes = self.stored_bytes;
             ops.push(DiskOp::Sync { file });
         }
         ops
@@ -225,7 +225,7 @@ pub(crate) struct SnapshotReceiveContext<'a, M> {
     pub(crate) options: &'a MachineOptions,
     pub(crate) cluster: ClusterId,
     pub(crate) records: &'a RecordStore,
-    pub(crate) retained: &'a mut RetainedSnapshots,
+    pub(crate) retained_snapshots: &'a mut RetainedSnapshots,
     pub(crate) out: &'a mut MachineOutbox<M>,
 }
 
@@ -242,7 +242,11 @@ impl<M> SnapshotReceiveContext<'_, M> {
     ) {
         if self.records.is_stalled() {
             // The snapshot would depend on local records whose writes are stalled.
-            return self.receiver.reject_until(now + RECORDS_RETRY_DELAY, self.retained, self.out);
+            return self.receiver.reject_until(
+                now + RECORDS_RETRY_DELAY,
+                self.retained_snapshots,
+                self.out,
+            );
         }
         if offset == 0 {
             self.start_receiving(meta.clone(), seal);
@@ -262,11 +266,11 @@ impl<M> SnapshotReceiveContext<'_, M> {
             self.out.send_job(ops);
         }
         let end = offset.saturating_add(bytes.len() as u64);
-        if incoming.held > end && !incoming.is_corrupt {
-            let held = incoming.held;
-            self.out.notify(MachineNotice::IncomingHeld { snapshot: position, held });
+        if incoming.stored_bytes > end && !incoming.is_corrupt {
+            let stored_bytes = incoming.stored_bytes;
+            self.out.notify(MachineNotice::IncomingProgress { snapshot: position, stored_bytes });
         }
-        if end.max(incoming.held) >= meta.len {
+        if end.max(incoming.stored_bytes) >= meta.len {
             self.finish_receiving(incoming);
         } else {
             self.receiver.incoming = Some(incoming);
@@ -288,8 +292,8 @@ impl<M> SnapshotReceiveContext<'_, M> {
             create_job,
             reader,
             records: None,
-            held: 0,
-            synced: 0,
+            stored_bytes: 0,
+            synced_bytes: 0,
             is_corrupt: false,
         };
         self.receiver.incoming = Some(incoming);
@@ -314,13 +318,13 @@ impl<M> SnapshotReceiveContext<'_, M> {
         let mut ops = vec![DiskOp::Sync { file: from }];
         ops.extend(sync_ops(file.records.iter().map(RecordFile::name)));
         ops.extend([DiskOp::Rename { from, to }, DiskOp::SyncDirectory]);
-        let ticket = self.out.send_job(ops);
+        let sync_job = self.out.send_job(ops);
         let indexes = records.map(RecordFileVerifier::into_indexes).unwrap_or_default();
         let state = ReceivedState { keyspaces, indexes, file };
-        let received = CompleteSnapshot { state, create_job, sync_job: ticket, is_durable: false };
+        let received = CompleteSnapshot { state, create_job, sync_job, is_durable: false };
         // A superseded snapshot still reaches the disk, so it must be removed.
         if let Some(superseded) = self.receiver.received.replace(received) {
-            self.retained.remove_later(superseded.state.file.meta.position.index);
+            self.retained_snapshots.remove_later(superseded.state.file.meta.position.index);
         }
     }
 

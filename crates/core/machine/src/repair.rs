@@ -38,7 +38,7 @@ const READ_CHUNK_BYTES: u64 = 256 << 10;
 pub(crate) struct RecordRepairs {
     suspects: SuspectFiles,
     /// Corrupt active files, which block applying entries.
-    awaited: BTreeSet<RecordFileKey>,
+    blocking_files: BTreeSet<RecordFileKey>,
     current: Option<RepairRead>,
     due: Option<Time>,
     /// Number of fetches started, used to rotate through the peers.
@@ -69,10 +69,10 @@ enum RepairSource {
 }
 
 impl RepairRead {
-    fn new(expected: RecordFile, from: RepairSource) -> Self {
+    fn new(expected: RecordFile, source: RepairSource) -> Self {
         let mut verifier = RecordFileVerifier::new(vec![expected]);
-        verifier.skip(&RecordStore::default());
-        Self { expected, verifier, offset: 0, source: from, ops: Vec::new() }
+        verifier.skip_local_bytes(&RecordStore::default());
+        Self { expected, verifier, offset: 0, source, ops: Vec::new() }
     }
 
     fn remaining(&self) -> u64 {
@@ -102,8 +102,9 @@ impl RecordRepairs {
     pub(crate) fn new(files: &[RecordFile], corrupt: &[RecordFile]) -> Self {
         let mut suspects = SuspectFiles::default();
         suspects.add(files.iter().filter(|file| file.is_full()).map(RecordFile::key));
-        let awaited = corrupt.iter().filter(|file| !file.is_full()).map(RecordFile::key).collect();
-        Self { suspects, awaited, ..Self::default() }
+        let blocking_files =
+            corrupt.iter().filter(|file| !file.is_full()).map(RecordFile::key).collect();
+        Self { suspects, blocking_files, ..Self::default() }
     }
 
     pub(crate) fn next_timeout(&self) -> Option<Time> {
@@ -116,12 +117,12 @@ impl RecordRepairs {
 
     /// Returns whether an active file awaits repair.
     pub(crate) fn is_awaiting(&self) -> bool {
-        !self.awaited.is_empty()
+        !self.blocking_files.is_empty()
     }
 
     /// Cancels the current repair after a snapshot has replaced the state.
     pub(crate) fn on_replaced(&mut self) {
-        self.awaited.clear();
+        self.blocking_files.clear();
         self.current = None;
         self.due = None;
     }
@@ -140,8 +141,8 @@ impl RecordRepairs {
 
     /// Returns the next file to process, and whether it blocks applying entries.
     fn next(&self, records: &RecordStore) -> Option<(RecordFileKey, bool)> {
-        let awaited = self.awaited.first().map(|key| (*key, true));
-        awaited.or_else(|| records.first_full(self.suspects.pending()).map(|key| (key, false)))
+        let blocking = self.blocking_files.first().map(|key| (*key, true));
+        blocking.or_else(|| records.first_full(self.suspects.pending()).map(|key| (key, false)))
     }
 }
 
@@ -152,7 +153,7 @@ pub(crate) struct RecordRepairer<'a, M> {
     pub(crate) member: MemberId,
     pub(crate) state: &'a mut MachineState,
     pub(crate) receiver: &'a mut SnapshotReceiver,
-    pub(crate) retained: &'a RetainedSnapshots,
+    pub(crate) retained_snapshots: &'a RetainedSnapshots,
     pub(crate) out: &'a mut MachineOutbox<M>,
 }
 
@@ -165,12 +166,12 @@ impl<M> RecordRepairer<'_, M> {
             Some(read) if read.source == RepairSource::DiskIdle => self.read_local(read),
             Some(read) => self.fetch_from_peer(now, &read.expected),
             None => {
-                let Some((key, is_awaited)) = self.repairs.next(&self.state.records) else {
+                let Some((key, is_blocking)) = self.repairs.next(&self.state.records) else {
                     return;
                 };
                 self.repairs.suspects.remove(key);
                 let Some(file) = self.state.records.file(key).copied() else { return };
-                match is_awaited {
+                match is_blocking {
                     true => self.fetch_from_peer(now, &file),
                     false => self.read_local(RepairRead::new(file, RepairSource::DiskIdle)),
                 }
@@ -289,7 +290,7 @@ impl<M> RecordRepairer<'_, M> {
         }
         if self.receiver.is_receiving() {
             // The incoming snapshot may have written to this file.
-            self.receiver.reject_until(now, self.retained, self.out);
+            self.receiver.reject_until(now, self.retained_snapshots, self.out);
         }
         mark!(ReplicaRecordsRepaired);
         let mut ops = vec![DiskOp::Remove { file }];
@@ -306,7 +307,7 @@ impl<M> RecordRepairer<'_, M> {
     /// Lets entries be applied again, unless there are other files to wait for.
     fn unblock(&mut self, key: RecordFileKey, indexes: ActiveIndexes) {
         self.state.records.add_indexes(indexes);
-        if self.repairs.awaited.remove(&key) && self.repairs.awaited.is_empty() {
+        if self.repairs.blocking_files.remove(&key) && self.repairs.blocking_files.is_empty() {
             self.out.notify(MachineNotice::RecordsArrived);
         }
     }

@@ -14,13 +14,13 @@ use crate::image::ImageReadError;
 pub enum MachineOpenError {
     /// An intact log entry that this release can't read.
     #[error("log entry {index} can't be read ({source}); start the release that wrote it")]
-    Entry { index: LogIndex, source: DecodeError },
+    UndecodableEntry { index: LogIndex, source: DecodeError },
     /// The state needs a newer release.
     #[error(
         "the cluster has feature level {needed}, and this release understands {supported}: start \
          a newer one"
     )]
-    FeatureLevel {
+    UnsupportedFeatureLevel {
         /// The level of the state.
         needed: u32,
         /// The newest level that this release supports.
@@ -28,7 +28,7 @@ pub enum MachineOpenError {
     },
     /// The format file is corrupt.
     #[error("{} is damaged ({source}); {RECOVERY_HINT}", FileName::Format)]
-    Format { source: DecodeError },
+    CorruptFormatFile { source: DecodeError },
     /// The log can't be read back.
     #[error(transparent)]
     Log(#[from] RecoverError),
@@ -44,7 +44,7 @@ pub enum MachineOpenError {
         "{file} is damaged at byte {offset} ({reason}), and the log does not reach back far \
          enough to recover without it; {RECOVERY_HINT}"
     )]
-    Snapshot {
+    CorruptSnapshot {
         /// The newest corrupt snapshot, or its corrupt record file.
         file: FileName,
         offset: u64,
@@ -84,15 +84,15 @@ pub struct RecoveryReport {
     /// Corrupt snapshots that were skipped.
     pub corrupt_snapshots: Vec<FileName>,
     /// The newest snapshot, if the log marks it as durable but the file is missing.
-    pub missing: Option<FileName>,
+    pub missing_snapshot: Option<FileName>,
     /// Files with data that was in the page cache but not on disk. Log segments are copied, and
     /// records are rewritten.
-    pub copied: Vec<FileName>,
+    pub unsynced_files: Vec<FileName>,
     /// Corruption in the log. The member runs without the affected entries until its peers resend
     /// them.
-    pub log_damage: Option<RecoverError>,
+    pub log_corruption: Option<RecoverError>,
     /// The last entry that the member may have acknowledged and lost; zero for none.
-    pub unknown: LogPosition,
+    pub lost_up_to: LogPosition,
     /// The last entry known to be committed. Later entries may never have been acknowledged.
     pub committed: LogPosition,
 }

@@ -42,7 +42,7 @@ impl RetainedSnapshot {
     }
 
     fn is_in_transfer(&self, now: Time) -> bool {
-        self.last_sent.is_some_and(|read| now.since(read) < TRANSFER_GRACE)
+        self.last_sent.is_some_and(|sent_at| now.since(sent_at) < TRANSFER_GRACE)
     }
 }
 
@@ -54,8 +54,8 @@ impl RetainedSnapshots {
         corrupt: &[FileName],
         base: Option<SnapshotFile>,
     ) -> Self {
-        let is_damaged = |index: &LogIndex| corrupt.contains(&FileName::Snapshot(*index));
-        let (corrupt, mut retained): (Vec<_>, Vec<_>) = found.into_iter().partition(is_damaged);
+        let is_corrupt = |index: &LogIndex| corrupt.contains(&FileName::Snapshot(*index));
+        let (corrupt, mut retained): (Vec<_>, Vec<_>) = found.into_iter().partition(is_corrupt);
         let stale = retained.drain(..retained.len().saturating_sub(RETAINED_COUNT));
         let stale = stale.chain(corrupt).map(FileName::Snapshot).collect();
         let retained =

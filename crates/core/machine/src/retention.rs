@@ -49,7 +49,7 @@ impl RetentionTimer {
 }
 
 /// Returns the commands that drop records beyond each keyspace's retention.
-pub(crate) fn due_drops(now: Time, state: &MachineState) -> Vec<Command> {
+pub(crate) fn retention_commands(now: Time, state: &MachineState) -> Vec<Command> {
     // The replicated clock does not advance without writes.
     let clock = state.keyspaces.clock() + now.since(state.clock_advanced_at);
     let due = state.keyspaces.retentions().filter_map(|(keyspace, retention, from)| {
@@ -77,7 +77,7 @@ fn droppable_prefix(
         let [file, next] = pair else { continue };
         remaining_bytes -= file.weight;
         records -= file.count();
-        let is_old = retention.age.is_some_and(|age| clock.since(file.newest) > age);
+        let is_old = retention.age.is_some_and(|age| clock.since(file.newest_time) > age);
         let is_droppable = is_old
             || retention.bytes > 0 && remaining_bytes >= retention.bytes
             || retention.records > 0 && records >= retention.records;

@@ -40,7 +40,7 @@ impl ChunkReads {
 pub(crate) struct SnapshotSender<'a, M> {
     pub(crate) chunk_reads: &'a mut ChunkReads,
     pub(crate) cluster: ClusterId,
-    pub(crate) retained: &'a mut RetainedSnapshots,
+    pub(crate) retained_snapshots: &'a mut RetainedSnapshots,
     pub(crate) writer: &'a mut SnapshotWriter,
     pub(crate) suspects: &'a mut SuspectFiles,
     pub(crate) out: &'a mut MachineOutbox<M>,
@@ -55,7 +55,7 @@ impl<M> SnapshotSender<'_, M> {
         offset: u64,
         len: u32,
     ) {
-        let retained = self.retained.get_mut(snapshot.index);
+        let retained = self.retained_snapshots.get_mut(snapshot.index);
         let part = retained.and_then(|retained| {
             let file = retained.file.as_ref().filter(|file| file.meta.position == snapshot)?;
             let (file, file_offset, len) = file.locate(offset, u64::from(len))?;
@@ -86,11 +86,11 @@ impl<M> SnapshotSender<'_, M> {
             // The receiver verifies record files, because a chunk may start or end within a record.
             return self.deliver_chunk(to, snapshot, offset, bytes);
         }
-        let stream = FrameCodec::snapshot(self.cluster, snapshot.index);
-        let intact = bytes.filter(|bytes| are_intact_frames(stream, offset, bytes));
+        let codec = FrameCodec::snapshot(self.cluster, snapshot.index);
+        let intact = bytes.filter(|bytes| are_intact_frames(codec, offset, bytes));
         if intact.is_none() {
             mark!(ReplicaSnapshotReadDamaged);
-            self.retained.on_corrupt(snapshot.index);
+            self.retained_snapshots.on_corrupt(snapshot.index);
             self.writer.make_due();
             self.out.notify(MachineNotice::SnapshotCorrupt(snapshot.index));
         }

@@ -113,7 +113,7 @@ impl SnapshotFile {
     pub(crate) fn locate(&self, offset: u64, len: u64) -> Option<(FileName, u64, u64)> {
         let snapshot_len = *self.frame_ends.last()?;
         if offset < snapshot_len {
-            let len = self.whole_frames(offset, len)?;
+            let len = self.whole_frames_len(offset, len)?;
             return Some((FileName::Snapshot(self.meta.position.index), offset, len));
         }
         let mut file_offset = offset - snapshot_len;
@@ -128,15 +128,15 @@ impl SnapshotFile {
 
     /// Returns the length of the whole frames at `offset` that fit in `len`, but at least one
     /// frame. Returns `None` if no frame starts at `offset`.
-    pub(crate) fn whole_frames(&self, offset: u64, len: u64) -> Option<u64> {
+    pub(crate) fn whole_frames_len(&self, offset: u64, len: u64) -> Option<u64> {
         let first = if offset == 0 {
             0
         } else {
             self.frame_ends.binary_search(&offset).ok()?.checked_add(1)?
         };
-        let until = offset.saturating_add(len);
-        let within = self.frame_ends[first..].partition_point(|end| *end <= until);
-        let last = self.frame_ends.get(first + within.saturating_sub(1))?;
+        let end_max = offset.saturating_add(len);
+        let frames_that_fit = self.frame_ends[first..].partition_point(|end| *end <= end_max);
+        let last = self.frame_ends.get(first + frames_that_fit.saturating_sub(1))?;
         Some(last - offset)
     }
 }
@@ -204,7 +204,7 @@ pub(crate) struct SnapshotReader {
     /// Whether the trailer was read.
     is_complete: bool,
     /// The state being rebuilt; `None` once it is complete, or when only the frames are checked.
-    restore: Option<KeyspacesRestorer>,
+    restorer: Option<KeyspacesRestorer>,
     keyspaces: Option<Keyspaces>,
     /// For an untrusted sender: the expected seal digest, and the buffered chunks. They are not
     /// decoded until the seal is verified.
@@ -227,7 +227,7 @@ impl SnapshotReader {
             records: Vec::new(),
             chunks: 0,
             is_complete: false,
-            restore: Some(KeyspacesRestorer::new(hold_limits)),
+            restorer: Some(KeyspacesRestorer::new(hold_limits)),
             keyspaces: None,
             unverified: None,
         }
@@ -240,7 +240,7 @@ impl SnapshotReader {
 
     /// Only verifies the frames, without rebuilding the state.
     pub(crate) fn without_state(self) -> Self {
-        Self { restore: None, ..self }
+        Self { restorer: None, ..self }
     }
 
     /// Returns the offset of the next frame.
@@ -250,8 +250,8 @@ impl SnapshotReader {
 
     /// Consumes the frame at the start of `bytes`, and returns its length.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<usize, &'static str> {
-        let stream = FrameCodec::snapshot(self.cluster, self.index);
-        let frame = match stream.decode(bytes, self.offset()) {
+        let codec = FrameCodec::snapshot(self.cluster, self.index);
+        let frame = match codec.decode(bytes, self.offset()) {
             Ok(frame) => frame,
             Err(FrameDecodeError::Blank | FrameDecodeError::Corrupt) => {
                 return Err("no intact frame");
@@ -279,10 +279,10 @@ impl SnapshotReader {
             }
             (FrameKind::SnapshotChunk, Some(_)) => {
                 self.chunks += 1;
-                match (&mut self.unverified, &mut self.restore) {
+                match (&mut self.unverified, &mut self.restorer) {
                     (Some((_, chunks)), _) => chunks.push(frame.payload.to_vec()),
-                    (None, Some(restore)) => {
-                        restore.push(frame.payload).map_err(|_| INVALID_CHUNK)?;
+                    (None, Some(restorer)) => {
+                        restorer.push(frame.payload).map_err(|_| INVALID_CHUNK)?;
                     }
                     (None, None) => {}
                 }
@@ -303,11 +303,11 @@ impl SnapshotReader {
         if trailer.chunks != self.chunks {
             return Err("chunks are missing");
         }
-        if let Some(mut restore) = self.restore.take() {
+        if let Some(mut restorer) = self.restorer.take() {
             for chunk in verified {
-                restore.push(&chunk).map_err(|_| INVALID_CHUNK)?;
+                restorer.push(&chunk).map_err(|_| INVALID_CHUNK)?;
             }
-            let keyspaces = restore.finish().map_err(|_| "the state is incomplete")?;
+            let keyspaces = restorer.finish().map_err(|_| "the state is incomplete")?;
             if keyspaces.digest() != trailer.digest || keyspaces.applied_index() != self.index {
                 return Err("the state does not match its digest");
             }
@@ -413,7 +413,7 @@ mod tests {
             (200, 10, None),
             (u64::MAX, 10, None),
         ] {
-            assert_eq!(file.whole_frames(offset, len), expect, "{len} bytes at {offset}");
+            assert_eq!(file.whole_frames_len(offset, len), expect, "{len} bytes at {offset}");
         }
     }
 }

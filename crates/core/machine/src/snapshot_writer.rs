@@ -49,7 +49,7 @@ struct SnapshotInProgress {
     /// The writer's `log_growth` at the start, which is added back if the snapshot fails.
     prior_log_growth: u64,
     /// The length of the file at its last sync.
-    synced: u64,
+    synced_bytes: u64,
     /// The latest disk job.
     ticket: Ticket,
     /// Whether that job is done and the next one waits for the log.
@@ -115,8 +115,10 @@ impl SnapshotWriter {
     }
 
     /// Returns the limit on pending log bytes: `usual`, or less while writes are throttled.
-    pub(crate) fn pending_bytes_max(&self, usual: usize) -> usize {
-        self.active.as_ref().map_or(usual, |snapshot| snapshot.pace.pending_bytes_max(usual))
+    pub(crate) fn pending_bytes_max(&self, configured_max: usize) -> usize {
+        self.active
+            .as_ref()
+            .map_or(configured_max, |snapshot| snapshot.pace.pending_bytes_max(configured_max))
     }
 }
 
@@ -138,7 +140,7 @@ pub(crate) struct SnapshotWriteContext<'a, M> {
     pub(crate) options: &'a MachineOptions,
     pub(crate) cluster: ClusterId,
     pub(crate) state: &'a mut MachineState,
-    pub(crate) retained: &'a mut RetainedSnapshots,
+    pub(crate) retained_snapshots: &'a mut RetainedSnapshots,
     pub(crate) trimmer: &'a mut HistoryTrimmer,
     pub(crate) out: &'a mut MachineOutbox<M>,
 }
@@ -153,7 +155,7 @@ impl<M> SnapshotWriteContext<'_, M> {
             snapshot.tokens.push(token);
         } else if !may_start || !self.writer.can_start(self.state) {
             self.writer.queued.push(token);
-        } else if self.retained.newest() == Some(index) {
+        } else if self.retained_snapshots.newest() == Some(index) {
             // A snapshot at this entry already exists.
             self.out.reply(token, Ok(MachineResponse::Snapshot { index }));
         } else {
@@ -191,7 +193,7 @@ impl<M> SnapshotWriteContext<'_, M> {
             // Overestimate the length: throttled writes would stall while any excess is written.
             pace: SnapshotPace::new(self.state.keyspaces.snapshot_len() / 8 * 9),
             prior_log_growth,
-            synced: 0,
+            synced_bytes: 0,
             ticket,
             is_waiting: false,
             is_last: false,
@@ -206,7 +208,7 @@ impl<M> SnapshotWriteContext<'_, M> {
         }
         self.prioritize_if_needed(&mut snapshot);
         self.writer.active = Some(snapshot);
-        self.out.send_job_as(ticket, ops);
+        self.out.send_job_with_ticket(ticket, ops);
     }
 
     /// Handles a finished job of the snapshot lane. Returns whether it completed a snapshot.
@@ -286,8 +288,8 @@ impl<M> SnapshotWriteContext<'_, M> {
             Ok(Some(chunk)) => {
                 snapshot.chunks += 1;
                 let mut ops = vec![snapshot.write(FrameKind::SnapshotChunk, &chunk)];
-                if snapshot.frames.len() - snapshot.synced >= sync_after_bytes {
-                    snapshot.synced = snapshot.frames.len();
+                if snapshot.frames.len() - snapshot.synced_bytes >= sync_after_bytes {
+                    snapshot.synced_bytes = snapshot.frames.len();
                     ops.push(DiskOp::Sync { file });
                 }
                 ops
@@ -320,7 +322,7 @@ impl<M> SnapshotWriteContext<'_, M> {
             }
         };
         self.writer.active = Some(snapshot);
-        self.out.send_job_as(ticket, ops);
+        self.out.send_job_with_ticket(ticket, ops);
     }
 
     /// Abandons the snapshot in progress, if any, because the state was replaced.
@@ -328,7 +330,7 @@ impl<M> SnapshotWriteContext<'_, M> {
         if let Some(snapshot) = self.writer.active.take() {
             if snapshot.is_last {
                 // The file is or will be renamed, but it is older than the new state.
-                self.retained.remove_later(snapshot.header.position.index);
+                self.retained_snapshots.remove_later(snapshot.header.position.index);
                 return self.reject_requests(snapshot.tokens);
             }
             self.discard(snapshot);
@@ -347,7 +349,7 @@ impl<M> SnapshotWriteContext<'_, M> {
         self.trimmer.schedule(now, &mut self.state.keyspaces);
         self.writer.log_growth = self.writer.log_growth.saturating_add(snapshot.prior_log_growth);
         let index = snapshot.header.position.index;
-        let name = self.retained.unused_name(index).filter(|_| snapshot.is_last);
+        let name = self.retained_snapshots.unused_name(index).filter(|_| snapshot.is_last);
         self.out.remove_unfinished(snapshot.draft(), name);
         snapshot.tokens
     }
@@ -366,6 +368,6 @@ impl<M> SnapshotWriteContext<'_, M> {
             self.out.reply(token, Ok(MachineResponse::Snapshot { index }));
         }
         self.out.notify(MachineNotice::SnapshotWritten(file.meta.clone()));
-        self.retained.insert(RetainedSnapshot::new(index, Some(file)));
+        self.retained_snapshots.insert(RetainedSnapshot::new(index, Some(file)));
     }
 }

@@ -120,7 +120,7 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
             && !image.is_on_disk(file, maybe_unsynced.start as u64, &bytes[maybe_unsynced])
         {
             recovery.rewrite_segment(&bytes);
-            self.report.copied.push(file);
+            self.report.unsynced_files.push(file);
         }
         Ok(recovery.next_file().is_some())
     }
@@ -147,7 +147,7 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         self.applied_bytes += len as u64;
         self.uncompared_bytes += len;
         if self.uncompared_bytes >= COMPARE_BATCH_BYTES {
-            self.compare();
+            self.verify_record_files();
         }
     }
 
@@ -161,7 +161,7 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
     /// # Errors
     /// Fails if they raised the feature level beyond this release.
     pub fn end_batch(&mut self) -> Result<(), MachineOpenError> {
-        self.compare();
+        self.verify_record_files();
         self.check_features()
     }
 
@@ -170,16 +170,23 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
     pub fn start<M>(self, now: Time, recovered: RecoveredLog) -> RecoveredMachine<M> {
         let Self { directory, mut base, verifier, mut report, applied_bytes, .. } = self;
         let RecoveredLog {
-            mut wal, entries, marker, damage, maybe_lost: unknown, committed, ..
+            mut wal,
+            entries,
+            marker,
+            damage,
+            maybe_lost: lost_up_to,
+            committed,
+            ..
         } = recovered;
         let snapshots = directory.snapshots();
-        report.copied.extend(verifier.finish(&mut base.state.records));
+        report.unsynced_files.extend(verifier.finish(&mut base.state.records));
         let newest = snapshots.last().copied();
-        report.missing = marker.filter(|marker| newest < Some(*marker)).map(FileName::Snapshot);
+        report.missing_snapshot =
+            marker.filter(|marker| newest < Some(*marker)).map(FileName::Snapshot);
         report.replayed =
             entries.len() as u64 + base.state.applied.index.get() - report.snapshot.get();
         report.last = entries.last().map_or(base.state.applied, |entry| entry.position);
-        (report.log_damage, report.unknown) = (damage, unknown);
+        (report.log_corruption, report.lost_up_to) = (damage, lost_up_to);
         report.committed = committed;
 
         directory.queue_format_ops(&mut wal);
@@ -212,16 +219,15 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         DetachedState::new(directory.identity().cluster, base.state)
     }
 
-    fn compare(&mut self) {
+    fn verify_record_files(&mut self) {
         self.verifier.compare(&mut self.base.state.records);
         self.uncompared_bytes = 0;
     }
 
     fn check_features(&self) -> Result<(), MachineOpenError> {
         FeatureLevelError::check(self.keyspaces().feature_level(), self.directory.options())
-            .map_err(|FeatureLevelError { needed, supported }| MachineOpenError::FeatureLevel {
-                needed,
-                supported,
+            .map_err(|FeatureLevelError { needed, supported }| {
+                MachineOpenError::UnsupportedFeatureLevel { needed, supported }
             })
     }
 }

@@ -30,7 +30,7 @@ const WATCH_LAG_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct HistoryTrimmer {
     due: Option<Time>,
     /// Keyspaces with a history hold.
-    held: BTreeSet<KeyspaceId>,
+    held_keyspaces: BTreeSet<KeyspaceId>,
 }
 
 /// The watches and scans that may still need history.
@@ -71,18 +71,21 @@ impl HistoryTrimmer {
         state: &mut MachineState,
         readers: HistoryReaders<'_>,
     ) {
-        if !readers.watches.is_any_behind() && self.held.is_empty() && readers.scans.is_empty() {
+        if !readers.watches.is_any_behind()
+            && self.held_keyspaces.is_empty()
+            && readers.scans.is_empty()
+        {
             return;
         }
-        let behind = readers.watches.behind().map(|cursor| cursor.keyspace);
+        let behind = readers.watches.lagging_cursors().map(|cursor| cursor.keyspace);
         let reading = readers.scans.required_history().map(|(keyspace, _)| keyspace);
         let mut keyspaces: BTreeSet<KeyspaceId> = behind.chain(reading).collect();
-        keyspaces.append(&mut self.held);
+        keyspaces.append(&mut self.held_keyspaces);
         for keyspace in keyspaces {
             let hold = readers.oldest_needed(now, state, keyspace);
             state.keyspaces.hold_history(keyspace, hold).expect("a watched keyspace exists");
             if hold.is_some() {
-                self.held.insert(keyspace);
+                self.held_keyspaces.insert(keyspace);
             }
         }
     }
@@ -91,7 +94,7 @@ impl HistoryTrimmer {
         if keyspaces.trim(events_max) {
             Some(now + STEP_DELAY)
         } else {
-            (!self.held.is_empty()).then(|| now + HOLD_CHECK_INTERVAL)
+            (!self.held_keyspaces.is_empty()).then(|| now + HOLD_CHECK_INTERVAL)
         }
     }
 }
@@ -105,7 +108,7 @@ impl HistoryReaders<'_> {
         state: &MachineState,
         keyspace: KeyspaceId,
     ) -> Option<Revision> {
-        let within_lag = self.watches.behind().filter(|cursor| {
+        let within_lag = self.watches.lagging_cursors().filter(|cursor| {
             cursor.keyspace == keyspace
                 && age(now, state, cursor).is_some_and(|age| age < WATCH_LAG_MAX)
         });

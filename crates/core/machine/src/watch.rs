@@ -61,7 +61,7 @@ impl WatchTable {
     }
 
     /// Returns the cursors of the watches that have not caught up.
-    pub(crate) fn behind(&self) -> impl Iterator<Item = &WatchCursor> {
+    pub(crate) fn lagging_cursors(&self) -> impl Iterator<Item = &WatchCursor> {
         self.behind.iter().map(|id| &self.watches[id].cursor)
     }
 

@@ -64,5 +64,5 @@ pub(crate) fn decode_entry(entry: &synod_wal::WalEntry) -> Result<LogEntry, Mach
 }
 
 fn decode<T: Decode>(index: LogIndex, bytes: &[u8]) -> Result<T, MachineOpenError> {
-    decode_all(bytes).map_err(|source| MachineOpenError::Entry { index, source })
+    decode_all(bytes).map_err(|source| MachineOpenError::UndecodableEntry { index, source })
 }

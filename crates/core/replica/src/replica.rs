@@ -567,7 +567,7 @@ impl Replica {
                 self.raft.handle(now, RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
             }
             MachineNotice::Fatal { reason } => self.halt(&reason),
-            MachineNotice::IncomingHeld { snapshot, held: stored_bytes } => {
+            MachineNotice::IncomingProgress { snapshot, stored_bytes } => {
                 self.raft.handle(now, RaftInput::SnapshotProgress { snapshot, stored_bytes });
             }
             MachineNotice::IncomingReceived { snapshot, is_intact } => {
@@ -615,7 +615,7 @@ impl Replica {
     /// commits.
     fn enforce_retention(&mut self, now: Time) {
         if self.is_leader() && self.leases.is_running() {
-            for command in self.machine.due_drops(now) {
+            for command in self.machine.retention_commands(now) {
                 self.proposal_handler().propose_local(now, command);
             }
         }

@@ -467,10 +467,10 @@ pub(crate) fn log_recovery_warnings(report: &RecoveryReport) {
     for file in &report.corrupt_snapshots {
         tracing::warn!(%file, "skipped a damaged snapshot");
     }
-    if let Some(file) = report.missing {
+    if let Some(file) = report.missing_snapshot {
         tracing::warn!(%file, "skipped a missing snapshot");
     }
-    if let Some(damage) = &report.log_damage {
+    if let Some(damage) = &report.log_corruption {
         tracing::warn!(%damage, "the member continues without a part of its log");
     }
 }

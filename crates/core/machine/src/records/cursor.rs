@@ -49,8 +49,8 @@ impl ForwardCursor {
         keyspace_end: Position,
     ) -> Self {
         let (stream, is_from_start) = (NameHash::new(stream), after == Revision::ZERO);
-        let (next, run) = (after.next(), VecDeque::new());
-        Self { stream, is_from_start, next, upcoming: run, end, keyspace_end, visited: None }
+        let (next, upcoming) = (after.next(), VecDeque::new());
+        Self { stream, is_from_start, next, upcoming, end, keyspace_end, visited: None }
     }
 
     pub(super) fn is_done(&self) -> bool {

@@ -26,13 +26,13 @@ pub(crate) struct RecordFile {
     /// Total size of the records, excluding framing and index.
     pub(crate) weight: u64,
     /// The timestamp of the newest record.
-    pub(crate) newest: Time,
+    pub(crate) newest_time: Time,
 }
 
 impl RecordFile {
     pub(super) fn new(keyspace: KeyspaceId, first: Position) -> Self {
-        let (last, newest) = (Position::ZERO, Time::ZERO);
-        Self { keyspace, first, last, len: 0, checksum: 0, root_offset: 0, weight: 0, newest }
+        let (last, newest_time) = (Position::ZERO, Time::ZERO);
+        Self { keyspace, first, last, len: 0, checksum: 0, root_offset: 0, weight: 0, newest_time }
     }
 
     /// Returns the position of the newest record.
@@ -69,10 +69,10 @@ impl RecordFile {
     }
 
     /// Accounts for an appended record of `weight` bytes.
-    pub(super) fn add_record(&mut self, head: &StoredRecordHeader, weight: u64) {
-        self.last = head.position;
+    pub(super) fn add_record(&mut self, header: &StoredRecordHeader, weight: u64) {
+        self.last = header.position;
         self.weight += weight;
-        self.newest = self.newest.max(head.time);
+        self.newest_time = self.newest_time.max(header.time);
     }
 
     /// Returns the read that fetches a full file's index root.
@@ -84,9 +84,10 @@ impl RecordFile {
     /// Verifies `bytes` against this metadata and builds their index. The error is the offset at
     /// which verification stopped.
     pub(crate) fn build_index(&self, bytes: &[u8]) -> Result<MemoryIndex, u64> {
-        let (mut read, mut index) = (Self::new(self.keyspace, self.first), MemoryIndex::default());
-        let is_intact = read.consume_frames(bytes, &mut index).is_ok() && read == *self;
-        if is_intact { Ok(index) } else { Err(read.len) }
+        let (mut verified, mut index) =
+            (Self::new(self.keyspace, self.first), MemoryIndex::default());
+        let is_intact = verified.consume_frames(bytes, &mut index).is_ok() && verified == *self;
+        if is_intact { Ok(index) } else { Err(verified.len) }
     }
 
     /// Verifies and indexes the complete frames at the start of `bytes`, which continue the file.
@@ -96,12 +97,12 @@ impl RecordFile {
         bytes: &[u8],
         index: &mut MemoryIndex,
     ) -> Result<usize, &'static str> {
-        let stream = FrameCodec::records(self.keyspace, self.first);
+        let codec = FrameCodec::records(self.keyspace, self.first);
         let mut consumed = 0;
         while let Some(len) = claimed_len(&bytes[consumed..])
             && let Some(frame) = bytes[consumed..].get(..len)
         {
-            let decoded = stream.decode(frame, self.len).map_err(|_| "no intact record")?;
+            let decoded = codec.decode(frame, self.len).map_err(|_| "no intact record")?;
             if decoded.head.kind == FrameKind::Record {
                 let head =
                     StoredRecordHeader::decode(decoded.payload).map_err(|_| "invalid record")?;
@@ -124,7 +125,7 @@ impl Encode for RecordFile {
         self.checksum.encode(out);
         self.root_offset.encode(out);
         self.weight.encode(out);
-        self.newest.encode(out);
+        self.newest_time.encode(out);
     }
 }
 
@@ -138,7 +139,7 @@ impl Decode for RecordFile {
             checksum: u64::decode(input)?,
             root_offset: u64::decode(input)?,
             weight: u64::decode(input)?,
-            newest: Time::decode(input)?,
+            newest_time: Time::decode(input)?,
         })
     }
 }

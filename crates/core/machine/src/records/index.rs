@@ -58,8 +58,8 @@ pub(super) struct IndexRoot {
 pub(super) struct IndexLeaf(pub(super) Vec<RecordIndexEntry>);
 
 impl MemoryIndex {
-    pub(super) fn push(&mut self, head: &StoredRecordHeader, offset: u64) {
-        let StoredRecordHeader { stream, revision, position, prev_position, .. } = *head;
+    pub(super) fn push(&mut self, header: &StoredRecordHeader, offset: u64) {
+        let StoredRecordHeader { stream, revision, position, prev_position, .. } = *header;
         if (self.entries.len() as u64).is_multiple_of(OFFSET_INTERVAL) {
             self.offsets.0.push(offset_u32(offset));
         }

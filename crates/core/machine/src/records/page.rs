@@ -305,7 +305,7 @@ impl<M> PageReader<'_, M> {
         let Some(bytes) = bytes else { return self.fail_read(&page, &RecordReadError::Unreadable) };
         mark!(ReplicaRecordsRead);
         let read = match part.kind {
-            FilePartKind::Records => return self.on_part(page, part, &bytes),
+            FilePartKind::Records => return self.on_record_frames(page, part, &bytes),
             FilePartKind::Leaf => {
                 let leaf: Option<IndexLeaf> = read_frame(part, &bytes);
                 leaf.ok_or(RecordReadError::Unreadable)
@@ -345,14 +345,14 @@ impl<M> PageReader<'_, M> {
         self.out.reply(page.token, Err(error));
     }
 
-    fn on_part(&mut self, mut page: PageRead, part: FilePart, bytes: &[u8]) {
+    fn on_record_frames(&mut self, mut page: PageRead, part: FilePart, bytes: &[u8]) {
         let FileName::Records { keyspace, first } = part.file else { return };
-        let stream = FrameCodec::records(keyspace, first);
+        let codec = FrameCodec::records(keyspace, first);
         let (mut consumed, mut payloads) = (0, Vec::new());
         while let Some(len) = claimed_len(&bytes[consumed..])
             && let Some(frame) = bytes[consumed..].get(..len)
         {
-            let Ok(frame) = stream.decode(frame, part.offset + consumed as u64) else {
+            let Ok(frame) = codec.decode(frame, part.offset + consumed as u64) else {
                 return self.fail_read(&page, &RecordReadError::Unreadable);
             };
             consumed += len;

@@ -22,7 +22,7 @@ pub(crate) struct RecordStore {
     /// The indexes that are not on disk yet.
     indexes: BTreeMap<(KeyspaceId, Position), MemoryIndex>,
     /// Files that became full since the last job.
-    closed: Vec<(KeyspaceId, Position)>,
+    closed_files: Vec<(KeyspaceId, Position)>,
     /// The newest records of each keyspace.
     tails: BTreeMap<KeyspaceId, RecordTail>,
     pub(super) unwritten: Vec<DiskOp>,
@@ -31,9 +31,9 @@ pub(crate) struct RecordStore {
     /// The last position of each keyspace with new records since the last job.
     unsent: BTreeMap<KeyspaceId, Position>,
     /// The first job that failed because the disk was full.
-    stalled: Option<Ticket>,
+    stalled_job: Option<Ticket>,
     /// The retry in flight.
-    retrying: Option<Ticket>,
+    retry_job: Option<Ticket>,
     corrupt: BTreeSet<(KeyspaceId, Position)>,
     /// Files that retention has dropped, and that await removal.
     retired: Vec<(KeyspaceId, Position)>,
@@ -46,7 +46,7 @@ struct RecordWriteJob {
     /// The last position written for each keyspace.
     last_positions: BTreeMap<KeyspaceId, Position>,
     /// Files whose index this job writes.
-    closed: Vec<(KeyspaceId, Position)>,
+    closed_files: Vec<(KeyspaceId, Position)>,
     /// Kept for a retry.
     ops: Vec<DiskOp>,
 }
@@ -119,8 +119,9 @@ impl RecordStore {
         let name = |(keyspace, first)| FileName::Records { keyspace, first };
         let obsolete: Vec<FileName> = obsolete.into_iter().map(name).collect();
         // Pending writes would recreate the files.
-        let job = self.in_flight.iter_mut().map(|(_, job)| &mut job.ops);
-        for ops in job.chain([&mut self.unwritten]) {
+        let in_flight_ops =
+            self.in_flight.iter_mut().map(|(_, in_flight_ops)| &mut in_flight_ops.ops);
+        for ops in in_flight_ops.chain([&mut self.unwritten]) {
             ops.retain(|op| match op {
                 DiskOp::Sync { file } | DiskOp::Write { file, .. } => !obsolete.contains(file),
                 _ => true,
@@ -192,10 +193,10 @@ impl RecordStore {
             let key = self.file_for(record, options.record_file_bytes, &frame);
             let offset =
                 self.append_frame(key, &frame(FrameKind::Record), |out| record.encode(out));
-            let head = record.header();
-            self.indexes.entry(key).or_default().push(&head, offset);
+            let header = record.header();
+            self.indexes.entry(key).or_default().push(&header, offset);
             let file = self.files.get_mut(&key).expect("it was just written to");
-            file.add_record(&head, record.weight());
+            file.add_record(&header, record.weight());
             let tail = self.tails.entry(record.keyspace).or_default();
             tail.push(Arc::new(record.clone()), (self.files[&key].name(), offset));
             self.unannounced.insert(record.keyspace, record.position);
@@ -220,7 +221,7 @@ impl RecordStore {
                 mark!(ReplicaRecordFileFull);
                 if let Some((key, ..)) = full {
                     self.close_file(key, frame);
-                    self.closed.push(key);
+                    self.closed_files.push(key);
                 }
                 let key = (keyspace, first);
                 self.files.insert(key, RecordFile::new(keyspace, first));
@@ -288,11 +289,11 @@ impl RecordStore {
 
     /// Takes the queued operations, and tracks them as the job `ticket`.
     pub(crate) fn take_unwritten(&mut self, ticket: Ticket) -> Vec<DiskOp> {
-        let (last_positions, closed) =
-            (core::mem::take(&mut self.unsent), core::mem::take(&mut self.closed));
+        let (last_positions, closed_files) =
+            (core::mem::take(&mut self.unsent), core::mem::take(&mut self.closed_files));
         let ops = core::mem::take(&mut self.unwritten);
         self.in_flight
-            .push_back((ticket, RecordWriteJob { last_positions, closed, ops: ops.clone() }));
+            .push_back((ticket, RecordWriteJob { last_positions, closed_files, ops: ops.clone() }));
         ops
     }
 
@@ -303,50 +304,53 @@ impl RecordStore {
 
     /// Returns whether record writes are waiting for disk space.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.stalled.is_some() || self.retrying.is_some()
+        self.stalled_job.is_some() || self.retry_job.is_some()
     }
 
     /// Records that a job failed on a full disk. Returns `false` if writes were already stalled.
     pub(crate) fn stall(&mut self, ticket: Ticket) -> bool {
         let is_new = !self.is_stalled();
-        self.retrying = None;
-        self.stalled = Some(self.stalled.map_or(ticket, |earlier| earlier.min(ticket)));
+        self.retry_job = None;
+        self.stalled_job = Some(self.stalled_job.map_or(ticket, |earlier| earlier.min(ticket)));
         is_new
     }
 
     /// Merges the failed job and all later writes into the job `ticket`. Returns `None` if no job
     /// awaits a retry.
     pub(crate) fn retry(&mut self, ticket: Ticket) -> Option<Vec<DiskOp>> {
-        let from = self.stalled.take()?;
+        let from = self.stalled_job.take()?;
         // Include the writes that are still queued.
         self.take_unwritten(ticket);
         let first_failed = self.in_flight.partition_point(|(job, _)| *job < from);
-        let mut merged =
-            RecordWriteJob { last_positions: BTreeMap::new(), closed: Vec::new(), ops: Vec::new() };
-        for (_, RecordWriteJob { last_positions, closed, ops }) in
+        let mut merged = RecordWriteJob {
+            last_positions: BTreeMap::new(),
+            closed_files: Vec::new(),
+            ops: Vec::new(),
+        };
+        for (_, RecordWriteJob { last_positions, closed_files, ops }) in
             self.in_flight.drain(first_failed..)
         {
             merged.last_positions.extend(last_positions);
-            merged.closed.extend(closed);
+            merged.closed_files.extend(closed_files);
             merged.ops.extend(ops);
         }
         let ops = merged.ops.clone();
         self.in_flight.push_back((ticket, merged));
-        self.retrying = Some(ticket);
+        self.retry_job = Some(ticket);
         Some(ops)
     }
 
     /// Handles the completion of all jobs up to `ticket`.
     pub(crate) fn on_written(&mut self, ticket: Ticket) {
-        self.retrying.take_if(|retrying| *retrying <= ticket);
-        let is_done = |job: Ticket| job <= ticket && self.stalled.is_none_or(|from| job < from);
+        self.retry_job.take_if(|retrying| *retrying <= ticket);
+        let is_done = |job: Ticket| job <= ticket && self.stalled_job.is_none_or(|from| job < from);
         while self.in_flight.front().is_some_and(|(job, _)| is_done(*job)) {
-            let (_, RecordWriteJob { last_positions, closed, .. }) =
+            let (_, RecordWriteJob { last_positions, closed_files, .. }) =
                 self.in_flight.pop_front().expect("just seen");
             for (keyspace, last) in last_positions {
                 self.tails.entry(keyspace).or_default().on_written(last);
             }
-            for key in closed {
+            for key in closed_files {
                 self.indexes.remove(&key);
             }
         }
@@ -358,7 +362,7 @@ impl RecordStore {
         for (keyspace, last) in self.unsent.iter().filter(|(keyspace, _)| is_on_disk(keyspace)) {
             self.tails.entry(*keyspace).or_default().on_written(*last);
         }
-        for key in self.closed.extract_if(.., |(keyspace, _)| is_on_disk(keyspace)) {
+        for key in self.closed_files.extract_if(.., |(keyspace, _)| is_on_disk(keyspace)) {
             self.indexes.remove(&key);
         }
     }

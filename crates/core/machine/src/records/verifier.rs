@@ -32,7 +32,7 @@ impl RecordFileVerifier {
     }
 
     /// Advances to the next byte that `local` lacks. Returns the number of bytes skipped.
-    pub(crate) fn skip(&mut self, local: &RecordStore) -> u64 {
+    pub(crate) fn skip_local_bytes(&mut self, local: &RecordStore) -> u64 {
         let mut skipped = 0;
         while self.current.is_none()
             && let Some(expected) = self.expected.get(self.current_index)

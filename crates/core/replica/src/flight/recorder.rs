@@ -69,7 +69,7 @@ impl FlightRecorder {
 
     /// Records the outputs of [`Replica::open`].
     pub fn record_open(&mut self, now: Time, replica: &Replica, outputs: &[ReplicaOutput]) {
-        let copied = replica.recovery_report().copied.iter();
+        let copied = replica.recovery_report().unsynced_files.iter();
         self.unsynced = copied.map(ToString::to_string).collect();
         self.flush(now, outputs);
     }

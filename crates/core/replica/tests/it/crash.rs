@@ -61,7 +61,7 @@ fn check_recovery(node: &ReplicaFixture, acknowledged: &AcknowledgedResponses) {
     assert_eq!(node.replica.keyspaces().digest(), model.digest(), "at entry {applied}");
     let report = &opened;
     assert!(report.corrupt_snapshots.is_empty(), "a crash left a broken snapshot: {report:?}");
-    assert_eq!(report.missing, None, "a snapshot that was durable is gone");
+    assert_eq!(report.missing_snapshot, None, "a snapshot that was durable is gone");
     for (token, expected) in acknowledged {
         if let Ok(MachineResponse::Snapshot { index }) = expected {
             assert!(report.snapshot >= *index, "the snapshot at {index} is gone");

@@ -143,7 +143,7 @@ fn replays_startup_after_failed_sync() {
     }
     let mut restarted = RecordedReplica::open(disk, LARGE_LIMIT);
     restarted.run_workload(1);
-    assert_eq!(restarted.replica.recovery_report().copied, Vec::from_iter(unsynced));
+    assert_eq!(restarted.replica.recovery_report().unsynced_files, Vec::from_iter(unsynced));
     let recording =
         FlightRecording::read(&restarted.recorder.recording()).expect("decode recording");
     let replayed = recording.replay(|_, _, _| ()).expect("reopen replica");

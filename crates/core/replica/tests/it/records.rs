@@ -181,7 +181,7 @@ fn snapshot_without_its_records_is_corrupt() {
     assert_eq!(stored_records(&repaired.disk).len(), 60);
     let error = reopen_after([DiskOp::Remove { file: files[0] }, DiskOp::SyncDirectory]).err();
     let error = error.expect("the first file cannot be rebuilt");
-    assert!(matches!(error, MachineOpenError::Snapshot { .. }), "{error}");
+    assert!(matches!(error, MachineOpenError::CorruptSnapshot { .. }), "{error}");
 }
 
 /// Reads all pages of records that `pick` selects.

@@ -37,14 +37,14 @@ fn peers_repair_corrupt_log() {
         cluster.node(victim).disk.damage(file, |bytes| bytes[offset] ^= 1);
         cluster.start(victim).expect("peers can repair the member");
         let report = cluster.replica(victim).recovery_report().clone();
-        assert!(report.log_damage.is_some(), "byte {offset}");
+        assert!(report.log_corruption.is_some(), "byte {offset}");
         cluster.apply(put("k", "1"));
         cluster.converge();
         assert_eq!(cluster.value(victim, "key-29").as_deref(), Some("29"));
         assert_eq!(cluster.replica(victim).status().lost_up_to, LogPosition::ZERO);
         cluster.crash(victim);
         cluster.start(victim).expect("repaired");
-        assert_eq!(cluster.replica(victim).recovery_report().unknown, LogPosition::ZERO);
+        assert_eq!(cluster.replica(victim).recovery_report().lost_up_to, LogPosition::ZERO);
         cluster.converge();
     }
 }
@@ -142,7 +142,7 @@ fn does_not_vote_for_candidate_missing_lost_entries() {
     cluster.node(victim).disk.damage(file, |bytes| bytes[800] ^= 1);
     cluster.heal();
     cluster.start(victim).expect("peers can repair the member");
-    let lost_up_to = cluster.replica(victim).recovery_report().unknown;
+    let lost_up_to = cluster.replica(victim).recovery_report().lost_up_to;
     assert!(lost_up_to > LogPosition::ZERO);
     cluster.run_for(std::time::Duration::from_secs(30));
     assert_eq!(cluster.leader(), None, "no running member has the writes");

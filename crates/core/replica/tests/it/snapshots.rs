@@ -192,7 +192,7 @@ fn reports_and_skips_missing_snapshot_covered_by_log() {
         let mut node =
             ReplicaFixture::open(without_snapshots(), disk, seconds(9)).expect("the log covers it");
         node.finish_jobs();
-        assert_eq!(node.replica.recovery_report().missing, missing);
+        assert_eq!(node.replica.recovery_report().missing_snapshot, missing);
         assert_eq!(node.replica.keyspaces().digest(), digest);
     }
 }
@@ -207,7 +207,7 @@ fn open_fails_if_all_snapshots_are_corrupt() {
     }
     let error = node.reopen().expect_err("nothing to start from");
     assert!(
-        matches!(error, MachineOpenError::Snapshot { file, .. } if file == files[1]),
+        matches!(error, MachineOpenError::CorruptSnapshot { file, .. } if file == files[1]),
         "{error}"
     );
     assert!(error.to_string().contains("backup"), "{error}");

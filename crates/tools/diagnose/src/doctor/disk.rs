@@ -66,11 +66,11 @@ fn inspection_findings(inspection: &DirectoryInspection) -> Vec<DoctorFinding> {
             format!("it cannot start from this directory: {rejection}"),
         ));
     }
-    if let Some(damage) = &report.log_damage {
+    if let Some(damage) = &report.log_corruption {
         let detail = format!("{damage}; the other members will restore the missing entries");
         findings.push(DoctorFinding::warning("log", detail));
     }
-    for file in report.corrupt_snapshots.iter().chain(&report.missing) {
+    for file in report.corrupt_snapshots.iter().chain(&report.missing_snapshot) {
         let detail = format!("{file} is damaged or lost, but is not needed");
         findings.push(DoctorFinding::warning("snapshots", detail));
     }
