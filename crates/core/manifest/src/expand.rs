@@ -43,12 +43,12 @@ pub fn expand(app: &App) -> String {
 }
 
 fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::Result {
-    writeln!(out, "\n[service.{}]", key(&service.name))?;
-    let kind = match service.kind {
+    writeln!(out, "\n[service.{}]", format_key(&service.name))?;
+    let service_kind = match service.kind {
         Kind::Service => "service",
         Kind::Task => "task",
     };
-    writeln!(out, "kind = \"{kind}\"")?;
+    writeln!(out, "kind = \"{service_kind}\"")?;
     writeln!(out, "run = {}", array(service.run.iter().map(quote_template)))?;
     writeln!(out, "dir = {}", quote_literal(&relative(&service.dir, base)))?;
     if let Some(data) = &service.data {
@@ -104,22 +104,22 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
 
     if service.kind == Kind::Service {
         let health = &service.health;
-        writeln!(out, "\n[service.{}.health]", key(&service.name))?;
+        writeln!(out, "\n[service.{}.health]", format_key(&service.name))?;
         writeln!(out, "ready = {}", format_probe(ProbeRole::Ready, health.ready.as_ref()))?;
         writeln!(out, "live = {}", format_probe(ProbeRole::Live, health.live.as_ref()))?;
         writeln!(out, "start = {}", format_probe(ProbeRole::Start, health.start.as_ref()))?;
     }
     if !service.env.is_empty() {
-        writeln!(out, "\n[service.{}.env]", key(&service.name))?;
+        writeln!(out, "\n[service.{}.env]", format_key(&service.name))?;
         for (name, value) in &service.env {
-            writeln!(out, "{} = {}", key(name), quote_template(value))?;
+            writeln!(out, "{} = {}", format_key(name), quote_template(value))?;
         }
     }
     Ok(())
 }
 
 fn write_route(out: &mut String, route: &Route) -> std::fmt::Result {
-    writeln!(out, "\n[route.{}]", key(&route.name))?;
+    writeln!(out, "\n[route.{}]", format_key(&route.name))?;
     writeln!(out, "host = {}", quote_literal(&route.host))?;
     writeln!(out, "path = {}", quote_literal(&route.path))?;
     let targets = route.to.iter().map(|target| {
@@ -131,8 +131,12 @@ fn write_route(out: &mut String, route: &Route) -> std::fmt::Result {
 }
 
 fn write_subscription(out: &mut String, subscription: &Subscription) -> std::fmt::Result {
-    writeln!(out, "\n[subscription.{}]", key(&subscription.name))?;
-    writeln!(out, "on = {}", array(subscription.on.iter().map(|kind| quote_literal(kind))))?;
+    writeln!(out, "\n[subscription.{}]", format_key(&subscription.name))?;
+    writeln!(
+        out,
+        "on = {}",
+        array(subscription.on.iter().map(|event_type| quote_literal(event_type)))
+    )?;
     if let Some(to) = &subscription.to {
         writeln!(out, "to = {}", quote_literal(&format_endpoint(to)))?;
     }
@@ -174,20 +178,20 @@ fn write_retention(out: &mut String, retention: Retention) -> std::fmt::Result {
 }
 
 fn write_saga(out: &mut String, saga: &SagaSpec) -> std::fmt::Result {
-    writeln!(out, "\n[saga.{}]", key(&saga.name))?;
+    writeln!(out, "\n[saga.{}]", format_key(&saga.name))?;
     if let Some(on) = &saga.on {
         writeln!(out, "on = {}", quote_literal(on))?;
     }
     let expected = saga.steps.iter().filter_map(|step| match &step.action {
-        SagaAction::Expect(kind) => Some(quote_literal(kind)),
+        SagaAction::Expect(event_type) => Some(quote_literal(event_type)),
         _ => None,
     });
     let expected: Vec<_> = expected.collect();
-    let time = format_duration(saga.deadline);
+    let deadline = format_duration(saga.deadline);
     if !expected.is_empty() {
-        return writeln!(out, "expect = {}\nwithin = \"{time}\"", array(expected.into_iter()));
+        return writeln!(out, "expect = {}\nwithin = \"{deadline}\"", array(expected.into_iter()));
     }
-    writeln!(out, "deadline = \"{time}\"")?;
+    writeln!(out, "deadline = \"{deadline}\"")?;
     writeln!(out, "steps = [")?;
     for step in &saga.steps {
         writeln!(out, "  {},", inline_table(saga_step_fields(step)))?;
@@ -196,17 +200,17 @@ fn write_saga(out: &mut String, saga: &SagaSpec) -> std::fmt::Result {
 }
 
 fn saga_step_fields(step: &SagaStep) -> Vec<String> {
-    let (word, value) = match &step.action {
-        SagaAction::Approval(question) => ("approval", quote_literal(question)),
+    let (action_key, value) = match &step.action {
+        SagaAction::Approval(prompt) => ("approval", quote_literal(prompt)),
         SagaAction::Call(to) => ("call", quote_literal(&format_endpoint(to))),
-        SagaAction::Expect(kind) => ("expect", quote_literal(kind)),
-        SagaAction::Publish(kind) => ("publish", quote_literal(kind)),
+        SagaAction::Expect(event_type) => ("expect", quote_literal(event_type)),
+        SagaAction::Publish(event_type) => ("publish", quote_literal(event_type)),
         SagaAction::Saga(name) => ("saga", quote_literal(name)),
         SagaAction::Sleep(duration) => ("sleep", quote_literal(&format_duration(*duration))),
-        SagaAction::WaitFor(kind) => ("wait_for", quote_literal(kind)),
+        SagaAction::WaitFor(event_type) => ("wait_for", quote_literal(event_type)),
     };
     let mut fields =
-        vec![format!("name = {}", quote_literal(&step.name)), format!("{word} = {value}")];
+        vec![format!("name = {}", quote_literal(&step.name)), format!("{action_key} = {value}")];
     if let Some(undo) = &step.undo {
         fields.push(format!("undo = {}", quote_literal(&format_endpoint(undo))));
     }
@@ -228,7 +232,7 @@ fn format_endpoint(Listener { service, port, path }: &Listener) -> String {
 }
 
 fn write_schedule(out: &mut String, schedule: &Schedule) -> std::fmt::Result {
-    writeln!(out, "\n[schedule.{}]", key(&schedule.name))?;
+    writeln!(out, "\n[schedule.{}]", format_key(&schedule.name))?;
     writeln!(out, "cron = {}", quote_literal(&schedule.cron))?;
     writeln!(out, "zone = {}", quote_literal(&schedule.zone))?;
     writeln!(out, "event = {}", quote_literal(&schedule.event))?;
@@ -246,7 +250,7 @@ fn format_port(port: &Port) -> String {
         Protocol::Http => "http",
         Protocol::Tcp => "tcp",
     };
-    format!("{} = {{ port = {number}, proto = \"{protocol}\" }}", key(&port.name))
+    format!("{} = {{ port = {number}, proto = \"{protocol}\" }}", format_key(&port.name))
 }
 
 fn format_probe(role: ProbeRole, probe: Option<&Probe>) -> String {
@@ -300,7 +304,7 @@ fn quote_template(template: &Template) -> String {
     quote(&template.to_string())
 }
 
-fn key(name: &str) -> String {
+fn format_key(name: &str) -> String {
     if is_bare_key(name) { name.to_owned() } else { quote(name) }
 }
 

@@ -99,11 +99,11 @@ fn read_check(
     role: ProbeRole,
 ) -> Option<ProbeAction> {
     let text = reader.string(node)?;
-    let (word, argument) = match text.split_once(':') {
-        Some((word, argument)) => (word, Some(argument)),
+    let (check_kind, argument) = match text.split_once(':') {
+        Some((check_kind, argument)) => (check_kind, Some(argument)),
         None => (text.as_str(), None),
     };
-    match (word, argument) {
+    match (check_kind, argument) {
         ("http", Some(argument)) => read_http(reader, node, service, argument),
         ("log", Some(pattern)) => read_log(reader, node, role, pattern),
         ("tcp", port) => {
@@ -113,12 +113,13 @@ fn read_check(
         ("exec", Some(command)) => read_exec(reader, node, command),
         ("grpc", argument) => read_grpc(reader, node, service, argument),
         ("exec" | "http" | "log", None) => {
-            let message = format!("{word:?} needs an argument after a colon");
+            let message = format!("{check_kind:?} needs an argument after a colon");
             reader.report_help(node, message, CHECK_HELP);
             None
         }
         _ => {
-            let suggestion = did_you_mean(word, ["exec", "grpc", "http", "log", "none", "tcp"]);
+            let suggestion =
+                did_you_mean(check_kind, ["exec", "grpc", "http", "log", "none", "tcp"]);
             reader.report_help(node, format!("unknown check {text:?}{suggestion}"), CHECK_HELP);
             None
         }

@@ -72,22 +72,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn literals_round_trip(text in "[a${}]{0,12}", tail in any::<bool>()) {
+        fn literals_round_trip(text in "[a${}]{0,12}", ends_with_reference in any::<bool>()) {
             let mut template = Template::literal(&text);
-            if tail {
+            if ends_with_reference {
                 template.segments.push(TemplateSegment::AppName);
             }
-            let mut read = Template::default();
+            let mut parsed = Template::default();
             for piece in split_references(&template.to_string()).unwrap() {
                 match piece {
-                    TextPiece::Literal(literal) => read.push_literal(&literal),
+                    TextPiece::Literal(literal) => parsed.push_literal(&literal),
                     TextPiece::Reference(reference) => {
                         prop_assert_eq!(reference, "app.name");
-                        read.segments.push(TemplateSegment::AppName);
+                        parsed.segments.push(TemplateSegment::AppName);
                     }
                 }
             }
-            prop_assert_eq!(read, template);
+            prop_assert_eq!(parsed, template);
         }
     }
 }

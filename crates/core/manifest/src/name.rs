@@ -55,9 +55,10 @@ pub(crate) fn is_host(host: &str) -> bool {
 }
 
 fn is_host_label(label: &str) -> bool {
-    let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let is_label_byte =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     (1..=HOST_LABEL_LEN_MAX).contains(&label.len())
-        && label.bytes().all(inner)
+        && label.bytes().all(is_label_byte)
         && !label.starts_with('-')
         && !label.ends_with('-')
 }

@@ -102,10 +102,10 @@ pub(crate) fn check_fixed_ports(reader: &ManifestReader<'_>, outline: &ManifestO
         .flat_map(|service| service.ports.iter().map(|declared| (service.name, declared)))
         .collect();
     ports.sort_by_key(|(_, declared)| declared.node.span.start);
-    let mut taken: BTreeMap<u16, (&str, &str)> = BTreeMap::new();
+    let mut port_owners: BTreeMap<u16, (&str, &str)> = BTreeMap::new();
     for (service, declared) in ports {
         let Some(number) = declared.port.number else { continue };
-        if let Some((first_service, first_port)) = taken.get(&number) {
+        if let Some((first_service, first_port)) = port_owners.get(&number) {
             let message = format!(
                 "port {number} is already used by port {first_port:?} of service \
                  {first_service:?}"
@@ -113,6 +113,6 @@ pub(crate) fn check_fixed_ports(reader: &ManifestReader<'_>, outline: &ManifestO
             let help = "give one of them another number or \"auto\"";
             reader.report_help(declared.node, message, help);
         }
-        taken.entry(number).or_insert((service, &declared.port.name));
+        port_owners.entry(number).or_insert((service, &declared.port.name));
     }
 }

@@ -71,23 +71,26 @@ pub fn parse(text: &str, path: &Path, options: &ManifestOptions) -> Result<App, 
     let profiles = check_profiles(&reader, &root, options.profile.as_deref());
     let mut problems = reader.into_problems();
 
-    let mut chosen = None;
+    let mut selected_app = None;
     for name in profiles.iter().map(|name| Some(*name)).chain([None]) {
-        let is_chosen = name == options.profile.as_deref();
-        if name.is_none() && !is_chosen {
+        let is_selected = name == options.profile.as_deref();
+        if name.is_none() && !is_selected {
             continue;
         }
         let result = read_app(&file, text, path, &with_profile(&root, name), options);
-        if is_chosen {
-            chosen = result.map_err(|found| problems.extend(found)).ok();
-        } else if let Err(found) = result {
+        if is_selected {
+            selected_app =
+                result.map_err(|profile_problems| problems.extend(profile_problems)).ok();
+        } else if let Err(profile_problems) = result {
             let spans = profile_spans(&root, name);
-            problems.extend(found.into_iter().filter(|problem| is_within(&problem.span, &spans)));
+            problems.extend(
+                profile_problems.into_iter().filter(|problem| is_within(&problem.span, &spans)),
+            );
         }
     }
     sort_and_dedup(&mut problems);
     problems.truncate(PROBLEMS_MAX);
-    match chosen {
+    match selected_app {
         Some(app) if problems.is_empty() => Ok(app),
         _ => Err(problems),
     }
@@ -127,7 +130,7 @@ fn read_document(text: &str, path: &Path) -> Result<TomlNode, SyntaxError> {
 fn check_profiles<'n>(
     reader: &ManifestReader<'_>,
     root: &'n TomlNode,
-    chosen: Option<&str>,
+    selected_profile: Option<&str>,
 ) -> Vec<&'n str> {
     let entries = root.get("profile").and_then(|node| open_map(reader, node)).unwrap_or_default();
     let names = || entries.iter().map(|entry| entry.key.as_str());
@@ -136,10 +139,13 @@ fn check_profiles<'n>(
         reader.report_at(&entries[PROFILES_MAX].key_span, "profile", message, None);
         return Vec::new();
     }
-    if let Some(chosen) = chosen
-        && !names().any(|name| name == chosen)
+    if let Some(selected_profile) = selected_profile
+        && !names().any(|name| name == selected_profile)
     {
-        let message = format!("there is no profile {chosen:?}{}", did_you_mean(chosen, names()));
+        let message = format!(
+            "there is no profile {selected_profile:?}{}",
+            did_you_mean(selected_profile, names())
+        );
         let help = Some(labeled_list("the profiles are", names()));
         reader.report_at(&(0..0), "profile", message, help);
     }
@@ -186,14 +192,14 @@ fn read_app(
     if let Some(dir) = &options.daemon_dir {
         reader.set_daemon_dir(dir);
     }
-    let app = read_parts(&reader, path, root);
+    let app = read_top_level_tables(&reader, path, root);
     match app {
         Some(app) if !reader.has_problems() => Ok(app),
         _ => Err(reader.into_problems()),
     }
 }
 
-fn read_parts(reader: &ManifestReader<'_>, path: &Path, root: &TomlNode) -> Option<App> {
+fn read_top_level_tables(reader: &ManifestReader<'_>, path: &Path, root: &TomlNode) -> Option<App> {
     let section = ManifestSection::open(reader, root, &APP_KEYS)?;
     let name = section.require("app", "name the app in the first line: app = \"shop\"");
     let name = name.and_then(|node| read_app_name(reader, node));

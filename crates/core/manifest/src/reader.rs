@@ -92,10 +92,10 @@ impl<'a> ManifestReader<'a> {
             self.report(node, format!("must be a string, found {}", node.kind()));
             return None;
         };
-        let mut filled = String::new();
+        let mut substituted = String::new();
         for piece in self.pieces(node, text)? {
             match piece {
-                TextPiece::Literal(literal) => filled.push_str(&literal),
+                TextPiece::Literal(literal) => substituted.push_str(&literal),
                 TextPiece::Reference(reference) => {
                     self.report_at(
                         &self.reference_span(node, &reference),
@@ -107,7 +107,7 @@ impl<'a> ManifestReader<'a> {
                 }
             }
         }
-        Some(filled)
+        Some(substituted)
     }
 
     /// Splits `text` into literals and references, and substitutes variables.
@@ -149,10 +149,10 @@ impl<'a> ManifestReader<'a> {
     /// Returns the span of a reference within its string, or of the whole string if TOML escapes
     /// hide the reference.
     pub(crate) fn reference_span(&self, node: &TomlNode, reference: &str) -> Range<usize> {
-        let written = format!("${{{reference}}}");
+        let reference_text = format!("${{{reference}}}");
         let raw = self.source.text().get(node.span.clone()).unwrap_or_default();
-        match raw.find(&written) {
-            Some(index) => node.span.start + index..node.span.start + index + written.len(),
+        match raw.find(&reference_text) {
+            Some(index) => node.span.start + index..node.span.start + index + reference_text.len(),
             None => node.span.clone(),
         }
     }

@@ -98,8 +98,9 @@ fn read_targets(
         reader.report_help(node, message, TO_HELP);
         return None;
     }
-    let read: Vec<_> = nodes.iter().map(|node| read_target(reader, outline, node)).collect();
-    let targets = read.into_iter().collect::<Option<Vec<_>>>()?;
+    let parsed_targets: Vec<_> =
+        nodes.iter().map(|node| read_target(reader, outline, node)).collect();
+    let targets = parsed_targets.into_iter().collect::<Option<Vec<_>>>()?;
     for (index, target) in targets.iter().enumerate() {
         let is_same =
             |other: &RouteTarget| other.service == target.service && other.port == target.port;
@@ -191,14 +192,14 @@ fn find_port(service: &OutlineService<'_>, port: Option<&str>) -> Result<String,
 
 /// Reports routes with the same host and path.
 pub(crate) fn check_conflicts(reader: &ManifestReader<'_>, routes: &[(&TomlEntry, Route)]) {
-    let mut taken: BTreeMap<(&str, &str), &str> = BTreeMap::new();
+    let mut route_names: BTreeMap<(&str, &str), &str> = BTreeMap::new();
     for (entry, route) in routes {
         let key = (route.host.as_str(), route.path.as_str());
-        if let Some(first) = taken.get(&key) {
+        if let Some(first) = route_names.get(&key) {
             let message = format!("route {first:?} already matches {}{}", key.0, key.1);
             let node = entry.node.get("path").or(entry.node.get("host")).unwrap_or(&entry.node);
             reader.report_help(node, message, "give one of them another host or path");
         }
-        taken.entry(key).or_insert(&route.name);
+        route_names.entry(key).or_insert(&route.name);
     }
 }

@@ -84,10 +84,10 @@ pub(crate) fn read_saga_table(
     };
     let on = if let Some(on) = on { Some(on?) } else { None };
     let (deadline, steps) = (deadline?, steps?);
-    let sleeps = longest_sleep(&steps);
-    if sleeps >= deadline {
-        let (sleeps, time) = (format_duration(sleeps), format_duration(deadline));
-        let message = format!("its steps sleep for {sleeps}, but its deadline is {time}");
+    let total_sleep = longest_sleep(&steps);
+    if total_sleep >= deadline {
+        let (total_sleep, time) = (format_duration(total_sleep), format_duration(deadline));
+        let message = format!("its steps sleep for {total_sleep}, but its deadline is {time}");
         let help = "allow more time to reach the pivot, or the end if there is no pivot: deadline = \
              \"1000h\"";
         reader.report_help(section.get("deadline").unwrap_or(node), message, help);
@@ -100,10 +100,11 @@ pub(crate) fn read_saga_table(
 fn longest_sleep(steps: &[SagaStep]) -> Duration {
     let mut finish_times: BTreeMap<&str, Duration> = BTreeMap::new();
     for step in steps.iter().take_while(|step| !step.is_pivot) {
-        let earlier = step.after.iter().filter_map(|name| finish_times.get(name.as_str())).max();
+        let start_time = step.after.iter().filter_map(|name| finish_times.get(name.as_str())).max();
         let sleep =
             if let SagaAction::Sleep(duration) = step.action { duration } else { Duration::ZERO };
-        finish_times.insert(&step.name, earlier.copied().unwrap_or_default().saturating_add(sleep));
+        finish_times
+            .insert(&step.name, start_time.copied().unwrap_or_default().saturating_add(sleep));
     }
     finish_times.into_values().max().unwrap_or_default()
 }
@@ -119,15 +120,15 @@ fn read_expected(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Vec<Sag
     }
     let mut steps: Vec<SagaStep> = Vec::new();
     for node in nodes {
-        let kind = read_event_type(reader, node)?;
-        if steps.iter().any(|step| step.name == kind) {
-            reader.report(node, format!("{kind:?} is listed twice"));
+        let event_type = read_event_type(reader, node)?;
+        if steps.iter().any(|step| step.name == event_type) {
+            reader.report(node, format!("{event_type:?} is listed twice"));
             return None;
         }
         let (retry_min, retry_max) = defaults::SAGA_RETRY;
         steps.push(SagaStep {
-            name: kind.clone(),
-            action: SagaAction::Expect(kind),
+            name: event_type.clone(),
+            action: SagaAction::Expect(event_type),
             undo: None,
             after: Vec::new(),
             is_pivot: false,
@@ -161,14 +162,14 @@ fn read_steps(
 fn read_step(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    earlier: &[SagaStep],
+    earlier_steps: &[SagaStep],
     node: &TomlNode,
 ) -> Option<SagaStep> {
     let section = ManifestSection::open(reader, node, &STEP_KEYS)?;
     let name = section.require("name", "name the step: name = \"pay\"");
-    let name = name.and_then(|node| read_step_name(reader, earlier, node));
+    let name = name.and_then(|node| read_step_name(reader, earlier_steps, node));
     let action = read_action(reader, outline, &section, node);
-    let pivot = earlier.iter().find(|step| step.is_pivot);
+    let pivot = earlier_steps.iter().find(|step| step.is_pivot);
     let is_pivot = match section.get("pivot") {
         Some(node) => read_pivot(reader, pivot, node),
         None => Some(false),
@@ -193,7 +194,7 @@ fn read_step(
     let timeout = call_option("timeout").map_or(Some(defaults::SAGA_TIMEOUT), |node| {
         reader.duration(node, defaults::SAGA_TIMEOUT_RANGE)
     });
-    let after = read_after(reader, earlier, is_pivot == Some(true), section.get("after"));
+    let after = read_after(reader, earlier_steps, is_pivot == Some(true), section.get("after"));
     let (retry_min, retry_max) = retry?;
     Some(SagaStep {
         name: name?,
@@ -209,7 +210,7 @@ fn read_step(
 
 fn read_step_name(
     reader: &ManifestReader<'_>,
-    earlier: &[SagaStep],
+    earlier_steps: &[SagaStep],
     node: &TomlNode,
 ) -> Option<String> {
     let name = reader.string(node)?;
@@ -218,7 +219,7 @@ fn read_step_name(
         reader.report_help(node, format!("{name:?} is not a step name"), help);
         return None;
     }
-    if earlier.iter().any(|step| step.name == name) {
+    if earlier_steps.iter().any(|step| step.name == name) {
         reader.report(node, format!("duplicate step name {name:?}"));
         return None;
     }
@@ -231,8 +232,8 @@ fn read_action(
     section: &ManifestSection<'_>,
     step: &TomlNode,
 ) -> Option<SagaAction> {
-    let mut given = ACTIONS.into_iter().filter_map(|key| Some((key, section.get(key)?)));
-    let (Some((key, node)), None) = (given.next(), given.next()) else {
+    let mut actions = ACTIONS.into_iter().filter_map(|key| Some((key, section.get(key)?)));
+    let (Some((key, node)), None) = (actions.next(), actions.next()) else {
         reader.report_help(step, "a step must have exactly one action", ACTION_HELP);
         return None;
     };
@@ -240,7 +241,7 @@ fn read_action(
         "approval" => read_approval_prompt(reader, node).map(SagaAction::Approval),
         "call" => read_handler_endpoint(reader, outline, node, CALL_HELP).map(SagaAction::Call),
         "publish" => read_event_type(reader, node).map(SagaAction::Publish),
-        "saga" => read_nested(reader, outline, node).map(SagaAction::Saga),
+        "saga" => read_child_saga_name(reader, outline, node).map(SagaAction::Saga),
         "sleep" => reader.duration(node, defaults::SAGA_DEADLINE_RANGE).map(SagaAction::Sleep),
         _ => read_event_type(reader, node).map(SagaAction::WaitFor),
     }
@@ -257,16 +258,16 @@ fn read_approval_prompt(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<
 }
 
 fn read_event_type(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
-    let kind = reader.string(node)?;
-    if is_event_type(&kind) {
-        return Some(kind);
+    let event_type = reader.string(node)?;
+    if is_event_type(&event_type) {
+        return Some(event_type);
     }
     let help = "one type, without a wildcard: \"order.paid\"";
-    reader.report_help(node, format!("{kind:?} is not a valid event type"), help);
+    reader.report_help(node, format!("{event_type:?} is not a valid event type"), help);
     None
 }
 
-fn read_nested(
+fn read_child_saga_name(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     node: &TomlNode,
@@ -320,22 +321,22 @@ fn read_undo(
 /// earlier steps, and all later steps depend on the pivot.
 fn read_after(
     reader: &ManifestReader<'_>,
-    earlier: &[SagaStep],
+    earlier_steps: &[SagaStep],
     is_pivot: bool,
     node: Option<&TomlNode>,
 ) -> Option<Vec<String>> {
-    let names = || earlier.iter().map(|step| step.name.clone());
+    let names = || earlier_steps.iter().map(|step| step.name.clone());
     let mut after: Vec<String> = match node {
         None => names().next_back().into_iter().collect(),
         Some(node) => {
-            let read_name = |node| read_earlier_step_name(reader, earlier, node);
+            let read_name = |node| read_earlier_step_name(reader, earlier_steps, node);
             reader.list(node)?.iter().map(read_name).collect::<Option<_>>()?
         }
     };
     if is_pivot {
         after = names().collect();
     }
-    if let Some(pivot) = earlier.iter().find(|step| step.is_pivot)
+    if let Some(pivot) = earlier_steps.iter().find(|step| step.is_pivot)
         && !after.contains(&pivot.name)
     {
         after.push(pivot.name.clone());
@@ -347,11 +348,11 @@ fn read_after(
 
 fn read_earlier_step_name(
     reader: &ManifestReader<'_>,
-    earlier: &[SagaStep],
+    earlier_steps: &[SagaStep],
     node: &TomlNode,
 ) -> Option<String> {
     let name = reader.string(node)?;
-    let names = || earlier.iter().map(|step| step.name.as_str());
+    let names = || earlier_steps.iter().map(|step| step.name.as_str());
     if names().any(|item| item == name) {
         return Some(name);
     }
@@ -382,12 +383,14 @@ pub(crate) fn check_nested(
 /// Returns whether a saga triggers itself through events, with no step that could end or delay the
 /// loop.
 fn has_trigger_loop(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>) -> bool {
-    let (mut reached, mut pending) = (BTreeSet::new(), vec![saga]);
-    while let Some(item) = pending.pop() {
-        pending
-            .extend(triggered_sagas(item, sagas).filter(|next| reached.insert(next.name.as_str())));
+    let (mut reachable_sagas, mut pending) = (BTreeSet::new(), vec![saga]);
+    while let Some(current) = pending.pop() {
+        pending.extend(
+            triggered_sagas(current, sagas)
+                .filter(|next| reachable_sagas.insert(next.name.as_str())),
+        );
     }
-    reached.contains(saga.name.as_str())
+    reachable_sagas.contains(saga.name.as_str())
 }
 
 /// Returns the sagas that `saga` triggers, provided that it and its descendants only publish. A
@@ -396,18 +399,19 @@ fn triggered_sagas<'s>(
     saga: &'s SagaSpec,
     sagas: &'s BTreeMap<String, SagaSpec>,
 ) -> impl Iterator<Item = &'s SagaSpec> {
-    let all = with_descendants(&saga.name, sagas).into_iter().filter_map(|name| sagas.get(name));
-    let mut all: Vec<&SagaSpec> = all.collect();
+    let saga_tree =
+        with_descendants(&saga.name, sagas).into_iter().filter_map(|name| sagas.get(name));
+    let mut saga_tree: Vec<&SagaSpec> = saga_tree.collect();
     let is_immediate =
         |step: &SagaStep| matches!(step.action, SagaAction::Publish(_) | SagaAction::Saga(_));
-    if !all.iter().flat_map(|item| &item.steps).all(is_immediate) {
-        all.clear();
+    if !saga_tree.iter().flat_map(|item| &item.steps).all(is_immediate) {
+        saga_tree.clear();
     }
     sagas.values().filter(move |next| {
         let Some(on) = &next.on else { return false };
         let publishes_trigger =
-            |step: &SagaStep| matches!(&step.action, SagaAction::Publish(kind) if kind == on);
-        let mut others = all.iter().filter(|item| item.name != next.name);
+            |step: &SagaStep| matches!(&step.action, SagaAction::Publish(event_type) if event_type == on);
+        let mut others = saga_tree.iter().filter(|item| item.name != next.name);
         others.any(|item| on == "synod.saga.done" || item.steps.iter().any(publishes_trigger))
     })
 }
@@ -418,15 +422,15 @@ pub(crate) fn nesting_error(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>)
     let pivot = saga.steps.iter().position(|step| step.is_pivot);
     saga.steps.iter().enumerate().find_map(|(index, SagaStep { name, action, .. })| {
         let SagaAction::Saga(child) = action else { return None };
-        let all = with_descendants(child, sagas);
-        if all.contains(saga.name.as_str()) {
+        let saga_tree = with_descendants(child, sagas);
+        if saga_tree.contains(saga.name.as_str()) {
             return Some(format!("step {name:?} starts saga {child:?}, which starts this one"));
         }
         let has_pivot = |name: &&str| {
             sagas.get(*name).is_some_and(|saga| saga.steps.iter().any(|step| step.is_pivot))
         };
         let needs_no_undo = pivot.is_some_and(|pivot| pivot <= index);
-        (!needs_no_undo && all.iter().any(has_pivot)).then(|| {
+        (!needs_no_undo && saga_tree.iter().any(has_pivot)).then(|| {
             format!(
                 "step {name:?} starts saga {child:?}, which can't be undone past its pivot: make \
                  the step the pivot"
@@ -437,9 +441,9 @@ pub(crate) fn nesting_error(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>)
 
 /// Returns the names of a saga and of all sagas nested in it.
 fn with_descendants<'s>(name: &'s str, sagas: &'s BTreeMap<String, SagaSpec>) -> BTreeSet<&'s str> {
-    let (mut all, mut pending) = (BTreeSet::new(), vec![name]);
+    let (mut saga_tree, mut pending) = (BTreeSet::new(), vec![name]);
     while let Some(name) = pending.pop() {
-        if all.insert(name) {
+        if saga_tree.insert(name) {
             let steps = sagas.get(name).into_iter().flat_map(|saga| &saga.steps);
             pending.extend(steps.filter_map(|step| match &step.action {
                 SagaAction::Saga(name) => Some(name.as_str()),
@@ -447,5 +451,5 @@ fn with_descendants<'s>(name: &'s str, sagas: &'s BTreeMap<String, SagaSpec>) ->
             }));
         }
     }
-    all
+    saga_tree
 }

@@ -67,22 +67,22 @@ fn read_cron(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
 const EVENT_HELP: &str = "the event type to publish: event = \"report.due\"";
 
 fn read_event(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
-    let kind = reader.string(node)?;
-    if is_event_type(&kind) {
-        return Some(kind);
+    let event_type = reader.string(node)?;
+    if is_event_type(&event_type) {
+        return Some(event_type);
     }
-    reader.report_help(node, format!("{kind:?} is not a valid event type"), EVENT_HELP);
+    reader.report_help(node, format!("{event_type:?} is not a valid event type"), EVENT_HELP);
     None
 }
 
 /// Reads a time zone name. Uses the bundled database, so that every machine gives the same result.
 fn read_zone(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let zone = reader.string(node)?;
-    let known = TimeZoneDatabase::bundled();
-    if known.get(&zone).is_ok() {
+    let database = TimeZoneDatabase::bundled();
+    if database.get(&zone).is_ok() {
         return Some(zone);
     }
-    let names: Vec<String> = known.available().map(|name| name.to_string()).collect();
+    let names: Vec<String> = database.available().map(|name| name.to_string()).collect();
     let suggestion = did_you_mean(&zone, names.iter().map(String::as_str));
     let help = "an IANA time zone name: zone = \"Europe/Berlin\"";
     reader.report_help(node, format!("unknown time zone {zone:?}{suggestion}"), help);

@@ -97,7 +97,7 @@ pub(crate) fn open_map<'a>(
 }
 
 /// Keys of other tools, and their Synod equivalents.
-const FOREIGN_KEYS: [(&str, &str); 9] = [
+const OTHER_TOOL_KEYS: [(&str, &str); 9] = [
     ("cmd", "run"),
     ("command", "run"),
     ("cwd", "dir"),
@@ -127,7 +127,7 @@ fn check_key(reader: &ManifestReader<'_>, entry: &TomlEntry, keys: &SectionKeys)
         let is_equivalent =
             |(word, intended): &&(&str, &str)| *word == key && keys.supported.contains(intended);
         let intended =
-            FOREIGN_KEYS.iter().find(is_equivalent).map_or(key, |(_, intended)| intended);
+            OTHER_TOOL_KEYS.iter().find(is_equivalent).map_or(key, |(_, intended)| intended);
         format!("unknown key{}", did_you_mean(intended, keys.supported.iter().copied()))
     };
     reader.report_at(&entry.key_span, &entry.node.path, message, help);

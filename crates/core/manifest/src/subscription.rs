@@ -40,11 +40,12 @@ pub(crate) fn read_subscription(
     let name_is_valid = check_name(reader, entry, "subscription");
     let section = ManifestSection::open(reader, &entry.node, &SUBSCRIPTION_KEYS)?;
     let on = section.require("on", ON_HELP).and_then(|node| read_event_patterns(reader, node));
-    let to =
-        optional(section.get("to"), |node| read_handler_endpoint(reader, outline, node, TO_HELP));
-    let key = optional(section.get("key"), |node| read_key(reader, node));
+    let to = read_optional(section.get("to"), |node| {
+        read_handler_endpoint(reader, outline, node, TO_HELP)
+    });
+    let key = read_optional(section.get("key"), |node| read_key(reader, node));
     let from = match section.get("from") {
-        Some(node) => read_choice(reader, node, "start position", &FROM),
+        Some(node) => read_choice(reader, node, "start position", &FROM_CHOICES),
         None => Some(StartAt::Now),
     };
     let on_dead = match section.get("on_dead") {
@@ -86,7 +87,7 @@ pub(crate) fn read_subscription(
     })
 }
 
-fn optional<T>(
+fn read_optional<T>(
     node: Option<&TomlNode>,
     read: impl FnOnce(&TomlNode) -> Option<T>,
 ) -> Option<Option<T>> {
@@ -112,15 +113,15 @@ fn read_event_patterns(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<V
         return None;
     }
     let read = |node| {
-        let kind = reader.string(node)?;
-        if is_pattern(&kind) {
-            return Some(kind);
+        let pattern = reader.string(node)?;
+        if is_pattern(&pattern) {
+            return Some(pattern);
         }
-        reader.report_help(node, format!("{kind:?} is not a valid event type"), ON_HELP);
+        reader.report_help(node, format!("{pattern:?} is not a valid event type"), ON_HELP);
         None
     };
-    let kinds: Vec<_> = nodes.iter().map(read).collect();
-    kinds.into_iter().collect()
+    let patterns: Vec<_> = nodes.iter().map(read).collect();
+    patterns.into_iter().collect()
 }
 
 /// Returns whether `text` is an event type, a prefix followed by `.*`, or `*`.
@@ -212,15 +213,16 @@ fn read_key(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     None
 }
 
-const FROM: [(&str, StartAt); 2] = [("now", StartAt::Now), ("start", StartAt::Start)];
-const ON_DEAD: [(&str, OnDead); 2] = [("continue", OnDead::Continue), ("hold", OnDead::Hold)];
+const FROM_CHOICES: [(&str, StartAt); 2] = [("now", StartAt::Now), ("start", StartAt::Start)];
+const ON_DEAD_CHOICES: [(&str, OnDead); 2] =
+    [("continue", OnDead::Continue), ("hold", OnDead::Hold)];
 
 /// Reads `on_dead`. Accepts `"go-on"`, the older spelling of `"continue"`, but never suggests it.
 fn read_on_dead(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<OnDead> {
     if reader.string(node)? == "go-on" {
         return Some(OnDead::Continue);
     }
-    read_choice(reader, node, "dead letter policy", &ON_DEAD)
+    read_choice(reader, node, "dead letter policy", &ON_DEAD_CHOICES)
 }
 
 /// Reads a string that must be one of `choices`. `label` names the setting in errors.

@@ -35,10 +35,10 @@ impl SyntaxError {
 fn find_confusable(line: &str, index: usize) -> Option<(usize, ConfusableChar)> {
     let confusable =
         || line.char_indices().filter_map(|(index, c)| Some((index, ConfusableChar::lookup(c)?)));
-    let is_reached = |(found, confusable): &(usize, ConfusableChar)| {
-        found + confusable.character.len_utf8() >= index
+    let is_at_or_after_error = |(offset, confusable): &(usize, ConfusableChar)| {
+        offset + confusable.character.len_utf8() >= index
     };
-    confusable().find(is_reached).or_else(|| confusable().next())
+    confusable().find(is_at_or_after_error).or_else(|| confusable().next())
 }
 
 fn syntax_hint(text: &str, line: &str, message: &str) -> Option<String> {

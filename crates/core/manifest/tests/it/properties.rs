@@ -49,7 +49,7 @@ fn text() -> impl Strategy<Value = String> {
     })
 }
 
-fn literal(text: &str) -> String {
+fn toml_string(text: &str) -> String {
     // JSON strings are valid TOML basic strings, except for DEL.
     serde_json::to_string(text).unwrap().replace('\u{7f}', "\\u007f")
 }
@@ -58,7 +58,7 @@ fn manifest_with_arg(arg: &str) -> String {
     format!(
         "app = \"a\"\nvars.v = \"$\"\n[service.s0]\nrun = [\"p\", {}]\nports.http = \"auto\"\n\
          [route.r]\nto = \"s0\"\n",
-        literal(arg)
+        toml_string(arg)
     )
 }
 
@@ -73,15 +73,18 @@ fn probe(role: &'static str) -> impl Strategy<Value = String> {
         Just(log.into()),
     ];
     let timing = (option::of(duration()), option::of(duration()), option::of(duration()));
-    (check, any::<bool>(), timing).prop_map(move |(check, long, (every, timeout, grace))| {
-        if !long || check == "none" {
-            return format!("health.{role} = \"{check}\"\n");
-        }
-        let fields = [("every", every), ("timeout", timeout), ("grace", grace)];
-        let fields = fields.into_iter().filter_map(|(key, value)| Some((key, value?)));
-        let fields: String = fields.map(|(key, value)| format!(", {key} = \"{value}\"")).collect();
-        format!("health.{role} = {{ check = \"{check}\"{fields} }}\n")
-    })
+    (check, any::<bool>(), timing).prop_map(
+        move |(check, use_table_form, (every, timeout, grace))| {
+            if !use_table_form || check == "none" {
+                return format!("health.{role} = \"{check}\"\n");
+            }
+            let fields = [("every", every), ("timeout", timeout), ("grace", grace)];
+            let fields = fields.into_iter().filter_map(|(key, value)| Some((key, value?)));
+            let fields: String =
+                fields.map(|(key, value)| format!(", {key} = \"{value}\"")).collect();
+            format!("health.{role} = {{ check = \"{check}\"{fields} }}\n")
+        },
+    )
 }
 
 fn service(index: usize) -> impl Strategy<Value = String> {
@@ -95,7 +98,7 @@ fn service(index: usize) -> impl Strategy<Value = String> {
     (run, env, probes, restart, rest).prop_map(move |(run, env, probes, restart, rest)| {
         let (instances, build, grace, needs, update) = rest;
         let mut out = format!("[service.s{index}]\ninstances = {instances}\n");
-        let run: Vec<_> = run.iter().map(|word| literal(word)).collect();
+        let run: Vec<_> = run.iter().map(|word| toml_string(word)).collect();
         out.push_str(&format!("run = [\"./p\", {}]\n", run.join(", ")));
         out.push_str("ports = { http = \"auto\", db = { port = \"auto\", proto = \"tcp\" } }\n");
         out.push_str(&format!(
@@ -105,14 +108,17 @@ fn service(index: usize) -> impl Strategy<Value = String> {
         for probe in [probes.0, probes.1, probes.2].into_iter().flatten() {
             out.push_str(&probe);
         }
-        if let Some((min, more, codes)) = restart {
-            let max = min + more;
+        if let Some((min, backoff_range, codes)) = restart {
+            let max = min + backoff_range;
             out.push_str(&format!(
                 "restart = {{ backoff = \"{min}ms..{max}ms\", ok_exit = {codes:?} }}\n"
             ));
         }
         if let Some(build) = build.filter(|build| !build.trim().is_empty()) {
-            out.push_str(&format!("build = {}\n", literal(&Template::literal(&build).to_string())));
+            out.push_str(&format!(
+                "build = {}\n",
+                toml_string(&Template::literal(&build).to_string())
+            ));
         }
         if let Some(grace) = grace {
             out.push_str(&format!("stop.grace = \"{grace}\"\n"));
@@ -129,7 +135,7 @@ fn service(index: usize) -> impl Strategy<Value = String> {
         }
         out.push_str(&format!("[service.s{index}.env]\n"));
         for (key, value) in env {
-            out.push_str(&format!("{} = {}\n", literal(&key), literal(&value)));
+            out.push_str(&format!("{} = {}\n", toml_string(&key), toml_string(&value)));
         }
         out
     })
@@ -149,9 +155,9 @@ fn mutated() -> impl Strategy<Value = String> {
     let edit = (any::<prop::sample::Index>(), 0_usize..12, "[\\PC\n]{0,4}");
     vec(edit, 1..5).prop_map(|edits| {
         let mut characters: Vec<char> = SHOP.chars().collect();
-        for (index, cut, insert) in edits {
+        for (index, delete_count, insert) in edits {
             let index = index.index(characters.len());
-            let end = (index + cut).min(characters.len());
+            let end = (index + delete_count).min(characters.len());
             characters.splice(index..end, insert.chars());
             if characters.is_empty() {
                 break;
@@ -198,7 +204,7 @@ proptest! {
 
     #[test]
     fn handles_arbitrary_field_values(value in "[\\PC\n]{0,20}", key in "[a-z_]{1,10}") {
-        let value = literal(&value);
+        let value = toml_string(&value);
         for name in FIELDS {
             check_parse(&format!("app = \"a\"\n[service.s]\nrun = \"x\"\nports.p = 1\n{name} = {value}\n"));
         }
