@@ -84,7 +84,7 @@ pub struct PaxosNode {
     attempt: Option<BallotAttempt>,
     retry_at: Option<Time>,
     /// The highest ballot seen.
-    highest: Ballot,
+    highest_ballot: Ballot,
     chosen: Option<Bytes>,
     outputs: Vec<PaxosOutput>,
 }
@@ -93,7 +93,7 @@ impl PaxosNode {
     /// Creates a member from its persisted state, which is the default for a new member.
     #[must_use]
     pub fn open(options: PaxosOptions, seed: u64, restored: AcceptorState) -> Self {
-        let highest = restored.promised;
+        let highest_ballot = restored.promised;
         Self {
             options,
             rng: Xoshiro256::new(seed),
@@ -102,7 +102,7 @@ impl PaxosNode {
             proposal: None,
             attempt: None,
             retry_at: None,
-            highest,
+            highest_ballot,
             chosen: None,
             outputs: Vec::new(),
         }
@@ -156,8 +156,8 @@ impl PaxosNode {
             self.retry_at = None;
             return;
         }
-        let ballot = Ballot { round: self.highest.round + 1, member: self.options.id };
-        self.highest = ballot;
+        let ballot = Ballot { round: self.highest_ballot.round + 1, member: self.options.id };
+        self.highest_ballot = ballot;
         self.acceptor.promise(ballot);
         let ticket = self.persist();
         self.attempt = Some(BallotAttempt::new(ballot));
@@ -174,7 +174,9 @@ impl PaxosNode {
             PaxosMessage::Promise(ballot, accepted) => self.on_promise(from, ballot, accepted),
             PaxosMessage::Accept(ballot, value) => self.on_accept(from, ballot, value),
             PaxosMessage::Accepted(ballot) => self.on_accepted(from, ballot),
-            PaxosMessage::Refuse(promised) => self.highest = self.highest.max(promised),
+            PaxosMessage::Refuse(promised) => {
+                self.highest_ballot = self.highest_ballot.max(promised)
+            }
             PaxosMessage::Chosen(value) => self.choose(value),
         }
     }
@@ -184,7 +186,7 @@ impl PaxosNode {
             let promised = self.acceptor.promised;
             return self.send(from, PaxosMessage::Refuse(promised), None);
         }
-        self.highest = self.highest.max(ballot);
+        self.highest_ballot = self.highest_ballot.max(ballot);
         let ticket = self.persist();
         let accepted = self.acceptor.accepted.clone();
         self.send(from, PaxosMessage::Promise(ballot, accepted), Some(ticket));
@@ -217,7 +219,7 @@ impl PaxosNode {
             let promised = self.acceptor.promised;
             return self.send(from, PaxosMessage::Refuse(promised), None);
         }
-        self.highest = self.highest.max(ballot);
+        self.highest_ballot = self.highest_ballot.max(ballot);
         let ticket = self.persist();
         self.send(from, PaxosMessage::Accepted(ballot), Some(ticket));
     }

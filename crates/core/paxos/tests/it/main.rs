@@ -57,7 +57,7 @@ impl PaxosGroup {
         if self.messages.is_empty() {
             return;
         }
-        let slot = self.below(self.messages.len());
+        let slot = self.random_index(self.messages.len());
         let (from, to, message, after) = self.messages[slot].clone();
         if after.is_some_and(|after| self.disks[from].1.contains_key(&after)) {
             return self.sync(from);
@@ -81,14 +81,14 @@ impl PaxosGroup {
         self.nodes[node] = PaxosNode::open(options(node, members), self.rng.next_u64(), restored);
     }
 
-    fn below(&mut self, bound: usize) -> usize {
+    fn random_index(&mut self, bound: usize) -> usize {
         usize::try_from(self.rng.below(bound as u64)).expect("fits in usize")
     }
 }
 
 fn options(node: usize, members: usize) -> PaxosOptions {
-    let retry = Duration::from_millis(20);
-    PaxosOptions { id: id(node), members: (0..members).map(id).collect(), retry_timeout: retry }
+    let retry_timeout = Duration::from_millis(20);
+    PaxosOptions { id: id(node), members: (0..members).map(id).collect(), retry_timeout }
 }
 
 fn id(node: usize) -> MemberId {
@@ -106,7 +106,7 @@ fn chooses_one_value_under_faults() {
         let members = 1 + usize::try_from(seed % 5).expect("fits in usize");
         let mut group = PaxosGroup::new(seed, members);
         for round in 0..600_u64 {
-            let node = group.below(members);
+            let node = group.random_index(members);
             group.now = group.now + Duration::from_millis(1);
             match group.rng.below(40) {
                 0 => group.crash(node),
