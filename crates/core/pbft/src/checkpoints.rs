@@ -33,7 +33,7 @@ pub(crate) struct Checkpoints {
     /// Votes between the watermarks.
     tallies: BTreeMap<Sequence, VoteTally>,
     /// The newest checkpoint that this member has executed.
-    reached: Option<PbftVote>,
+    local_checkpoint: Option<PbftVote>,
     /// The digest of the ledger and the next roster, if the epoch ends there.
     epoch_end: Option<(Hash, Roster)>,
 }
@@ -45,7 +45,7 @@ impl Checkpoints {
             window: context.options.window,
             stable: None,
             tallies: BTreeMap::new(),
-            reached: None,
+            local_checkpoint: None,
             epoch_end: None,
         }
     }
@@ -65,12 +65,12 @@ impl Checkpoints {
 
     /// Votes for a checkpoint that this member has just executed. The vote is held until the
     /// decisions are durable, since peers will rely on this member to serve them.
-    pub(crate) fn on_reached(&mut self, context: &mut PbftContext, ledger: &Ledger) {
+    pub(crate) fn on_checkpoint_executed(&mut self, context: &mut PbftContext, ledger: &Ledger) {
         let vote = ledger.checkpoint_vote();
         if vote.epoch != context.committee().epoch {
             return;
         }
-        self.reached = Some(vote);
+        self.local_checkpoint = Some(vote);
         self.epoch_end = ledger.ends_epoch().then(|| (ledger.digest(), ledger.roster().clone()));
         self.check_divergence(context);
         if vote.sequence > self.low_watermark && context.is_voter() {
@@ -129,27 +129,34 @@ impl Checkpoints {
     pub(crate) fn handover(&self) -> Option<Handover> {
         let (ledger, roster) = self.epoch_end.as_ref()?;
         let certificate =
-            self.stable.as_ref().filter(|stable| Some(stable.vote) == self.reached)?;
+            self.stable.as_ref().filter(|stable| Some(stable.vote) == self.local_checkpoint)?;
         Some(Handover { certificate: certificate.clone(), ledger: *ledger, roster: roster.clone() })
     }
 
     /// Resends the stable certificate and this member's votes above the peer's low watermark.
-    pub(crate) fn resend(&self, context: &mut PbftContext, to: MemberId, peer_low: Sequence) {
-        if let Some(stable) = self.stable.as_ref().filter(|_| peer_low < self.low_watermark) {
+    pub(crate) fn resend(
+        &self,
+        context: &mut PbftContext,
+        to: MemberId,
+        peer_low_watermark: Sequence,
+    ) {
+        if let Some(stable) =
+            self.stable.as_ref().filter(|_| peer_low_watermark < self.low_watermark)
+        {
             context.send(to, PbftMessage::Stable(stable.clone()));
         }
-        for tally in self.tallies.range(peer_low.next()..).map(|(_, tally)| tally) {
-            if let Some(own) = tally.get(context.id) {
-                context.send(to, PbftMessage::Checkpoint(*own));
+        for tally in self.tallies.range(peer_low_watermark.next()..).map(|(_, tally)| tally) {
+            if let Some(own_vote) = tally.get(context.id) {
+                context.send(to, PbftMessage::Checkpoint(*own_vote));
             }
         }
     }
 
     fn check_divergence(&self, context: &mut PbftContext) {
-        if let (Some(own), Some(stable)) = (self.reached, &self.stable)
-            && own.contradicts(&stable.vote)
+        if let (Some(own_vote), Some(stable)) = (self.local_checkpoint, &self.stable)
+            && own_vote.contradicts(&stable.vote)
         {
-            context.emit(PbftEvent::Diverged { sequence: own.sequence });
+            context.emit(PbftEvent::Diverged { sequence: own_vote.sequence });
         }
     }
 }

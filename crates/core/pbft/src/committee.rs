@@ -66,7 +66,7 @@ impl Committee {
             return None;
         }
         let hash = vote.hash(self.cluster);
-        signatures.iter().map(|(by, signature)| self.claim(hash, *by, *signature)).collect()
+        signatures.iter().map(|(voter, signature)| self.claim(hash, *voter, *signature)).collect()
     }
 
     /// Pairs a signature with the voter's key from the roster. The sender of the message is

@@ -31,12 +31,12 @@ pub(crate) struct PbftContext {
     pub(crate) outputs: PbftOutputs,
     pub(crate) now: Time,
     /// The last clock reading, as (monotonic time, wall-clock time).
-    pub(crate) clock: (Time, Time),
+    pub(crate) clock_reading: (Time, Time),
 }
 
 impl PbftContext {
     pub(crate) fn wall_time(&self) -> Time {
-        self.clock.1 + self.now.since(self.clock.0)
+        self.clock_reading.1 + self.now.since(self.clock_reading.0)
     }
 
     pub(crate) fn committee(&self) -> &Committee {

@@ -165,7 +165,11 @@ impl DecisionLog {
 
     /// Returns about one chunk of the executed decisions after `after`, or none if the first was
     /// compacted.
-    pub(crate) fn after(&self, options: &PbftOptions, after: Sequence) -> Vec<CommittedBatch> {
+    pub(crate) fn executed_after(
+        &self,
+        options: &PbftOptions,
+        after: Sequence,
+    ) -> Vec<CommittedBatch> {
         let mut decisions = Vec::new();
         let (mut sequence, mut bytes) = (after.next(), 0);
         while sequence <= self.executed()

@@ -43,8 +43,8 @@ struct PaceMonitor {
     /// The start of the current wait, in which requests are pending but no proposal is in flight.
     waiting_since: Option<Time>,
     /// The number of long waits that ended in this period. `waited` is their total duration.
-    waits: u32,
-    waited: Duration,
+    long_wait_count: u32,
+    long_wait_total: Duration,
     /// Whether the primary was too slow in the previous period.
     is_slow: bool,
 }
@@ -75,8 +75,8 @@ impl FailureDetector {
     }
 
     /// Shortens the timeout after a fast batch. `waited` is the age of the oldest request.
-    pub(crate) fn on_executed(&mut self, options: &PbftOptions, waited: Duration) {
-        if waited < self.timeout(options) / 4 {
+    pub(crate) fn on_executed(&mut self, options: &PbftOptions, oldest_request_age: Duration) {
+        if oldest_request_age < self.timeout(options) / 4 {
             self.doublings = self.doublings.saturating_sub(1);
         }
     }
@@ -98,9 +98,10 @@ impl FailureDetector {
         &self,
         options: &PbftOptions,
         now: Time,
-        oldest: Option<Time>,
+        oldest_arrival: Option<Time>,
     ) -> bool {
-        let waits_since = oldest.map(|arrived| arrived.max(self.timer_start.unwrap_or(now)));
+        let waits_since =
+            oldest_arrival.map(|arrived| arrived.max(self.timer_start.unwrap_or(now)));
         self.pace.is_slow
             || waits_since.is_some_and(|since| now.since(since) >= self.timeout(options))
     }
@@ -116,21 +117,23 @@ impl PaceMonitor {
         Self {
             period_start: now,
             waiting_since: None,
-            waits: 0,
-            waited: Duration::ZERO,
+            long_wait_count: 0,
+            long_wait_total: Duration::ZERO,
             is_slow: false,
         }
     }
 
     fn observe(&mut self, now: Time, is_waiting: bool, period: Duration) -> bool {
-        let ended = self.waiting_since.take_if(|_| !is_waiting).map(|since| now.since(since));
-        if let Some(wait) = ended.filter(|wait| *wait >= LONG_WAIT) {
-            (self.waits, self.waited) = (self.waits + 1, self.waited + wait);
+        let finished_wait =
+            self.waiting_since.take_if(|_| !is_waiting).map(|since| now.since(since));
+        if let Some(wait) = finished_wait.filter(|wait| *wait >= LONG_WAIT) {
+            (self.long_wait_count, self.long_wait_total) =
+                (self.long_wait_count + 1, self.long_wait_total + wait);
         }
-        let spent = now.since(self.period_start);
-        if spent >= period {
+        let elapsed = now.since(self.period_start);
+        if elapsed >= period {
             // A single long wait is left to the request timeout.
-            let is_slow = self.waits > 1 && self.waited > spent / 2;
+            let is_slow = self.long_wait_count > 1 && self.long_wait_total > elapsed / 2;
             *self = Self { is_slow, waiting_since: self.waiting_since, ..Self::new(now) };
         }
         let starts_waiting = is_waiting && self.waiting_since.is_none();

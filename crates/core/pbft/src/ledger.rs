@@ -29,10 +29,10 @@ use crate::vote::{PbftVote, VotePhase};
 pub struct Ledger {
     sequence: Sequence,
     time: Time,
-    history: Hash,
+    history_hash: Hash,
     /// The epoch of the next batch. `start` is the last batch of the previous epoch.
     epoch: Epoch,
-    start: Sequence,
+    previous_epoch_end: Sequence,
     roster: Roster,
     /// The digest of the roster that each member last endorsed.
     endorsements: BTreeMap<MemberId, Hash>,
@@ -44,7 +44,7 @@ pub struct Ledger {
 struct SessionTimestamps {
     /// An upper bound on the timestamps of evicted sessions.
     floor: Time,
-    last: BTreeMap<u64, Time>,
+    last_by_session: BTreeMap<u64, Time>,
 }
 
 /// A decided batch, ready for the state machine.
@@ -108,9 +108,9 @@ impl Ledger {
         Self {
             sequence: Sequence::ZERO,
             time: Time::ZERO,
-            history: founders.digest(),
+            history_hash: founders.digest(),
             epoch: Epoch::ZERO,
-            start: Sequence::ZERO,
+            previous_epoch_end: Sequence::ZERO,
             roster: founders,
             endorsements: BTreeMap::new(),
             clients: BTreeMap::new(),
@@ -138,7 +138,7 @@ impl Ledger {
     /// Returns whether the last executed batch ended its epoch.
     #[must_use]
     pub fn ends_epoch(&self) -> bool {
-        self.epoch > Epoch::ZERO && self.start == self.sequence
+        self.epoch > Epoch::ZERO && self.previous_epoch_end == self.sequence
     }
 
     /// Returns a digest that covers every batch so far, the clients' timestamps and the roster.
@@ -157,20 +157,21 @@ impl Ledger {
 
     /// Returns the checkpoint vote for the current state.
     pub(crate) fn checkpoint_vote(&self) -> PbftVote {
-        let next = self.ends_epoch().then_some(&self.roster);
+        let next_roster = self.ends_epoch().then_some(&self.roster);
         PbftVote {
             phase: VotePhase::Checkpoint,
             epoch: Epoch::new(self.epoch.get() - u64::from(self.ends_epoch())),
             view: View::ZERO,
             sequence: self.sequence,
-            digest: checkpoint_digest(self.digest(), next),
+            digest: checkpoint_digest(self.digest(), next_roster),
         }
     }
 
     /// Returns whether the request is newer than all admitted requests of its session.
     pub(crate) fn is_new(&self, request: &SignedRequest) -> bool {
         self.clients.get(&request.client()).is_none_or(|sessions| {
-            request.timestamp() > *sessions.last.get(&request.session()).unwrap_or(&sessions.floor)
+            request.timestamp()
+                > *sessions.last_by_session.get(&request.session()).unwrap_or(&sessions.floor)
         })
     }
 
@@ -182,22 +183,23 @@ impl Ledger {
     ) -> BatchExecution {
         self.sequence = self.sequence.next();
         self.update_time(options, batch.time());
-        self.history = Hash::of("history", &(self.history, batch.digest()));
-        let mut next = None;
+        self.history_hash = Hash::of("history", &(self.history_hash, batch.digest()));
+        let mut next_roster = None;
         let mut requests = Vec::with_capacity(batch.requests().len());
         for request in batch.requests() {
             if let Some(access) = self.admit(options, request) {
                 let verdict = match request.operation() {
                     PbftOperation::Commands(_) => RequestVerdict::Admitted(access),
                     PbftOperation::Endorse { epoch, roster } => {
-                        self.endorse(request.client(), *epoch, roster, &mut next)
+                        self.endorse(request.client(), *epoch, roster, &mut next_roster)
                     }
                 };
                 requests.push((request.clone(), verdict));
             }
         }
-        if let Some(roster) = next {
-            (self.epoch, self.start, self.roster) = (self.epoch.next(), self.sequence, roster);
+        if let Some(roster) = next_roster {
+            (self.epoch, self.previous_epoch_end, self.roster) =
+                (self.epoch.next(), self.sequence, roster);
             self.endorsements.clear();
         }
         let is_checkpoint =
@@ -233,8 +235,8 @@ impl Ledger {
             return None;
         }
         let sessions = self.clients.entry(request.client()).or_default();
-        sessions.last.insert(request.session(), timestamp);
-        if sessions.last.len() > options.sessions_max {
+        sessions.last_by_session.insert(request.session(), timestamp);
+        if sessions.last_by_session.len() > options.sessions_max {
             sessions.evict_older_half();
         }
         Some(access)
@@ -245,12 +247,13 @@ impl Ledger {
         key: PublicKey,
         epoch: Epoch,
         roster: &Roster,
-        next: &mut Option<Roster>,
+        next_roster: &mut Option<Roster>,
     ) -> RequestVerdict {
         let Some(member) = self.roster.member_by_key(key) else {
             return RequestVerdict::Rejected(PbftRequestError::NotMember);
         };
-        let is_superseded = epoch != self.epoch || next.as_ref().is_some_and(|next| next != roster);
+        let is_superseded = epoch != self.epoch
+            || next_roster.as_ref().is_some_and(|next_roster| next_roster != roster);
         if is_superseded || self.roster.check_successor(roster).is_err() {
             return RequestVerdict::Rejected(PbftRequestError::RosterConflict);
         }
@@ -259,7 +262,7 @@ impl Ledger {
         let count = self.endorsements.values().filter(|endorsed| **endorsed == digest).count();
         let needed = self.roster.quorum();
         if count >= needed {
-            *next = Some(roster.clone());
+            *next_roster = Some(roster.clone());
         }
         RequestVerdict::Endorsed { count: count as u32, needed: needed as u32 }
     }
@@ -267,9 +270,11 @@ impl Ledger {
     /// Evicts expired sessions, but only for keys that have many. Other keys keep theirs, so that
     /// their floor does not rise while the clocks are wrong.
     fn evict_expired_sessions(&mut self, options: &PbftOptions) {
-        let crowded =
-            self.clients.values_mut().filter(|it| it.last.len() > options.sessions_max / 16);
-        for SessionTimestamps { floor, last } in crowded {
+        let busy_clients = self
+            .clients
+            .values_mut()
+            .filter(|it| it.last_by_session.len() > options.sessions_max / 16);
+        for SessionTimestamps { floor, last_by_session: last } in busy_clients {
             last.retain(|_, last| {
                 let is_expired = self.time.since(*last) > options.request_lifetime;
                 *floor = if is_expired { (*last).max(*floor) } else { *floor };
@@ -283,10 +288,10 @@ impl SessionTimestamps {
     /// Raises the floor to the median timestamp. The floor is per key, so other clients are
     /// unaffected.
     fn evict_older_half(&mut self) {
-        let mut timestamps: Vec<Time> = self.last.values().copied().collect();
+        let mut timestamps: Vec<Time> = self.last_by_session.values().copied().collect();
         timestamps.sort_unstable();
         self.floor = self.floor.max(timestamps[(timestamps.len() - 1) / 2]);
-        self.last.retain(|_, last| *last > self.floor);
+        self.last_by_session.retain(|_, last| *last > self.floor);
     }
 }
 
@@ -297,7 +302,8 @@ variants!(PbftRequestError, "a rejection reason" {
 
 impl Encode for Ledger {
     fn encode(&self, out: &mut Vec<u8>) {
-        ((self.sequence, self.time), (self.history, (self.epoch, self.start))).encode(out);
+        ((self.sequence, self.time), (self.history_hash, (self.epoch, self.previous_epoch_end)))
+            .encode(out);
         self.roster.encode(out);
         encode_map(&self.endorsements, out);
         encode_map(&self.clients, out);
@@ -306,23 +312,33 @@ impl Encode for Ledger {
 
 impl Decode for Ledger {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let ((sequence, time), (history, (epoch, start))) = Decode::decode(input)?;
+        let ((sequence, time), (history_hash, (epoch, previous_epoch_end))) =
+            Decode::decode(input)?;
         let roster = Roster::decode(input)?;
         let (endorsements, clients) = (decode_map(input)?, decode_map(input)?);
-        Ok(Self { sequence, time, history, epoch, start, roster, endorsements, clients })
+        Ok(Self {
+            sequence,
+            time,
+            history_hash,
+            epoch,
+            previous_epoch_end,
+            roster,
+            endorsements,
+            clients,
+        })
     }
 }
 
 impl Encode for SessionTimestamps {
     fn encode(&self, out: &mut Vec<u8>) {
         self.floor.encode(out);
-        encode_map(&self.last, out);
+        encode_map(&self.last_by_session, out);
     }
 }
 
 impl Decode for SessionTimestamps {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { floor: Time::decode(input)?, last: decode_map(input)? })
+        Ok(Self { floor: Time::decode(input)?, last_by_session: decode_map(input)? })
     }
 }
 

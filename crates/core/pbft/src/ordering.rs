@@ -41,7 +41,7 @@ pub(crate) struct OrderingState {
     /// The highest sequence number proposed in this view.
     last_proposed: Sequence,
     /// The last view in which clock skew was reported.
-    clock_warned: Option<View>,
+    skew_reported_view: Option<View>,
 }
 
 /// The voting state of one sequence number.
@@ -73,7 +73,7 @@ pub(crate) struct Orderer<'a> {
 
 impl OrderingState {
     /// Returns whether a proposal of this view is undecided.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub(crate) fn has_proposals_in_flight(&self) -> bool {
         !self.in_flight.is_empty()
     }
 
@@ -82,8 +82,11 @@ impl OrderingState {
     }
 
     /// Returns the prepared certificates above the low watermark, for a view change.
-    pub(crate) fn prepared(&self, low: Sequence) -> Vec<QuorumCertificate> {
-        self.slots.range(low.next()..).filter_map(|(_, slot)| slot.prepared.clone()).collect()
+    pub(crate) fn prepared_certificates(&self, low_watermark: Sequence) -> Vec<QuorumCertificate> {
+        self.slots
+            .range(low_watermark.next()..)
+            .filter_map(|(_, slot)| slot.prepared.clone())
+            .collect()
     }
 
     pub(crate) fn on_view_ended(&mut self) {
@@ -92,11 +95,12 @@ impl OrderingState {
     }
 
     /// Drops the slots up to the low watermark, and removes decided batches from `in_flight`.
-    pub(crate) fn prune(&mut self, low: Sequence, decisions: &DecisionLog) {
-        while self.slots.first_key_value().is_some_and(|(sequence, _)| *sequence <= low) {
+    pub(crate) fn prune(&mut self, low_watermark: Sequence, decisions: &DecisionLog) {
+        while self.slots.first_key_value().is_some_and(|(sequence, _)| *sequence <= low_watermark) {
             self.slots.pop_first();
         }
-        self.in_flight.retain(|sequence| *sequence > low && !decisions.is_decided(*sequence));
+        self.in_flight
+            .retain(|sequence| *sequence > low_watermark && !decisions.is_decided(*sequence));
     }
 
     pub(crate) fn restore_accepted(&mut self, proposal: SignedVote, batch: Option<RequestBatch>) {
@@ -121,13 +125,13 @@ impl OrderingState {
         let mut bytes = 0;
         for (_, slot) in self.slots.range(executed.next()..) {
             let Some(proposal) = slot.proposal_in(view) else { continue };
-            let is_of_view = |own: &&SignedVote| own.vote.view == view;
-            if let Some(own) = slot.prepares.get(context.id).filter(is_of_view) {
-                context.send(to, slot.prepare_message(*own, proposal));
+            let is_in_view = |own_vote: &&SignedVote| own_vote.vote.view == view;
+            if let Some(own_vote) = slot.prepares.get(context.id).filter(is_in_view) {
+                context.send(to, slot.prepare_message(*own_vote, proposal));
                 bytes += slot.batch(proposal.vote.digest).map_or(0, RequestBatch::size);
             }
-            if let Some(own) = slot.commits.get(context.id).filter(is_of_view) {
-                context.send(to, PbftMessage::Commit(*own));
+            if let Some(own_vote) = slot.commits.get(context.id).filter(is_in_view) {
+                context.send(to, PbftMessage::Commit(*own_vote));
             }
             if bytes >= context.options.batch_bytes_max {
                 break;
@@ -145,11 +149,11 @@ impl Orderer<'_> {
             return;
         };
         let options = self.context.options;
-        let low = self.checkpoints.low_watermark();
+        let low_watermark = self.checkpoints.low_watermark();
         while self.state.in_flight.len() < options.in_flight_max
             && self.pending.first_unproposed().is_some()
-            && let sequence = self.state.last_proposed.max(low).max(last_decided).next()
-            && sequence <= low.plus(options.window - options.checkpoint_period)
+            && let sequence = self.state.last_proposed.max(low_watermark).max(last_decided).next()
+            && sequence <= low_watermark.plus(options.window - options.checkpoint_period)
         {
             let batch = self.pending.next_batch(self.context);
             let (epoch, digest) = (self.context.committee().epoch, batch.digest());
@@ -192,7 +196,7 @@ impl Orderer<'_> {
 
     pub(crate) fn on_commit(&mut self, signed: SignedVote) {
         let PbftVote { sequence, digest, .. } = signed.vote;
-        if !self.is_current(&signed.vote) {
+        if !self.is_in_epoch_and_window(&signed.vote) {
             return;
         }
         let slot = self.state.slots.entry(sequence).or_default();
@@ -252,17 +256,17 @@ impl Orderer<'_> {
         if let Some(batch) = slot.batch(digest) {
             self.pending.on_proposed(self.context, self.decisions.ledger(), batch);
         }
-        let own = if proposal.voter == self.context.id {
+        let own_vote = if proposal.voter == self.context.id {
             proposal
         } else {
             slot.prepares.add(proposal);
             self.context.sign(proposal.vote)
         };
-        self.context.journal.send_when_durable(slot.prepare_message(own, proposal));
+        self.context.journal.send_when_durable(slot.prepare_message(own_vote, proposal));
     }
 
     fn count_prepare(&mut self, signed: SignedVote) {
-        if !self.is_current(&signed.vote) {
+        if !self.is_in_epoch_and_window(&signed.vote) {
             return;
         }
         let slot = self.state.slots.entry(signed.vote.sequence).or_default();
@@ -295,8 +299,8 @@ impl Orderer<'_> {
     }
 
     fn vote_to_commit(&mut self, prepared: PbftVote) {
-        let own = self.context.sign(PbftVote { phase: VotePhase::Commit, ..prepared });
-        self.context.journal.send_when_durable(PbftMessage::Commit(own));
+        let own_vote = self.context.sign(PbftVote { phase: VotePhase::Commit, ..prepared });
+        self.context.journal.send_when_durable(PbftMessage::Commit(own_vote));
     }
 
     /// Returns whether the batch's time is close to the local clock (§4.6), allowing for message
@@ -304,7 +308,7 @@ impl Orderer<'_> {
     fn is_timely(&mut self, view: View, batch: &RequestBatch) -> bool {
         let (wall, skew) = (self.context.wall_time(), self.context.options.clock_skew_max);
         let is_timely = batch.time() <= wall + skew && wall <= batch.time() + skew + self.timeout;
-        if !is_timely && self.state.clock_warned.replace(view) != Some(view) {
+        if !is_timely && self.state.skew_reported_view.replace(view) != Some(view) {
             self.context.emit(PbftEvent::ClockSkew { primary: self.primary(view) });
         }
         is_timely
@@ -315,15 +319,15 @@ impl Orderer<'_> {
     fn has_valid_requests(&self, batch: &RequestBatch) -> bool {
         let committee = self.context.committee();
         let requests = batch.requests().iter();
-        let unchecked = requests.clone().filter(|request| !self.pending.contains(request));
+        let unverified = requests.clone().filter(|request| !self.pending.contains(request));
         let claims: Vec<SignatureClaim> =
-            unchecked.map(|request| request.claim(committee.cluster)).collect();
+            unverified.map(|request| request.claim(committee.cluster)).collect();
         batch.size() <= self.context.options.batch_bytes_max
             && requests.clone().all(|request| committee.roster.access(request.client()).is_some())
             && (claims.is_empty() || self.context.verifier().verify_all(&claims))
     }
 
-    fn is_current(&self, vote: &PbftVote) -> bool {
+    fn is_in_epoch_and_window(&self, vote: &PbftVote) -> bool {
         vote.epoch == self.context.committee().epoch && self.checkpoints.is_in_window(vote.sequence)
     }
 
@@ -346,10 +350,10 @@ impl VotingSlot {
     }
 
     /// Builds the message for this member's prepare vote. The primary's message includes the batch.
-    fn prepare_message(&self, own: SignedVote, proposal: SignedVote) -> PbftMessage {
-        match self.batch(own.vote.digest).filter(|_| own == proposal) {
-            Some(batch) => PbftMessage::PrePrepare { signed: own, batch: batch.clone() },
-            None => PbftMessage::Prepare { signed: own, proposal: proposal.signature },
+    fn prepare_message(&self, own_vote: SignedVote, proposal: SignedVote) -> PbftMessage {
+        match self.batch(own_vote.vote.digest).filter(|_| own_vote == proposal) {
+            Some(batch) => PbftMessage::PrePrepare { signed: own_vote, batch: batch.clone() },
+            None => PbftMessage::Prepare { signed: own_vote, proposal: proposal.signature },
         }
     }
 }

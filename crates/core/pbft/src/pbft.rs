@@ -53,13 +53,13 @@ impl Pbft {
     /// # Panics
     /// Panics if the window is shorter than three checkpoint periods.
     #[must_use]
-    pub fn open(now: Time, options: PbftOptions, restored: PbftStartState) -> Self {
+    pub fn open(now: Time, options: PbftOptions, start_state: PbftStartState) -> Self {
         assert!(
             options.window >= 3 * options.checkpoint_period,
             "the window must span at least three checkpoint periods"
         );
         let RecoveredComponents { context, checkpoints, decisions, ordering, views, snapshot } =
-            restored.replay(now, options);
+            start_state.replay(now, options);
         let mut pbft = Self {
             context,
             checkpoints,
@@ -88,7 +88,7 @@ impl Pbft {
     pub fn handle(&mut self, now: Time, input: PbftInput) {
         self.context.now = now;
         match input {
-            PbftInput::Clock { wall } => self.context.clock = (now, wall),
+            PbftInput::Clock { wall } => self.context.clock_reading = (now, wall),
             PbftInput::Durable { ticket } => {
                 let compact_before = self.context.journal.on_durable(ticket);
                 self.context
@@ -105,7 +105,7 @@ impl Pbft {
             PbftInput::SnapshotCreated(snapshot) => self.on_snapshot(snapshot),
             PbftInput::SnapshotPersisted { sequence, is_durable } => {
                 if let Some((snapshot, ledger)) = self.transfer.on_persisted(sequence, is_durable) {
-                    self.install(snapshot, ledger);
+                    self.install_snapshot(snapshot, ledger);
                 }
             }
             PbftInput::SnapshotRead { sequence, contents } => {
@@ -135,7 +135,9 @@ impl Pbft {
             }
             // Wait for the peers' progress: a primary started on an empty disk by mistake would
             // otherwise reuse sequence numbers.
-            if let Some(last_decided) = self.peers.executed(&self.context.committee().roster) {
+            if let Some(last_decided) =
+                self.peers.confirmed_executed(&self.context.committee().roster)
+            {
                 self.orderer().propose(last_decided);
             }
             self.watch_primary();
@@ -193,8 +195,8 @@ impl Pbft {
         PbftStatus {
             epoch: self.context.committee().epoch,
             view: self.views.view(),
-            is_active: self.views.active().is_some(),
-            suspects: self.suspects(),
+            is_active: self.views.active_view().is_some(),
+            suspects: self.suspects_primary(),
             is_stalled: self.is_stalled(),
             stable: self.checkpoints.low_watermark(),
             executed: self.decisions.executed(),
@@ -232,7 +234,7 @@ impl Pbft {
             .for_each(|record| self.context.append_record(record));
         if let Some(snapshot) = snapshot {
             self.transfer.add_snapshot(snapshot);
-            self.checkpoints.on_reached(&mut self.context, self.decisions.ledger());
+            self.checkpoints.on_checkpoint_executed(&mut self.context, self.decisions.ledger());
         }
         if !self.context.is_voter() {
             return;
@@ -249,7 +251,7 @@ impl Pbft {
     fn send_durable_votes(&mut self) {
         while let Some(message) = self.context.journal.release() {
             self.context.broadcast(&message);
-            self.views.on_released(&message);
+            self.views.on_message_durable(&message);
             self.on_message(self.context.id, message);
         }
     }
@@ -275,8 +277,8 @@ impl Pbft {
                 transfer.on_chunk(context, from, (sequence, offset), bytes);
             }
             PbftMessage::Commit(signed) => self.orderer().on_commit(signed),
-            PbftMessage::Decisions(sent) => {
-                if decisions.on_decisions(context, sent)
+            PbftMessage::Decisions(batches) => {
+                if decisions.on_decisions(context, batches)
                     && let after = decisions.complete_until()
                     && self.peers.has_more(from, after)
                 {
@@ -314,11 +316,12 @@ impl Pbft {
             PbftMessage::FetchChunk { sequence, offset } => {
                 transfer.on_fetch_chunk(context, from, sequence, offset);
             }
-            PbftMessage::FetchDecisions { after } => match decisions.after(&context.options, after)
-            {
-                batches if batches.is_empty() => transfer.offer(context, from, after),
-                batches => context.send(from, PbftMessage::Decisions(batches)),
-            },
+            PbftMessage::FetchDecisions { after } => {
+                match decisions.executed_after(&context.options, after) {
+                    batches if batches.is_empty() => transfer.offer(context, from, after),
+                    batches => context.send(from, PbftMessage::Decisions(batches)),
+                }
+            }
         }
     }
 
@@ -337,7 +340,7 @@ impl Pbft {
         }
         self.checkpoints.resend(context, from, peer_status.stable);
         self.views.resend(context, from, peer_status);
-        if is_stalled && self.views.active() == Some(peer_status.view) {
+        if is_stalled && self.views.active_view() == Some(peer_status.view) {
             self.ordering.resend(context, from, peer_status.view, peer_status.executed);
         }
     }
@@ -353,7 +356,7 @@ impl Pbft {
         if let Some(member) = self.peers.on_tick(after) {
             self.context.send(member, PbftMessage::FetchDecisions { after });
         }
-        if self.pending.len() == 0 && !self.ordering.is_busy() {
+        if self.pending.len() == 0 && !self.ordering.has_proposals_in_flight() {
             self.last_progress = now;
         }
         self.context.broadcast(&PbftMessage::Status(self.status()));
@@ -362,13 +365,13 @@ impl Pbft {
     fn execute(&mut self) {
         let Self { context, decisions, .. } = self;
         let Some((batch, execution)) = decisions.execute_next(&context.options) else { return };
-        if let Some(oldest) = self.pending.oldest() {
+        if let Some(oldest) = self.pending.oldest_arrival() {
             self.detector.on_executed(&context.options, context.now.since(oldest));
         }
         self.pending.on_executed(&batch);
         self.last_progress = context.now;
         if let Some(ledger) = &execution.checkpoint {
-            self.checkpoints.on_reached(context, ledger);
+            self.checkpoints.on_checkpoint_executed(context, ledger);
         }
         context.outputs.push(PbftOutput::Execute(execution));
     }
@@ -377,11 +380,11 @@ impl Pbft {
     /// (§4.5.2).
     fn maybe_change_view(&mut self) {
         let committee = self.context.committee();
-        let own = self.status();
+        let own_status = self.status();
         // Returns a member's current and desired view.
         let views_of = |member: MemberId| {
             let status = self.peers.status(member, committee.epoch);
-            let status = if member == self.context.id { Some(&own) } else { status };
+            let status = if member == self.context.id { Some(&own_status) } else { status };
             let view = status.map_or(View::ZERO, |status| status.view);
             let desired = view.plus(u64::from(status.is_some_and(|status| status.suspects)));
             let announced = self.views.announced_by(member);
@@ -391,18 +394,18 @@ impl Pbft {
             committee.roster.members().iter().map(|it| views_of(it.id)).collect();
         views.sort_unstable_by_key(|(_, desired)| core::cmp::Reverse(*desired));
         let desired = views[committee.roster.max_faulty()].1;
-        let have_left = views.iter().filter(|(view, _)| *view >= own.view).count();
-        if desired > own.view {
+        let left_old_view_count = views.iter().filter(|(view, _)| *view >= own_status.view).count();
+        if desired > own_status.view {
             self.leave_view(desired);
-        } else if !own.is_active && have_left >= committee.roster.quorum() {
+        } else if !own_status.is_active && left_old_view_count >= committee.roster.quorum() {
             self.detector.on_quorum_left(self.context.now);
         }
     }
 
-    fn leave_view(&mut self, next: View) {
+    fn leave_view(&mut self, next_view: View) {
         let stable = self.checkpoints.stable().cloned();
-        let prepared = self.ordering.prepared(self.checkpoints.low_watermark());
-        self.views.leave(&mut self.context, next, stable, prepared);
+        let prepared = self.ordering.prepared_certificates(self.checkpoints.low_watermark());
+        self.views.leave(&mut self.context, next_view, stable, prepared);
         self.ordering.on_view_ended();
         self.detector.on_view_left(&self.context.options);
     }
@@ -426,9 +429,10 @@ impl Pbft {
     /// so that a client cannot make the primary look slow by withholding it.
     fn watch_primary(&mut self) {
         let primary = self.primary();
-        let is_backup = self.views.active().is_some() && primary != self.context.id;
-        let is_waiting =
-            is_backup && !self.ordering.is_busy() && self.pending.first_unproposed().is_some();
+        let is_backup = self.views.active_view().is_some() && primary != self.context.id;
+        let is_waiting = is_backup
+            && !self.ordering.has_proposals_in_flight()
+            && self.pending.first_unproposed().is_some();
         if self.detector.on_waiting(&self.context.options, self.context.now, is_waiting)
             && let Some(request) = self.pending.first_unproposed()
         {
@@ -436,18 +440,18 @@ impl Pbft {
         }
     }
 
-    fn suspects(&self) -> bool {
+    fn suspects_primary(&self) -> bool {
         let PbftContext { options, now, .. } = &self.context;
         if self.context.has_equivocated(self.primary()) {
             return true;
         }
-        if self.views.active().is_none() {
+        if self.views.active_view().is_none() {
             return self.detector.suspects_next_primary(options, *now);
         }
         // Delays in the local state machine are not the primary's fault.
         let is_behind =
             self.transfer.is_fetching() || (self.decisions.is_executing() && self.is_stalled());
-        !is_behind && self.detector.suspects_primary(options, *now, self.pending.oldest())
+        !is_behind && self.detector.suspects_primary(options, *now, self.pending.oldest_arrival())
     }
 
     fn is_stalled(&self) -> bool {
@@ -480,10 +484,10 @@ impl Pbft {
         self.views = ViewState::default();
     }
 
-    fn install(&mut self, snapshot: PbftSnapshot, ledger: Ledger) {
+    fn install_snapshot(&mut self, snapshot: PbftSnapshot, ledger: Ledger) {
         if snapshot.sequence > self.decisions.executed() {
             self.context.outputs.push(PbftOutput::InstallSnapshot(snapshot.clone()));
-            self.checkpoints.on_reached(&mut self.context, &ledger);
+            self.checkpoints.on_checkpoint_executed(&mut self.context, &ledger);
             self.pending.drop_invalid(&self.context, &ledger);
             self.decisions.install(ledger);
             self.on_snapshot(snapshot);
@@ -493,18 +497,19 @@ impl Pbft {
     /// Registers a snapshot, and compacts the decisions and records that the previous snapshot
     /// covers.
     fn on_snapshot(&mut self, snapshot: PbftSnapshot) {
-        let Some(older) = self.transfer.add_snapshot(snapshot) else { return };
-        self.decisions.compact(older);
-        let rewritten = self.context.journal.next_ticket();
+        let Some(previous_snapshot) = self.transfer.add_snapshot(snapshot) else { return };
+        self.decisions.compact(previous_snapshot);
+        let first_rewritten = self.context.journal.next_ticket();
         let mut records = self.context.permanent_records();
         records.extend(self.checkpoints.stable().cloned().map(JournalRecord::Stable));
-        records.extend(self.views.record());
+        records.extend(self.views.journal_record());
         // A restart continues from the journal's last ticket, so one record must remain.
         records.push(JournalRecord::Started);
         records.into_iter().for_each(|record| self.context.append_record(record));
-        self.context
-            .journal
-            .schedule_compaction(older.min(self.checkpoints.low_watermark()), rewritten);
+        self.context.journal.schedule_compaction(
+            previous_snapshot.min(self.checkpoints.low_watermark()),
+            first_rewritten,
+        );
     }
 
     fn primary(&self) -> MemberId {
@@ -513,7 +518,7 @@ impl Pbft {
 
     fn orderer(&mut self) -> Orderer<'_> {
         Orderer {
-            active_view: self.views.active().filter(|_| self.context.is_voter()),
+            active_view: self.views.active_view().filter(|_| self.context.is_voter()),
             timeout: self.detector.timeout(&self.context.options),
             state: &mut self.ordering,
             context: &mut self.context,

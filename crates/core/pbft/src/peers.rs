@@ -32,9 +32,9 @@ struct TrackedPeer {
     status: PbftStatus,
     last_seen: Time,
     /// The value of `status.executed` at the last tick.
-    executed_before: Sequence,
+    executed_at_last_tick: Sequence,
     last_resend: Option<Time>,
-    fetches: u32,
+    fetches_this_tick: u32,
 }
 
 impl PeerTracker {
@@ -62,43 +62,50 @@ impl PeerTracker {
 
     /// Returns the last batch that f + 1 peers, and thus one honest peer, report as executed.
     /// Returns `None` until the reporting peers and this member form a quorum.
-    pub(crate) fn executed(&self, roster: &Roster) -> Option<Sequence> {
-        let mut all: Vec<Sequence> = self.peers.values().map(|peer| peer.status.executed).collect();
-        all.sort_unstable();
-        all.iter()
+    pub(crate) fn confirmed_executed(&self, roster: &Roster) -> Option<Sequence> {
+        let mut reported: Vec<Sequence> =
+            self.peers.values().map(|peer| peer.status.executed).collect();
+        reported.sort_unstable();
+        reported
+            .iter()
             .rev()
             .nth(roster.max_faulty())
             .copied()
-            .filter(|_| all.len() + 1 >= roster.quorum())
+            .filter(|_| reported.len() + 1 >= roster.quorum())
     }
 
     /// Counts a fetch request and returns whether it is within this tick's limit. A peer must send
     /// its status first.
     pub(crate) fn allow_fetch(&mut self, member: MemberId) -> bool {
         let Some(peer) = self.peers.get_mut(&member) else { return false };
-        peer.fetches = peer.fetches.saturating_add(1);
-        peer.fetches <= FETCHES_PER_TICK_MAX
+        peer.fetches_this_tick = peer.fetches_this_tick.saturating_add(1);
+        peer.fetches_this_tick <= FETCHES_PER_TICK_MAX
     }
 
     /// Resets the rate limits and picks a peer to fetch decisions from: one that was beyond
     /// `complete` a tick ago. The choice is round-robin, since a faulty peer may claim decisions
     /// and never send them.
-    pub(crate) fn on_tick(&mut self, complete: Sequence) -> Option<MemberId> {
+    pub(crate) fn on_tick(&mut self, complete_until: Sequence) -> Option<MemberId> {
         let later = self.peers.range((Excluded(self.fetch_source), Unbounded));
         let mut round_robin = later.chain(self.peers.range(..=self.fetch_source));
-        let next = round_robin.find(|(_, peer)| peer.executed_before > complete).map(|(id, _)| *id);
+        let next = round_robin
+            .find(|(_, peer)| peer.executed_at_last_tick > complete_until)
+            .map(|(id, _)| *id);
         self.fetch_source = next.unwrap_or(self.fetch_source);
         for peer in self.peers.values_mut() {
-            (peer.executed_before, peer.fetches) = (peer.status.executed, 0);
+            (peer.executed_at_last_tick, peer.fetches_this_tick) = (peer.status.executed, 0);
         }
         next
     }
 
     /// Returns whether `member` is the current fetch source and reports decisions beyond
     /// `complete`.
-    pub(crate) fn has_more(&self, member: MemberId, complete: Sequence) -> bool {
+    pub(crate) fn has_more(&self, member: MemberId, complete_until: Sequence) -> bool {
         member == self.fetch_source
-            && self.peers.get(&member).is_some_and(|peer| peer.executed_before > complete)
+            && self
+                .peers
+                .get(&member)
+                .is_some_and(|peer| peer.executed_at_last_tick > complete_until)
     }
 
     pub(crate) fn on_handover(&mut self, roster: &Roster) {

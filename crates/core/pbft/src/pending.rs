@@ -23,7 +23,7 @@ use crate::request::SignedRequest;
 #[derive(Debug, Default)]
 pub(crate) struct RequestQueue {
     /// Requests whose signatures are checked together at the next flush.
-    unchecked: Vec<(SignedRequest, RequestSource)>,
+    unverified: Vec<(SignedRequest, RequestSource)>,
     /// Verified requests, keyed by arrival number.
     queue: BTreeMap<u64, QueuedRequest>,
     /// The arrival number of each session's only request.
@@ -32,7 +32,7 @@ pub(crate) struct RequestQueue {
     usage: BTreeMap<PublicKey, (usize, usize)>,
     /// The arrival numbers of requests not yet proposed in this view.
     unproposed: BTreeSet<u64>,
-    arrivals: u64,
+    last_arrival_number: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,9 +47,9 @@ pub(crate) enum RequestSource {
 #[derive(Debug)]
 struct QueuedRequest {
     request: SignedRequest,
-    arrived: Time,
+    arrived_at: Time,
     /// The time of the last relay, initially the arrival time.
-    relayed: Time,
+    relayed_at: Time,
 }
 
 impl RequestQueue {
@@ -58,8 +58,8 @@ impl RequestQueue {
     }
 
     /// Returns the arrival time of the oldest request.
-    pub(crate) fn oldest(&self) -> Option<Time> {
-        self.queue.values().next().map(|queued| queued.arrived)
+    pub(crate) fn oldest_arrival(&self) -> Option<Time> {
+        self.queue.values().next().map(|queued| queued.arrived_at)
     }
 
     /// Returns the oldest request that the primary has yet to propose.
@@ -79,12 +79,12 @@ impl RequestQueue {
     }
 
     pub(crate) fn on_request(&mut self, request: SignedRequest, source: RequestSource) {
-        self.unchecked.push((request, source));
+        self.unverified.push((request, source));
     }
 
     /// Validates newly arrived requests and queues the valid ones.
     pub(crate) fn check_arrivals(&mut self, context: &mut PbftContext, ledger: &Ledger) {
-        let mut arrivals = mem::take(&mut self.unchecked);
+        let mut arrivals = mem::take(&mut self.unverified);
         arrivals.retain(|(request, source)| {
             let reason = rejection_reason(context, ledger, request);
             reason.inspect(|reason| reject(context, request, *source, *reason));
@@ -166,10 +166,12 @@ impl RequestQueue {
     pub(crate) fn relay_overdue(&mut self, context: &mut PbftContext) {
         let mut bytes = 0;
         for queued in self.queue.values_mut() {
-            let waited = context.now.since(queued.relayed);
+            let waited = context.now.since(queued.relayed_at);
             // Back off with the request's age, to avoid adding load to an overloaded cluster.
-            if waited >= context.options.resend_after().max(queued.relayed.since(queued.arrived)) {
-                queued.relayed = context.now;
+            if waited
+                >= context.options.resend_after().max(queued.relayed_at.since(queued.arrived_at))
+            {
+                queued.relayed_at = context.now;
                 context.broadcast(&PbftMessage::Request(queued.request.clone()));
                 bytes += queued.request.size();
             }
@@ -199,12 +201,15 @@ impl RequestQueue {
             return Err(PbftRequestError::Busy);
         }
         (*count, *bytes) = (*count + 1, *bytes + request.size());
-        self.arrivals += 1;
-        let queued =
-            QueuedRequest { request: request.clone(), arrived: context.now, relayed: context.now };
-        self.queue.insert(self.arrivals, queued);
-        self.sessions.insert(session_of(request), self.arrivals);
-        self.unproposed.insert(self.arrivals);
+        self.last_arrival_number += 1;
+        let queued = QueuedRequest {
+            request: request.clone(),
+            arrived_at: context.now,
+            relayed_at: context.now,
+        };
+        self.queue.insert(self.last_arrival_number, queued);
+        self.sessions.insert(session_of(request), self.last_arrival_number);
+        self.unproposed.insert(self.last_arrival_number);
         Ok(())
     }
 

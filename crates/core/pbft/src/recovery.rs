@@ -61,10 +61,19 @@ impl PbftStartState {
         }
         let (snapshot, ledger) = snapshot.unzip();
         let ledger = ledger.unwrap_or_else(|| Ledger::new(epochs.first().roster.clone()));
-        let (evidence, outputs, clock) = (BTreeMap::new(), Vec::new(), (now, wall));
-        let context =
-            PbftContext { options, id, signer, epochs, evidence, journal, outputs, now, clock };
-        let mut parts = RecoveredComponents {
+        let (evidence, outputs, clock_reading) = (BTreeMap::new(), Vec::new(), (now, wall));
+        let context = PbftContext {
+            options,
+            id,
+            signer,
+            epochs,
+            evidence,
+            journal,
+            outputs,
+            now,
+            clock_reading,
+        };
+        let mut components = RecoveredComponents {
             checkpoints: Checkpoints::new(&context),
             context,
             decisions: DecisionLog::new(ledger),
@@ -73,9 +82,9 @@ impl PbftStartState {
             snapshot,
         };
         let mut batches = BTreeMap::new();
-        records.into_iter().for_each(|(_, record)| parts.restore(record, &mut batches));
-        parts.ordering.prune(parts.checkpoints.low_watermark(), &parts.decisions);
-        parts
+        records.into_iter().for_each(|(_, record)| components.restore(record, &mut batches));
+        components.ordering.prune(components.checkpoints.low_watermark(), &components.decisions);
+        components
     }
 }
 

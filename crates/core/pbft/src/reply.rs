@@ -66,8 +66,8 @@ impl SignedReply {
             results.iter().map(|(request, it)| leaf_hash(*request, it)).collect();
         let mut levels = vec![leaves];
         while let Some(level) = levels.last().filter(|level| level.len() > 1) {
-            let above = level.chunks(2).map(|pair| pair.iter().copied().reduce(node_hash));
-            levels.push(above.flatten().collect());
+            let parents = level.chunks(2).map(|pair| pair.iter().copied().reduce(node_hash));
+            levels.push(parents.flatten().collect());
         }
         let Some(digest) = levels.last().and_then(|top| top.first()).copied() else {
             return Vec::new();

@@ -57,19 +57,19 @@ pub enum AccessLevel {
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum RosterError {
     #[error("a roster has at most {} clients, not {count}", Roster::CLIENTS_MAX)]
-    ClientCount { count: usize },
+    TooManyClients { count: usize },
     #[error(
         "PBFT needs {} to {} members, not {count}: with 3f + 1 members, f may lie",
         Roster::MEMBERS_MIN,
         Roster::MEMBERS_MAX
     )]
-    MemberCount { count: usize },
+    InvalidMemberCount { count: usize },
     #[error("two {what} have the same {attribute}, {value}: give each its own")]
     Duplicate { what: &'static str, attribute: &'static str, value: String },
     #[error("one change may add one member's key and remove one; make several changes in a row")]
     TooManyChanges,
     #[error("the new roster is the same as the old one, or belongs to another cluster")]
-    Unrelated,
+    NotASuccessor,
 }
 
 impl RosterMember {
@@ -96,10 +96,10 @@ impl Roster {
         mut clients: Vec<RosterClient>,
     ) -> Result<Self, RosterError> {
         if !(Self::MEMBERS_MIN..=Self::MEMBERS_MAX).contains(&members.len()) {
-            return Err(RosterError::MemberCount { count: members.len() });
+            return Err(RosterError::InvalidMemberCount { count: members.len() });
         }
         if clients.len() > Self::CLIENTS_MAX {
-            return Err(RosterError::ClientCount { count: clients.len() });
+            return Err(RosterError::TooManyClients { count: clients.len() });
         }
         check_distinct("members", "name", members.iter().map(|member| &member.name))?;
         check_distinct("members", "id", members.iter().map(|member| member.id))?;
@@ -182,15 +182,15 @@ impl Roster {
     /// member key.
     pub fn check_successor(&self, next: &Self) -> Result<(), RosterError> {
         if self == next || self.cluster != next.cluster {
-            return Err(RosterError::Unrelated);
+            return Err(RosterError::NotASuccessor);
         }
-        let only_in = |one: &Self, other: &Self| {
+        let count_only_in = |one: &Self, other: &Self| {
             let stays = |member: &&RosterMember| {
-                other.member(member.id).is_some_and(|same| same.key == member.key)
+                other.member(member.id).is_some_and(|counterpart| counterpart.key == member.key)
             };
             one.members.len() - one.members.iter().filter(stays).count()
         };
-        if only_in(self, next) > 1 || only_in(next, self) > 1 {
+        if count_only_in(self, next) > 1 || count_only_in(next, self) > 1 {
             return Err(RosterError::TooManyChanges);
         }
         Ok(())

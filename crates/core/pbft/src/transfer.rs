@@ -31,16 +31,16 @@ pub(crate) struct StateTransfer {
     offers: BTreeMap<MemberId, Vec<PbftSnapshot>>,
     fetch: Option<SnapshotFetch>,
     /// Sources that have failed in this round.
-    failed: BTreeSet<MemberId>,
+    failed_sources: BTreeSet<MemberId>,
     /// The number of rounds in which all sources failed. Each doubles the timeout.
     failed_rounds: u32,
 }
 
 #[derive(Debug)]
 struct SnapshotFetch {
-    from: MemberId,
+    source: MemberId,
     snapshot: PbftSnapshot,
-    started: Time,
+    started_at: Time,
     stage: FetchStage,
 }
 
@@ -117,7 +117,7 @@ impl StateTransfer {
         position: (Sequence, u64),
         bytes: Option<Bytes>,
     ) {
-        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.from == from) else { return };
+        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.source == from) else { return };
         let FetchStage::Receiving { offset, .. } = fetch.stage else { return };
         if position != (fetch.snapshot.sequence, offset) {
             return;
@@ -152,7 +152,7 @@ impl StateTransfer {
                 fetch.stage = FetchStage::Persisting(ledger);
             }
             Some(_) => {
-                context.emit(PbftEvent::SnapshotMismatch { from: fetch.from });
+                context.emit(PbftEvent::SnapshotMismatch { from: fetch.source });
                 self.abandon_source();
             }
             None => self.abandon_source(),
@@ -167,25 +167,26 @@ impl StateTransfer {
     ) -> Option<(PbftSnapshot, Ledger)> {
         let fetch = self.fetch.take_if(|fetch| fetch.snapshot.sequence == sequence)?;
         let (FetchStage::Persisting(ledger), true) = (fetch.stage, is_durable) else { return None };
-        self.failed.clear();
+        self.failed_sources.clear();
         self.failed_rounds = 0;
         Some((fetch.snapshot, ledger))
     }
 
     /// Retries a chunk, abandons a slow source or starts a fetch. `complete` is the last batch
     /// reachable without a snapshot.
-    pub(crate) fn on_tick(&mut self, context: &mut PbftContext, complete: Sequence) {
+    pub(crate) fn on_tick(&mut self, context: &mut PbftContext, complete_until: Sequence) {
         let timeout = context.options.timeout.saturating_mul(2 << self.failed_rounds.min(8));
         if let Some(fetch) = &mut self.fetch
             && let FetchStage::Receiving { offset, last_received, last_requested } = fetch.stage
         {
             // A source must deliver a chunk within each timeout, and four per timeout on average.
-            let parts = offset / (4 * u64::from(context.options.chunk_bytes)) + 2;
-            let allowed = timeout.saturating_mul(u32::try_from(parts).unwrap_or(u32::MAX));
-            if fetch.snapshot.sequence <= complete {
+            let timeouts_allowed = offset / (4 * u64::from(context.options.chunk_bytes)) + 2;
+            let time_limit =
+                timeout.saturating_mul(u32::try_from(timeouts_allowed).unwrap_or(u32::MAX));
+            if fetch.snapshot.sequence <= complete_until {
                 self.fetch = None;
             } else if context.now.since(last_received) > timeout
-                || context.now.since(fetch.started) > allowed
+                || context.now.since(fetch.started_at) > time_limit
             {
                 self.abandon_source();
             } else if context.now.since(last_requested) >= timeout / 4 {
@@ -193,42 +194,48 @@ impl StateTransfer {
             }
         }
         if self.fetch.is_none() {
-            self.start_fetch(context, complete);
+            self.start_fetch(context, complete_until);
         }
     }
 
-    fn start_fetch(&mut self, context: &mut PbftContext, complete: Sequence) {
-        let all = self.offers.iter().flat_map(|(from, offers)| offers.iter().map(|it| (*from, it)));
-        let all = all.filter(|(_, snapshot)| snapshot.sequence > complete);
+    fn start_fetch(&mut self, context: &mut PbftContext, complete_until: Sequence) {
+        let newer_offers =
+            self.offers.iter().flat_map(|(from, offers)| offers.iter().map(|it| (*from, it)));
+        let newer_offers = newer_offers.filter(|(_, snapshot)| snapshot.sequence > complete_until);
         let is_attested = |(_, snapshot): &(MemberId, &PbftSnapshot)| {
             let state = |offered: &PbftSnapshot| (offered.sequence, offered.digest, offered.size);
-            let same = all.clone().filter(|(_, other)| state(other) == state(snapshot));
-            same.count() >= context.committee().roster.weak_quorum()
+            let matching_offers =
+                newer_offers.clone().filter(|(_, other)| state(other) == state(snapshot));
+            matching_offers.count() >= context.committee().roster.weak_quorum()
         };
-        let sources: Vec<_> = all.clone().filter(is_attested).collect();
-        if !sources.is_empty() && sources.iter().all(|(from, _)| self.failed.contains(from)) {
-            self.failed.clear();
+        let sources: Vec<_> = newer_offers.clone().filter(is_attested).collect();
+        if !sources.is_empty() && sources.iter().all(|(from, _)| self.failed_sources.contains(from))
+        {
+            self.failed_sources.clear();
             self.failed_rounds += 1;
         }
-        let untried = sources.into_iter().filter(|(from, _)| !self.failed.contains(from));
+        let untried = sources.into_iter().filter(|(from, _)| !self.failed_sources.contains(from));
         if let Some((from, snapshot)) = untried.max_by_key(|(_, snapshot)| snapshot.sequence) {
-            let (snapshot, started) = (snapshot.clone(), context.now);
-            let mut fetch = SnapshotFetch { from, snapshot, started, stage: FetchStage::Reading };
-            fetch.request_chunk(context, 0, started);
+            let (snapshot, started_at) = (snapshot.clone(), context.now);
+            let mut fetch =
+                SnapshotFetch { source: from, snapshot, started_at, stage: FetchStage::Reading };
+            fetch.request_chunk(context, 0, started_at);
             self.fetch = Some(fetch);
         }
     }
 
     fn abandon_source(&mut self) {
-        self.failed.extend(self.fetch.take().map(|fetch| fetch.from));
+        self.failed_sources.extend(self.fetch.take().map(|fetch| fetch.source));
     }
 }
 
 impl SnapshotFetch {
     fn request_chunk(&mut self, context: &mut PbftContext, offset: u64, last_received: Time) {
         self.stage = FetchStage::Receiving { offset, last_received, last_requested: context.now };
-        context
-            .send(self.from, PbftMessage::FetchChunk { sequence: self.snapshot.sequence, offset });
+        context.send(
+            self.source,
+            PbftMessage::FetchChunk { sequence: self.snapshot.sequence, offset },
+        );
     }
 }
 

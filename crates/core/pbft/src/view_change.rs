@@ -75,9 +75,11 @@ impl ViewChange {
         committee: &Committee,
         window: u64,
     ) -> bool {
-        let low = self.low_watermark(committee);
+        let low_watermark = self.low_watermark(committee);
         let is_in_range = |QuorumCertificate { vote, .. }: &QuorumCertificate| {
-            vote.view < self.view() && low < vote.sequence && vote.sequence <= low.plus(window)
+            vote.view < self.view()
+                && low_watermark < vote.sequence
+                && vote.sequence <= low_watermark.plus(window)
         };
         let stable = self.stable.iter().map(|it| committee.claims(VotePhase::Checkpoint, it));
         let prepared = self.prepared.iter().map(|it| committee.claims(VotePhase::Prepare, it));
@@ -110,21 +112,21 @@ impl NewView {
         view: View,
         changes: &[ViewChange],
     ) -> Vec<PbftVote> {
-        let min =
+        let last_stable =
             changes.iter().map(|change| change.low_watermark(committee)).max().unwrap_or_default();
-        let mut highest: BTreeMap<Sequence, PbftVote> = BTreeMap::new();
+        let mut newest_votes: BTreeMap<Sequence, PbftVote> = BTreeMap::new();
         for QuorumCertificate { vote, .. } in changes.iter().flat_map(|change| &change.prepared) {
-            if highest.get(&vote.sequence).is_none_or(|known| known.view < vote.view) {
-                highest.insert(vote.sequence, *vote);
+            if newest_votes.get(&vote.sequence).is_none_or(|known| known.view < vote.view) {
+                newest_votes.insert(vote.sequence, *vote);
             }
         }
-        let max = highest.keys().next_back().copied().unwrap_or(min);
+        let last_prepared = newest_votes.keys().next_back().copied().unwrap_or(last_stable);
         let null = RequestBatch::null().digest();
         let propose = |sequence: Sequence| {
-            let digest = highest.get(&sequence).map_or(null, |vote| vote.digest);
+            let digest = newest_votes.get(&sequence).map_or(null, |vote| vote.digest);
             PbftVote { phase: VotePhase::Prepare, epoch: committee.epoch, view, sequence, digest }
         };
-        (min.next().get()..=max.get()).map(Sequence::new).map(propose).collect()
+        (last_stable.next().get()..=last_prepared.get()).map(Sequence::new).map(propose).collect()
     }
 
     #[must_use]
@@ -134,8 +136,8 @@ impl NewView {
 
     /// Returns the highest stable checkpoint among the view changes: min-s.
     pub(crate) fn stable(&self) -> Option<&QuorumCertificate> {
-        let all = self.changes.iter().filter_map(|change| change.stable.as_ref());
-        all.max_by_key(|stable| stable.vote.sequence)
+        let checkpoints = self.changes.iter().filter_map(|change| change.stable.as_ref());
+        checkpoints.max_by_key(|stable| stable.vote.sequence)
     }
 
     /// Returns whether the view's primary signed the message and derived it correctly from a quorum
@@ -147,7 +149,7 @@ impl NewView {
         window: u64,
     ) -> bool {
         let (view, changes) = (self.view(), &self.changes);
-        let is_sound = |change: &ViewChange| {
+        let is_valid_change = |change: &ViewChange| {
             change.view() == view
                 && change.is_signed(verifier, committee)
                 && change.has_valid_certificates(verifier, committee, window)
@@ -157,7 +159,7 @@ impl NewView {
             && committee.is_signed(verifier, VotePhase::NewView, &self.signed)
             && changes.len() >= committee.roster.quorum()
             && changes.is_sorted_by(|one, next| one.signed.voter < next.signed.voter)
-            && changes.iter().all(is_sound)
+            && changes.iter().all(is_valid_change)
             && self.has_required_proposals(committee)
             && self.has_signed_proposals(verifier, committee)
     }

@@ -47,7 +47,7 @@ impl ViewState {
     }
 
     /// Returns the current view, or `None` during a view change.
-    pub(crate) fn active(&self) -> Option<View> {
+    pub(crate) fn active_view(&self) -> Option<View> {
         (!matches!(self.stage, ViewStage::Changing(_))).then_some(self.view)
     }
 
@@ -94,7 +94,7 @@ impl ViewState {
     /// On the next primary, builds the new-view message once a quorum has sent valid view changes.
     pub(crate) fn make_new_view(&mut self, context: &PbftContext) -> Option<NewView> {
         let (view, committee) = (self.view, context.committee());
-        if self.active().is_some() || committee.roster.primary(view).id != context.id {
+        if self.active_view().is_some() || committee.roster.primary(view).id != context.id {
             return None;
         }
         let mut changes = Vec::new();
@@ -141,10 +141,14 @@ impl ViewState {
     }
 
     /// Records that one of this member's messages has become durable.
-    pub(crate) fn on_released(&mut self, message: &PbftMessage) {
+    pub(crate) fn on_message_durable(&mut self, message: &PbftMessage) {
         self.is_durable |= match (message, &self.stage) {
-            (PbftMessage::NewView(sent), ViewStage::Active(own)) => sent.signed == own.signed,
-            (PbftMessage::ViewChange(sent), ViewStage::Changing(own)) => sent.signed == own.signed,
+            (PbftMessage::NewView(durable), ViewStage::Active(current)) => {
+                durable.signed == current.signed
+            }
+            (PbftMessage::ViewChange(durable), ViewStage::Changing(current)) => {
+                durable.signed == current.signed
+            }
             _ => false,
         };
     }
@@ -159,7 +163,7 @@ impl ViewState {
     }
 
     /// Returns the record that restores this view after a restart.
-    pub(crate) fn record(&self) -> Option<JournalRecord> {
+    pub(crate) fn journal_record(&self) -> Option<JournalRecord> {
         match &self.stage {
             ViewStage::First => None,
             ViewStage::Active(new_view) => Some(JournalRecord::NewView(new_view.clone())),
@@ -195,7 +199,8 @@ impl ViewState {
     }
 
     fn is_ahead(&self, new_view: &NewView) -> bool {
-        new_view.view() > self.view || (new_view.view() == self.view && self.active().is_none())
+        new_view.view() > self.view
+            || (new_view.view() == self.view && self.active_view().is_none())
     }
 
     fn enter(&mut self, view: View, stage: ViewStage) {

@@ -17,7 +17,7 @@ pub(crate) type LatencyFn = fn(u8, u8, &PbftMessage) -> Option<u64>;
 pub(crate) const FAST_NETWORK: LatencyFn = |_, _, _| Some(1);
 
 pub(crate) struct PbftTestCluster {
-    pub(crate) network: LatencyFn,
+    pub(crate) latency: LatencyFn,
     now_ms: u64,
     members: Vec<Pbft>,
     /// The oldest and the newest record of each journal.
@@ -28,7 +28,7 @@ pub(crate) struct PbftTestCluster {
 impl PbftTestCluster {
     pub(crate) fn new(options: PbftOptions) -> Self {
         Self {
-            network: FAST_NETWORK,
+            latency: FAST_NETWORK,
             now_ms: 0,
             members: (1..=4).map(|number| open(number, options)).collect(),
             journals: Default::default(),
@@ -50,13 +50,13 @@ impl PbftTestCluster {
     }
 
     /// Runs for `for_ms`, sending a request to all members every `every_ms`.
-    pub(crate) fn run(&mut self, for_ms: u64, every_ms: u64) {
-        for _ in 0..for_ms {
+    pub(crate) fn run(&mut self, duration_ms: u64, request_interval_ms: u64) {
+        for _ in 0..duration_ms {
             self.now_ms += 1;
             for (to, input) in self.in_flight.remove(&self.now_ms).unwrap_or_default() {
                 self.step(to, input);
             }
-            if self.now_ms.is_multiple_of(every_ms) {
+            if self.now_ms.is_multiple_of(request_interval_ms) {
                 let wall = START + Duration::from_millis(self.now_ms);
                 let operation = PbftOperation::Commands(Vec::new());
                 let request =
@@ -100,7 +100,7 @@ impl PbftTestCluster {
     }
 
     fn send(&mut self, from: u8, to: u8, message: PbftMessage) {
-        if let Some(ms) = (self.network)(from, to, &message) {
+        if let Some(ms) = (self.latency)(from, to, &message) {
             let input = PbftInput::Receive { from: id(from), message };
             self.in_flight.entry(self.now_ms + ms).or_default().push((to, input));
         }

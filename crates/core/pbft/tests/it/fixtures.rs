@@ -38,7 +38,7 @@ pub(crate) fn id(number: u8) -> MemberId {
     MemberId::new(number.into())
 }
 
-pub(crate) fn after(seconds: u64) -> Time {
+pub(crate) fn time_at_second(seconds: u64) -> Time {
     START + Duration::from_secs(seconds)
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn certificate(vote: PbftVote) -> QuorumCertificate {
 
 /// Starts a founding member with an empty disk.
 pub(crate) fn open(number: u8, options: PbftOptions) -> Pbft {
-    let restored = PbftStartState {
+    let start_state = PbftStartState {
         id: id(number),
         signer: Box::new(FakeKey(number)),
         epochs: EpochChain::new(roster(1..=4)),
@@ -89,5 +89,5 @@ pub(crate) fn open(number: u8, options: PbftOptions) -> Pbft {
         journal: Vec::new(),
         wall: START,
     };
-    Pbft::open(Time::ZERO, options, restored)
+    Pbft::open(Time::ZERO, options, start_state)
 }

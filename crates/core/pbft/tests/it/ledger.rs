@@ -8,7 +8,7 @@ use synod_pbft::{
     RequestVerdict, Roster, SignedRequest, View, VotePhase,
 };
 
-use crate::fixtures::{CLIENT, FakeKey, after, certificate, founders, id, open, roster};
+use crate::fixtures::{CLIENT, FakeKey, certificate, founders, id, open, roster, time_at_second};
 
 /// A member that is fed decisions directly, so that a test can put anything into a batch.
 struct PassiveMember(Pbft);
@@ -22,7 +22,7 @@ impl PassiveMember {
     }
 
     fn execute(&mut self, second: u64, requests: &[SignedRequest]) -> BatchExecution {
-        let batch = RequestBatch::new(after(second), requests.to_vec());
+        let batch = RequestBatch::new(time_at_second(second), requests.to_vec());
         let (sequence, digest) = (self.0.status().executed.next(), batch.digest());
         let vote = PbftVote {
             phase: VotePhase::Commit,
@@ -61,7 +61,7 @@ fn request_from(key: FakeKey, session: u64, second: u64) -> SignedRequest {
         &key,
         founders().cluster,
         session,
-        after(second),
+        time_at_second(second),
         PbftOperation::Commands(Vec::new()),
     )
 }
@@ -72,7 +72,7 @@ fn request(session: u64, second: u64) -> SignedRequest {
 
 fn endorse(key: FakeKey, second: u64, epoch: u64, roster: Roster) -> SignedRequest {
     let operation = PbftOperation::Endorse { epoch: Epoch::new(epoch), roster };
-    SignedRequest::sign(&key, founders().cluster, 1, after(second), operation)
+    SignedRequest::sign(&key, founders().cluster, 1, time_at_second(second), operation)
 }
 
 #[test]
@@ -88,9 +88,9 @@ fn admits_requests_only_near_agreed_time() {
     let requests = [request(1, 79), request(2, 80), request(3, 320), request(4, 321)];
     assert_eq!(member.admitted(200, &requests), [2, 3]);
     let execution = member.execute(166, &requests[..1]);
-    assert_eq!((execution.time, execution.requests), (after(200), Vec::new()));
+    assert_eq!((execution.time, execution.requests), (time_at_second(200), Vec::new()));
     // No backup accepts a time that is so old, unless its own clock has been set back.
-    assert_eq!(member.execute(165, &[]).time, after(165));
+    assert_eq!(member.execute(165, &[]).time, time_at_second(165));
 }
 
 #[test]
@@ -103,8 +103,8 @@ fn evicts_expired_session_without_allowing_replay() {
             .expect("every fourth batch is a checkpoint");
         synod_base::encode_to_vec(&ledger).len()
     };
-    let remembered = size_after(1, &[request(1, 1)]);
-    assert!(size_after(122, &[]) < remembered);
+    let size_with_session = size_after(1, &[request(1, 1)]);
+    assert!(size_after(122, &[]) < size_with_session);
     assert_eq!(member.admitted(1, &[request(1, 1)]), [0; 0]);
 }
 

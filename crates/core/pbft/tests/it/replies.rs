@@ -56,9 +56,9 @@ fn accepts_f_plus_1_replies_and_reports_dissenter() {
 
 #[test]
 fn ignores_reply_of_removed_member() {
-    let seven = Committee { roster: roster(1..=7), ..founders() };
-    let six = Committee { roster: roster(2..=7), ..founders() };
+    let old_committee = Committee { roster: roster(1..=7), ..founders() };
+    let new_committee = Committee { roster: roster(2..=7), ..founders() };
     let mut replies = ReplyCollector::new(REQUEST);
-    assert_eq!(replies.add(&CLIENT, &seven, &reply(1, "lie")), None);
-    assert_eq!(replies.add(&CLIENT, &six, &reply(2, "lie")), None);
+    assert_eq!(replies.add(&CLIENT, &old_committee, &reply(1, "lie")), None);
+    assert_eq!(replies.add(&CLIENT, &new_committee, &reply(2, "lie")), None);
 }

@@ -9,8 +9,12 @@ fn quorums_intersect_and_are_reachable() {
     let mut sizes = Vec::new();
     for count in 4..=16 {
         let roster = roster(1..=count);
-        let (all, faulty, quorum) = (usize::from(count), roster.max_faulty(), roster.quorum());
-        assert!(2 * quorum - all > faulty && quorum <= all - faulty, "{all}");
+        let (member_count, faulty, quorum) =
+            (usize::from(count), roster.max_faulty(), roster.quorum());
+        assert!(
+            2 * quorum - member_count > faulty && quorum <= member_count - faulty,
+            "{member_count}"
+        );
         sizes.push((faulty, quorum));
     }
     let (faulty, quorums): (Vec<_>, Vec<_>) = sizes.into_iter().unzip();
@@ -23,7 +27,7 @@ fn rejects_bad_member_count_and_duplicate_keys() {
     let new = |members: Vec<RosterMember>| Roster::new("test".into(), members, Vec::new());
     for count in [3, 17] {
         let rejected = new((1..=count).map(member).collect());
-        assert_eq!(rejected, Err(RosterError::MemberCount { count: count.into() }));
+        assert_eq!(rejected, Err(RosterError::InvalidMemberCount { count: count.into() }));
     }
     let copy = RosterMember { key: FakeKey(1).public_key(), ..member(4) };
     let rejected = new((1..=3).map(member).chain([copy]).collect());
@@ -42,5 +46,5 @@ fn successor_adds_and_removes_at_most_one_member() {
     for next in [1..=7, 3..=6] {
         assert_eq!(old.check_successor(&roster(next)), Err(RosterError::TooManyChanges));
     }
-    assert_eq!(old.check_successor(&old), Err(RosterError::Unrelated));
+    assert_eq!(old.check_successor(&old), Err(RosterError::NotASuccessor));
 }

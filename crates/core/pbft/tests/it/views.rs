@@ -15,7 +15,7 @@ fn keeps_fast_primary() {
 #[test]
 fn replaces_slow_primary_within_timeout() {
     let mut cluster = PbftTestCluster::new(PbftOptions::default());
-    cluster.network = |from, _, message| match (from, message) {
+    cluster.latency = |from, _, message| match (from, message) {
         (1, PbftMessage::PrePrepare { .. }) => Some(300),
         _ => Some(1),
     };
@@ -28,7 +28,7 @@ fn replaces_slow_primary_within_timeout() {
 #[test]
 fn keeps_primary_on_slow_network() {
     let mut cluster = PbftTestCluster::new(PbftOptions::default());
-    cluster.network = |_, _, _| Some(100);
+    cluster.latency = |_, _, _| Some(100);
     cluster.run(6_000, 100);
     assert_eq!(cluster.views(), [0; 4]);
 }
@@ -36,7 +36,7 @@ fn keeps_primary_on_slow_network() {
 #[test]
 fn replaces_silent_primary_after_timeout() {
     let mut cluster = PbftTestCluster::new(PbftOptions::default());
-    cluster.network = |from, _, _| (from != 1).then_some(1);
+    cluster.latency = |from, _, _| (from != 1).then_some(1);
     cluster.run(1_250, 100);
     assert_eq!(cluster.views(), [1; 4]);
     assert!(cluster.statuses().iter().all(|status| status.executed.get() > 0));
@@ -45,14 +45,14 @@ fn replaces_silent_primary_after_timeout() {
 #[test]
 fn partitioned_member_stays_in_view() {
     let mut cluster = PbftTestCluster::new(PbftOptions::default());
-    cluster.network = |from, to, _| (from != 4 && to != 4).then_some(1);
+    cluster.latency = |from, to, _| (from != 4 && to != 4).then_some(1);
     cluster.run(3_000, 100);
     assert!(cluster.statuses()[3].suspects);
 
-    cluster.network = FAST_NETWORK;
+    cluster.latency = FAST_NETWORK;
     cluster.run(1_000, 100);
     // Isolate member 3, so that a quorum needs member 4.
-    cluster.network = |from, to, _| (from != 3 && to != 3).then_some(1);
+    cluster.latency = |from, to, _| (from != 3 && to != 3).then_some(1);
     cluster.run(550, 100);
     assert_eq!(cluster.views(), [0; 4]);
     assert_eq!(cluster.statuses()[3].executed.get(), 45);
