@@ -12,7 +12,7 @@ const RUNS_MAX: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CloneDetector {
     /// Run ids, oldest first, each with whether it overlapped another run.
-    seen: VecDeque<(u64, bool)>,
+    recent_runs: VecDeque<(u64, bool)>,
     generation: u64,
 }
 
@@ -47,12 +47,12 @@ impl CloneDetector {
         run: u64,
         run_at_address: Option<u64>,
     ) -> CloneCheck {
-        let is_newest = self.seen.back().is_some_and(|(newest, _)| *newest == run);
+        let is_newest = self.recent_runs.back().is_some_and(|(newest, _)| *newest == run);
         if !is_newest && generation != self.generation {
             return CloneCheck::Superseded;
         }
         let has_returned = !is_newest && self.make_newest(run);
-        let is_clone = |run| self.seen.contains(&(run, true));
+        let is_clone = |run| self.recent_runs.contains(&(run, true));
         match run_at_address {
             Some(other) if other != run && is_clone(other) && is_clone(run) => {
                 CloneCheck::RejectedClone
@@ -65,14 +65,14 @@ impl CloneDetector {
     /// Makes `run` the newest. Returns whether it had connected before.
     fn make_newest(&mut self, run: u64) -> bool {
         self.generation += 1;
-        let index = self.seen.iter().position(|(seen, _)| *seen == run);
+        let index = self.recent_runs.iter().position(|(seen, _)| *seen == run);
         if let Some(index) = index {
-            self.seen.remove(index);
-            self.seen.iter_mut().skip(index).for_each(|(_, is_clone)| *is_clone = true);
+            self.recent_runs.remove(index);
+            self.recent_runs.iter_mut().skip(index).for_each(|(_, is_clone)| *is_clone = true);
         }
-        self.seen.push_back((run, index.is_some()));
-        if self.seen.len() > RUNS_MAX {
-            self.seen.pop_front();
+        self.recent_runs.push_back((run, index.is_some()));
+        if self.recent_runs.len() > RUNS_MAX {
+            self.recent_runs.pop_front();
         }
         index.is_some()
     }

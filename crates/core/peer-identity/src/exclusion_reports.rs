@@ -26,7 +26,7 @@ pub struct LocalMembership<'a> {
     pub voters: &'a [MemberId],
     pub is_log_empty: bool,
     /// The data directory was empty when the process started.
-    pub is_new: bool,
+    pub is_first_start: bool,
 }
 
 impl ExclusionReports {
@@ -56,23 +56,23 @@ impl ExclusionReports {
     /// may not know them.
     #[must_use]
     pub fn decide(&self, local: &LocalMembership<'_>) -> Option<ExclusionReason> {
-        let others = || local.voters.iter().filter(|voter| **voter != local.member);
-        let count = others().count();
+        let other_voters = || local.voters.iter().filter(|voter| **voter != local.member);
+        let other_voter_count = other_voters().count();
         let rejections =
-            || others().filter_map(|voter| self.responses.get(voter).copied().flatten());
+            || other_voters().filter_map(|voter| self.responses.get(voter).copied().flatten());
         let is_voter = local.voters.contains(&local.member);
-        if is_voter && (local.is_log_empty || count == 0 && local.is_new) {
+        if is_voter && (local.is_log_empty || other_voter_count == 0 && local.is_first_start) {
             return most_common(rejections(), 1)
                 .or_else(|| most_common(self.claims.values().copied(), CLAIMS_MIN));
         }
-        most_common(rejections(), count / 2 + 1)
+        most_common(rejections(), other_voter_count / 2 + 1)
     }
 }
 
 /// Returns the most common reason, if there are at least `needed` in total.
 fn most_common(
     reasons: impl Iterator<Item = ExclusionReason>,
-    needed: usize,
+    min_total: usize,
 ) -> Option<ExclusionReason> {
     let (mut removed, mut replaced) = (0, 0);
     reasons.for_each(|reason| match reason {
@@ -81,7 +81,7 @@ fn most_common(
     });
     let reason =
         if removed >= replaced { ExclusionReason::Removed } else { ExclusionReason::Replaced };
-    (removed + replaced >= needed).then_some(reason)
+    (removed + replaced >= min_total).then_some(reason)
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ mod tests {
 
     use super::*;
 
-    const OWN: MemberId = MemberId::new(1);
+    const LOCAL_MEMBER: MemberId = MemberId::new(1);
     const RESPONSES: [Option<Option<ExclusionReason>>; 4] = [
         None,
         Some(None),
@@ -99,21 +99,23 @@ mod tests {
     ];
 
     /// Returns every combination of responses from `others` peers. `None` is an unreachable peer.
-    fn all_responses(others: u32) -> impl Iterator<Item = Vec<Option<Option<ExclusionReason>>>> {
-        (0..4_usize.pow(others)).map(move |number| {
-            (0..others).map(|digit| RESPONSES[number / 4_usize.pow(digit) % 4]).collect()
+    fn all_responses(
+        peer_count: u32,
+    ) -> impl Iterator<Item = Vec<Option<Option<ExclusionReason>>>> {
+        (0..4_usize.pow(peer_count)).map(move |number| {
+            (0..peer_count).map(|digit| RESPONSES[number / 4_usize.pow(digit) % 4]).collect()
         })
     }
 
     #[test]
     fn excludes_member_rejected_by_majority() {
-        for others in 1..=5 {
-            let mut voters: Vec<MemberId> = (2..).take(others).map(MemberId::new).collect();
+        for peer_count in 1..=5 {
+            let mut voters: Vec<MemberId> = (2..).take(peer_count).map(MemberId::new).collect();
             for is_voter in [true, false] {
                 if is_voter {
-                    voters.push(OWN);
+                    voters.push(LOCAL_MEMBER);
                 }
-                for responses in all_responses(others as u32) {
+                for responses in all_responses(peer_count as u32) {
                     let mut reports = ExclusionReports::default();
                     for (voter, response) in voters.iter().zip(&responses) {
                         response.iter().for_each(|response| reports.on_response(*voter, *response));
@@ -127,33 +129,40 @@ mod tests {
                     };
                     let rejections =
                         count(ExclusionReason::Removed) + count(ExclusionReason::Replaced);
-                    for is_new in [true, false] {
+                    for is_first_start in [true, false] {
                         let local = LocalMembership {
-                            member: OWN,
+                            member: LOCAL_MEMBER,
                             voters: &voters,
                             is_log_empty: false,
-                            is_new,
+                            is_first_start,
                         };
                         let reason = reports.decide(&local);
-                        assert_eq!(reason.is_some(), rejections * 2 > others, "{responses:?}");
+                        assert_eq!(reason.is_some(), rejections * 2 > peer_count, "{responses:?}");
                         let is_reported = reason.is_none_or(|reason| count(reason) > 0);
                         assert!(is_reported, "{responses:?}: {reason:?}, which no peer reported");
                         // An added member is not bootstrapping, even with an empty log.
                         let with_empty_log =
                             reports.decide(&LocalMembership { is_log_empty: true, ..local });
-                        assert_eq!(with_empty_log.is_some(), is_voter || rejections * 2 > others);
+                        assert_eq!(
+                            with_empty_log.is_some(),
+                            is_voter || rejections * 2 > peer_count
+                        );
                     }
                 }
-                voters.retain(|voter| *voter != OWN);
+                voters.retain(|voter| *voter != LOCAL_MEMBER);
             }
         }
     }
 
     #[test]
     fn one_rejection_excludes_bootstrapping_member() {
-        let voters = [OWN, MemberId::new(2), MemberId::new(3)];
-        let local =
-            LocalMembership { member: OWN, voters: &voters, is_log_empty: true, is_new: true };
+        let voters = [LOCAL_MEMBER, MemberId::new(2), MemberId::new(3)];
+        let local = LocalMembership {
+            member: LOCAL_MEMBER,
+            voters: &voters,
+            is_log_empty: true,
+            is_first_start: true,
+        };
         for responses in all_responses(2) {
             let mut reports = ExclusionReports::default();
             for (voter, response) in voters[1..].iter().zip(&responses) {
@@ -169,10 +178,16 @@ mod tests {
     fn two_claims_exclude_sole_voter_only_on_first_start() {
         let mut reports = ExclusionReports::default();
         for claims in 0..4 {
-            for (voters, is_new) in [(&[OWN][..], true), (&[OWN], false), (&[], true), (&[], false)]
+            for (voters, is_first_start) in
+                [(&[LOCAL_MEMBER][..], true), (&[LOCAL_MEMBER], false), (&[], true), (&[], false)]
             {
-                let local = LocalMembership { member: OWN, voters, is_log_empty: false, is_new };
-                let is_excluded = claims >= 2 && is_new && !voters.is_empty();
+                let local = LocalMembership {
+                    member: LOCAL_MEMBER,
+                    voters,
+                    is_log_empty: false,
+                    is_first_start,
+                };
+                let is_excluded = claims >= 2 && is_first_start && !voters.is_empty();
                 assert_eq!(reports.decide(&local).is_some(), is_excluded, "{claims} {local:?}");
             }
             // Repeated claims of one peer count once.
@@ -184,9 +199,13 @@ mod tests {
 
     #[test]
     fn uses_latest_response() {
-        let voters = [OWN, MemberId::new(2)];
-        let local =
-            LocalMembership { member: OWN, voters: &voters, is_log_empty: false, is_new: false };
+        let voters = [LOCAL_MEMBER, MemberId::new(2)];
+        let local = LocalMembership {
+            member: LOCAL_MEMBER,
+            voters: &voters,
+            is_log_empty: false,
+            is_first_start: false,
+        };
         let mut reports = ExclusionReports::default();
         reports.on_response(voters[1], Some(ExclusionReason::Removed));
         assert_eq!(reports.decide(&local), Some(ExclusionReason::Removed));

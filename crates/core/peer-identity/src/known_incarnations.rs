@@ -10,8 +10,8 @@ use crate::{ExclusionReason, Incarnation};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownIncarnations {
     member: MemberId,
-    own: Incarnation,
-    known: BTreeMap<MemberId, Incarnation>,
+    local_incarnation: Incarnation,
+    by_member: BTreeMap<MemberId, Incarnation>,
 }
 
 /// The result of checking a connecting peer.
@@ -33,11 +33,11 @@ impl KnownIncarnations {
     #[must_use]
     pub fn new(
         member: MemberId,
-        mut known: BTreeMap<MemberId, Incarnation>,
-        own: Incarnation,
+        mut by_member: BTreeMap<MemberId, Incarnation>,
+        local_incarnation: Incarnation,
     ) -> Self {
-        let own = *known.entry(member).or_insert(own);
-        Self { member, own, known }
+        let local_incarnation = *by_member.entry(member).or_insert(local_incarnation);
+        Self { member, local_incarnation, by_member }
     }
 
     /// Returns the id of the local member.
@@ -48,18 +48,18 @@ impl KnownIncarnations {
 
     /// Returns the local member's incarnation, which is fixed for the life of the process.
     #[must_use]
-    pub fn own(&self) -> Incarnation {
-        self.own
+    pub fn local_incarnation(&self) -> Incarnation {
+        self.local_incarnation
     }
 
     #[must_use]
     pub fn get(&self, member: MemberId) -> Option<Incarnation> {
-        self.known.get(&member).copied()
+        self.by_member.get(&member).copied()
     }
 
     /// Returns all entries, for persisting.
     pub fn iter(&self) -> impl Iterator<Item = (MemberId, Incarnation)> {
-        self.known.iter().map(|(member, incarnation)| (*member, *incarnation))
+        self.by_member.iter().map(|(member, incarnation)| (*member, *incarnation))
     }
 
     /// Verifies a connecting peer first, and then `expected`, the incarnation that the peer has
@@ -71,13 +71,13 @@ impl KnownIncarnations {
         incarnation: Incarnation,
         expected: Option<Incarnation>,
     ) -> PeerAdmission {
-        let known = match self.verify(peer, incarnation) {
-            Ok(known) => known,
+        let is_known = match self.verify(peer, incarnation) {
+            Ok(is_known) => is_known,
             Err(reason) => return PeerAdmission::Rejected(reason),
         };
-        match expected.filter(|expected| *expected != self.own) {
+        match expected.filter(|expected| *expected != self.local_incarnation) {
             Some(expected) => PeerAdmission::ClaimsExclusion(expected.mismatch_reason()),
-            None if known => PeerAdmission::Known,
+            None if is_known => PeerAdmission::Known,
             None => PeerAdmission::New,
         }
     }
@@ -101,20 +101,20 @@ impl KnownIncarnations {
 
     /// Records the incarnation of `member`, unless one is already recorded.
     pub fn insert(&mut self, member: MemberId, incarnation: Incarnation) {
-        self.known.entry(member).or_insert(incarnation);
+        self.by_member.entry(member).or_insert(incarnation);
     }
 
     /// Undoes an [`insert`](Self::insert) that could not be persisted.
     pub fn forget(&mut self, member: MemberId) {
-        self.known.remove(&member);
+        self.by_member.remove(&member);
     }
 
     /// Marks `members` as permanently removed, and returns whether anything changed.
     ///
     /// Skips the local member, which learns of its removal only from its peers.
     pub fn mark_removed(&mut self, members: &BTreeSet<MemberId>) -> bool {
-        let own = self.member;
-        let others = members.iter().filter(|member| **member != own);
+        let local_member = self.member;
+        let others = members.iter().filter(|member| **member != local_member);
         others.fold(false, |changed, member| {
             self.exclude(*member, ExclusionReason::Removed) | changed
         })
@@ -129,7 +129,7 @@ impl KnownIncarnations {
 
     fn exclude(&mut self, member: MemberId, reason: ExclusionReason) -> bool {
         let tombstone = Incarnation::tombstone(reason);
-        self.known.insert(member, tombstone) != Some(tombstone)
+        self.by_member.insert(member, tombstone) != Some(tombstone)
     }
 }
 
@@ -137,24 +137,32 @@ impl KnownIncarnations {
 mod tests {
     use super::*;
 
-    const OWN: MemberId = MemberId::new(1);
-    const OTHER: MemberId = MemberId::new(2);
-    const FIRST: Incarnation = Incarnation::new(7);
-    const SECOND: Incarnation = Incarnation::new(8);
+    const LOCAL_MEMBER: MemberId = MemberId::new(1);
+    const PEER: MemberId = MemberId::new(2);
+    const FIRST_INCARNATION: Incarnation = Incarnation::new(7);
+    const SECOND_INCARNATION: Incarnation = Incarnation::new(8);
 
     /// Covers every combination of recorded, presented and expected incarnation.
     #[test]
     fn verifies_peer_before_its_claim() {
         let [lost, removed] =
             [ExclusionReason::Replaced, ExclusionReason::Removed].map(Incarnation::tombstone);
-        let own = Incarnation::new(3);
-        for known in [None, Some(FIRST), Some(lost), Some(removed)] {
-            for presented in [FIRST, SECOND, lost, removed] {
-                for expected in [None, Some(own), Some(SECOND), Some(lost), Some(removed)] {
-                    let known_before = known.map(|known| (OTHER, known)).into_iter().collect();
-                    let result = KnownIncarnations::new(OWN, known_before, own);
-                    let result = result.check_peer(OTHER, presented, expected);
-                    let is_alive = presented == FIRST || presented == SECOND;
+        let local_incarnation = Incarnation::new(3);
+        for known in [None, Some(FIRST_INCARNATION), Some(lost), Some(removed)] {
+            for presented in [FIRST_INCARNATION, SECOND_INCARNATION, lost, removed] {
+                for expected in [
+                    None,
+                    Some(local_incarnation),
+                    Some(SECOND_INCARNATION),
+                    Some(lost),
+                    Some(removed),
+                ] {
+                    let known_before = known.map(|known| (PEER, known)).into_iter().collect();
+                    let result =
+                        KnownIncarnations::new(LOCAL_MEMBER, known_before, local_incarnation);
+                    let result = result.check_peer(PEER, presented, expected);
+                    let is_alive =
+                        presented == FIRST_INCARNATION || presented == SECOND_INCARNATION;
                     let is_genuine = is_alive && known.is_none_or(|known| known == presented);
                     let label = alloc::format!(
                         "recorded {known:?}, presented {presented:?}, expected {expected:?}"
@@ -162,7 +170,7 @@ mod tests {
                     match (result, expected) {
                         (PeerAdmission::Rejected(_), _) => assert!(!is_genuine, "{label}"),
                         (PeerAdmission::ClaimsExclusion(reason), Some(expected)) => {
-                            assert!(is_genuine && expected != own, "{label}");
+                            assert!(is_genuine && expected != local_incarnation, "{label}");
                             assert_eq!(
                                 reason == ExclusionReason::Removed,
                                 expected == removed,
@@ -186,19 +194,23 @@ mod tests {
 
     #[test]
     fn exclusion_is_permanent() {
-        let mut known = KnownIncarnations::new(OWN, BTreeMap::new(), FIRST);
-        known.insert(OTHER, FIRST);
-        known.insert(OTHER, SECOND);
-        assert_eq!(known.get(OTHER), Some(FIRST));
-        assert!(known.mark_removed(&BTreeSet::from([OWN, OTHER])));
-        assert!(!known.mark_removed(&BTreeSet::from([OWN, OTHER])));
-        assert_eq!(known.verify(OTHER, FIRST), Err(ExclusionReason::Removed));
-        assert_eq!(known.get(OWN), Some(FIRST), "only peers can exclude the local member");
+        let mut known = KnownIncarnations::new(LOCAL_MEMBER, BTreeMap::new(), FIRST_INCARNATION);
+        known.insert(PEER, FIRST_INCARNATION);
+        known.insert(PEER, SECOND_INCARNATION);
+        assert_eq!(known.get(PEER), Some(FIRST_INCARNATION));
+        assert!(known.mark_removed(&BTreeSet::from([LOCAL_MEMBER, PEER])));
+        assert!(!known.mark_removed(&BTreeSet::from([LOCAL_MEMBER, PEER])));
+        assert_eq!(known.verify(PEER, FIRST_INCARNATION), Err(ExclusionReason::Removed));
+        assert_eq!(
+            known.get(LOCAL_MEMBER),
+            Some(FIRST_INCARNATION),
+            "only peers can exclude the local member"
+        );
         assert!(known.exclude_self(ExclusionReason::Replaced));
         assert_eq!(
-            known.get(OWN).and_then(Incarnation::exclusion),
+            known.get(LOCAL_MEMBER).and_then(Incarnation::exclusion),
             Some(ExclusionReason::Replaced)
         );
-        assert_eq!(known.own(), FIRST);
+        assert_eq!(known.local_incarnation(), FIRST_INCARNATION);
     }
 }

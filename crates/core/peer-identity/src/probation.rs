@@ -27,9 +27,9 @@ pub(crate) struct Probation {
     sole_voter_log_end: Option<LogPosition>,
     pending_voters: BTreeSet<MemberId>,
     /// The local member, and members that have reported or were removed.
-    resolved: BTreeSet<MemberId>,
+    resolved_members: BTreeSet<MemberId>,
     /// The highest progress that a pending voter has reported.
-    required: MemberProgress,
+    required_progress: MemberProgress,
 }
 
 impl Probation {
@@ -40,8 +40,8 @@ impl Probation {
             is_active: is_sole || !voters.is_empty(),
             sole_voter_log_end: is_sole.then_some(end),
             pending_voters: voters,
-            resolved: [member].into(),
-            required: MemberProgress::default(),
+            resolved_members: [member].into(),
+            required_progress: MemberProgress::default(),
         }
     }
 
@@ -67,14 +67,14 @@ impl Probation {
         self.pending_voters.extend(&report.voters);
         self.stop_waiting_for(report.removed.iter().copied());
         if self.pending_voters.contains(&from) {
-            self.required = self.required.join(report.progress);
+            self.required_progress = self.required_progress.join(report.progress);
             self.stop_waiting_for([from]);
         }
     }
 
     pub(crate) fn stop_waiting_for(&mut self, members: impl IntoIterator<Item = MemberId>) {
-        self.resolved.extend(members);
-        self.pending_voters.retain(|voter| !self.resolved.contains(voter));
+        self.resolved_members.extend(members);
+        self.pending_voters.retain(|voter| !self.resolved_members.contains(voter));
     }
 
     pub(crate) fn end_as_sole_voter(&mut self) {
@@ -84,19 +84,19 @@ impl Probation {
     /// Records that the log is durable up to `position`. Returns whether that ends the probation.
     pub(crate) fn on_durable(&mut self, position: LogPosition) -> bool {
         let all_reported = self.pending_voters.is_empty() && self.sole_voter_log_end.is_none();
-        let ends = self.is_active && all_reported && position >= self.required.position;
+        let ends = self.is_active && all_reported && position >= self.required_progress.position;
         self.is_active &= !ends;
         ends
     }
 
     /// Returns whether the member may send or receive `message`.
     pub(crate) fn allows(&self, message: &RaftMessage) -> bool {
-        let is_new_enough = |last| !self.is_active || last >= self.required.position;
+        let is_new_enough = |last| !self.is_active || last >= self.required_progress.position;
         match message.body {
             _ if !self.pending_voters.is_empty() => false,
             MessageBody::PreVote { last } => is_new_enough(last),
             MessageBody::RequestVote { last, .. } => {
-                is_new_enough(last) && message.term > self.required.term
+                is_new_enough(last) && message.term > self.required_progress.term
             }
             _ => true,
         }

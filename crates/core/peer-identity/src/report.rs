@@ -38,10 +38,14 @@ impl ProgressReport {
     ///
     /// # Errors
     /// Fails if the member is below the watermark.
-    pub fn check_rollback(&self, member: MemberId, own: &Self) -> Result<(), RollbackError> {
+    pub fn check_rollback(
+        &self,
+        member: MemberId,
+        member_report: &Self,
+    ) -> Result<(), RollbackError> {
         let Some(expected) = self.watermark_for(member) else { return Ok(()) };
-        let actual = own.progress;
-        let committed = own.watermark_for(member).unwrap_or_default().position.index;
+        let actual = member_report.progress;
+        let committed = member_report.watermark_for(member).unwrap_or_default().position.index;
         let has_entry =
             actual.position >= expected.position || committed >= expected.position.index;
         if actual.term >= expected.term && has_entry {

@@ -38,7 +38,7 @@ pub struct RollbackDetector {
     watermarks: BTreeMap<MemberId, MemberProgress>,
     removed: BTreeSet<MemberId>,
     probation: Probation,
-    unconfirmed: UnconfirmedEntry,
+    unconfirmed_entry: UnconfirmedEntry,
     lost_entry: Option<LogPosition>,
     is_fenced: bool,
     is_dirty: bool,
@@ -56,16 +56,16 @@ impl RollbackDetector {
             watermarks: BTreeMap::new(),
             removed: BTreeSet::new(),
             probation: Probation::default(),
-            unconfirmed: UnconfirmedEntry::default(),
+            unconfirmed_entry: UnconfirmedEntry::default(),
             lost_entry: None,
             is_fenced: false,
             is_dirty: false,
         };
         detector.observe(raft, false);
         // In a copy of a running member's directory, the watermarks can be newer than the log.
-        let (own, last) = (detector.member, raft.status().last);
+        let (local_member, last) = (detector.member, raft.status().last);
         let is_valid = |(member, watermark): &&(MemberId, MemberProgress)| {
-            *member != own || watermark.position <= last
+            *member != local_member || watermark.position <= last
         };
         let mut watermarks: Vec<_> = watermarks.iter().filter(is_valid).collect();
         // Newest first, so that `unconfirmed` tracks the newest entry.
@@ -128,7 +128,7 @@ impl RollbackDetector {
                 self.is_dirty = true;
             }
         }
-        self.lost_entry = self.unconfirmed.take_if_lost(raft).or(self.lost_entry);
+        self.lost_entry = self.unconfirmed_entry.take_if_lost(raft).or(self.lost_entry);
         if !is_synced {
             return;
         }
@@ -220,8 +220,8 @@ impl RollbackDetector {
     /// Merges the watermarks of other members. They must come from a peer that was dialed at its
     /// known address.
     pub fn merge(&mut self, watermarks: &[(MemberId, MemberProgress)]) {
-        let own = self.member;
-        for (member, watermark) in watermarks.iter().filter(|(member, _)| *member != own) {
+        let local_member = self.member;
+        for (member, watermark) in watermarks.iter().filter(|(member, _)| *member != local_member) {
             self.raise_watermark(*member, *watermark);
         }
     }
@@ -254,7 +254,7 @@ impl RollbackDetector {
         let current = self.watermarks.get(&member).copied().unwrap_or_default();
         if !current.covers(progress) && !self.removed.contains(&member) {
             self.watermarks.insert(member, current.join(progress));
-            self.unconfirmed.track(progress.position);
+            self.unconfirmed_entry.track(progress.position);
             self.is_dirty = true;
         }
     }

@@ -24,9 +24,10 @@ impl UnconfirmedEntry {
     pub(crate) fn take_if_lost(&mut self, raft: &Raft) -> Option<LogPosition> {
         let (pending, commit) = (self.0?, raft.status().commit);
         // An entry that is no longer in memory cannot be compared.
-        let own = raft.position_of(commit.min(pending.index));
-        let is_lost = own.is_some_and(|own| {
-            own.term > pending.term || own.index == pending.index && own.term != pending.term
+        let local_entry = raft.position_of(commit.min(pending.index));
+        let is_lost = local_entry.is_some_and(|local_entry| {
+            local_entry.term > pending.term
+                || local_entry.index == pending.index && local_entry.term != pending.term
         });
         if is_lost || commit >= pending.index {
             self.0 = None;
@@ -48,7 +49,7 @@ mod tests {
         LogPosition::new(Term::new(term), LogIndex::new(index))
     }
 
-    fn committed_up_to(last: LogPosition) -> Raft {
+    fn raft_committed_up_to(last: LogPosition) -> Raft {
         let restored = RestoredState {
             id: MemberId::new(1),
             hard_state: HardState { term: last.term, vote: None },
@@ -69,7 +70,7 @@ mod tests {
             [(2, 20), (2, 30), (3, 50)]
                 .into_iter()
                 .for_each(|position| unconfirmed.track(entry(position)));
-            let raft = committed_up_to(entry(committed));
+            let raft = raft_committed_up_to(entry(committed));
             assert_eq!(
                 unconfirmed.take_if_lost(&raft),
                 is_lost.then(|| entry((2, 30))),

@@ -40,7 +40,7 @@ impl IncarnationStore {
         let is_known = stored.contains_key(&member);
         let random = u64::from_le_bytes(synod_sys::random::bytes()?);
         let known = KnownIncarnations::new(member, stored, Incarnation::from_random(random));
-        let own = known.own();
+        let own = known.local_incarnation();
         if let Some(exclusion) = own.exclusion() {
             return Err(io::Error::other(HandshakeRejection::excluded(member, exclusion)));
         }
@@ -261,8 +261,12 @@ mod tests {
             }
         }
         let voters = [OWN, OTHER];
-        let local =
-            LocalMembership { member: OWN, voters: &voters, is_log_empty: false, is_new: false };
+        let local = LocalMembership {
+            member: OWN,
+            voters: &voters,
+            is_log_empty: false,
+            is_first_start: false,
+        };
         assert_eq!(first.check_exclusion(&local), None);
         for (exclusion, reason) in [
             (ExclusionReason::Replaced, "was lost or replaced"),

@@ -28,8 +28,12 @@ impl RpcHandler {
         let member = view.status.id;
         let is_log_empty = view.status.last.index == synod_base::LogIndex::ZERO;
         let voters = voters(member, &view.membership, &self.startup.configured_members);
-        let local =
-            LocalMembership { member, voters: &voters, is_log_empty, is_new: self.startup.is_new };
+        let local = LocalMembership {
+            member,
+            voters: &voters,
+            is_log_empty,
+            is_first_start: self.startup.is_new,
+        };
         let Some(reason) = self.leader.peers().and_then(|peers| peers.check_exclusion(&local))
         else {
             return;

@@ -186,12 +186,13 @@ impl<G: SimNode> World<'_, G> {
         let generations = (self.generation_of(from), self.generation_of(to));
         let caller_peers =
             self.handshakes.identity(from).known.as_ref().expect("member has started");
-        let (incarnation, known_incarnation) = (caller_peers.own(), caller_peers.get(callee));
+        let (incarnation, known_incarnation) =
+            (caller_peers.local_incarnation(), caller_peers.get(callee));
         if known_incarnation.and_then(Incarnation::exclusion).is_some() {
             return;
         }
         let callee_peers = self.handshakes.identity(to).known.as_mut().expect("member has started");
-        let own = callee_peers.own();
+        let own = callee_peers.local_incarnation();
         match callee_peers.check_peer(caller, incarnation, known_incarnation) {
             PeerAdmission::Known | PeerAdmission::New => {
                 callee_peers.insert(caller, incarnation);
@@ -231,7 +232,7 @@ impl<G: SimNode> World<'_, G> {
             member,
             voters: &voters,
             is_log_empty: is_blank,
-            is_new: identity.is_new,
+            is_first_start: identity.is_new,
         };
         if let Some(verdict) = identity.peer_reports.decide(&status) {
             self.expel(number, verdict);
@@ -261,7 +262,12 @@ impl<G: SimNode> World<'_, G> {
     /// old incarnation, or they could not detect the loss.
     pub(crate) fn restart_empty(&mut self, number: u32, down_us: u64) -> bool {
         let id = self.member(number).id();
-        let own = self.handshakes.identity(number).known.as_ref().map(KnownIncarnations::own);
+        let own = self
+            .handshakes
+            .identity(number)
+            .known
+            .as_ref()
+            .map(KnownIncarnations::local_incarnation);
         let knows_incarnation = |other: &crate::member::SimMember<G>| {
             let known = self.handshakes.identities[other.number as usize - 1].known.as_ref();
             other.is_lost || other.number == number || known.and_then(|known| known.get(id)) == own
@@ -345,7 +351,7 @@ impl<G: SimNode> World<'_, G> {
 
 /// Returns a copy with a wrong incarnation for every peer.
 fn forged(known: &KnownIncarnations) -> KnownIncarnations {
-    let (member, own) = (known.member(), known.own());
+    let (member, own) = (known.member(), known.local_incarnation());
     let other = |(id, known_incarnation): (MemberId, Incarnation)| {
         let known_incarnation = if id == member {
             own
