@@ -20,7 +20,7 @@ const MAX_DOWNTIME: Duration = Duration::from_secs(600);
 pub(crate) struct RestartState {
     pub(crate) failures: u32,
     pub(crate) not_before_ms: u64,
-    pub(crate) previous: Option<Exit>,
+    pub(crate) previous_exit: Option<Exit>,
 }
 
 /// Returns the delay after `failures` consecutive failures. It doubles from `backoff_min` to
@@ -58,7 +58,7 @@ pub(crate) fn next_restart_state(
     let exit = status.and_then(|status| status.exit.clone());
     if !ended.is_exited() || instance.desired == Desired::Stop {
         let failures = if ended.is_exited() { 0 } else { instance.failures };
-        return RestartState { failures, not_before_ms: 0, previous: exit };
+        return RestartState { failures, not_before_ms: 0, previous_exit: exit };
     }
     let ended_ms = exit.as_ref().map_or(now_ms, |exit| exit.at_ms);
     let started_ms = status.and_then(|status| status.started_ms).unwrap_or(ended_ms);
@@ -69,18 +69,22 @@ pub(crate) fn next_restart_state(
     let prior_failures =
         if ran_long_enough && restart.tries.is_none() { 0 } else { instance.failures };
     if is_lost && (ran_long_enough || !predecessor_was_lost(instance)) {
-        return RestartState { failures: prior_failures, not_before_ms: 0, previous: exit };
+        return RestartState { failures: prior_failures, not_before_ms: 0, previous_exit: exit };
     }
     // Our agent always records the exit. If it is missing, assume a failure.
     let failed = exit.as_ref().is_none_or(|exit| exit.failure);
     let failures = prior_failures + u32::from(failed);
     if failed && restart.tries.is_some_and(|tries| failures >= tries) {
-        return RestartState { failures, not_before_ms: NEVER_MS, previous: exit };
+        return RestartState { failures, not_before_ms: NEVER_MS, previous_exit: exit };
     }
     let wait = if failed { backoff(restart, failures) } else { restart.backoff_min };
     // Count from now, because the exit time comes from the agent's clock. Skew would stretch or
     // skip the delay.
-    RestartState { failures, not_before_ms: now_ms.saturating_add(millis(wait)), previous: exit }
+    RestartState {
+        failures,
+        not_before_ms: now_ms.saturating_add(millis(wait)),
+        previous_exit: exit,
+    }
 }
 
 /// Returns whether the program most likely died with its machine, or was killed together with its

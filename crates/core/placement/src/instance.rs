@@ -69,7 +69,7 @@ pub struct InstanceStatus {
     pub ready: bool,
     /// The address of a healthy instance that gets no requests, because it is rebuilding its
     /// directory or is on standby.
-    pub standby: Option<IpAddr>,
+    pub standby_address: Option<IpAddr>,
     /// A one-line reason why the instance is not ready or a probe is failing.
     pub reason: Option<String>,
     /// The process id while it runs.

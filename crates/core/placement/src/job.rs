@@ -21,7 +21,7 @@ pub struct Job {
     pub state: JobState,
     /// The environment that the instances inherit. `None` means that of the daemon that starts
     /// them.
-    pub environment: Option<Surroundings>,
+    pub environment: Option<CallerEnvRef>,
     /// The data directories, if `spec` has data.
     pub directories: DataDirectories,
 }
@@ -29,14 +29,14 @@ pub struct Job {
 /// A reference to the saved environment of the command that applied the manifest. The contents
 /// never leave the node that stores them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Surroundings {
+pub struct CallerEnvRef {
     /// The id under which the node stores the environment.
     pub id: String,
     /// The node that stores the environment. Instances are placed only there.
     pub node: String,
 }
 
-impl Surroundings {
+impl CallerEnvRef {
     /// Never the id of a saved environment, which is hexadecimal.
     const DAEMON: &str = "daemon";
 

@@ -25,7 +25,7 @@ mod summary;
 pub use backoff::NEVER_MS;
 pub use directories::DataDirectories;
 pub use instance::{Desired, Exit, ExitCause, Instance, InstanceStatus, Phase};
-pub use job::{Job, JobState, Surroundings};
+pub use job::{CallerEnvRef, Job, JobState};
 pub use last_resort::{ProbeFailure, is_last_resort};
 pub use need::{VersionRequirement, unmet_reason};
 pub use node::{Node, NodeLoad};

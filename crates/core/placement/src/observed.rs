@@ -53,7 +53,7 @@ impl ObservedInstance<'_> {
     /// using it.
     #[must_use]
     pub fn may_serve(&self) -> bool {
-        let is_standby = self.status.is_some_and(|status| status.standby.is_some());
+        let is_standby = self.status.is_some_and(|status| status.standby_address.is_some());
         self.is_in(Phase::Running) && !is_standby || self.is_in(Phase::Draining)
     }
 

@@ -23,37 +23,38 @@ impl PortHolder {
         job: &Job,
         instances: impl Iterator<Item = (ObservedInstance<'a>, Option<&'a Job>)>,
     ) -> Vec<Self> {
-        let fixed: Vec<u16> = job.spec.ports.iter().filter_map(|port| port.number).collect();
-        if fixed.is_empty() {
+        let fixed_ports: Vec<u16> = job.spec.ports.iter().filter_map(|port| port.number).collect();
+        if fixed_ports.is_empty() {
             return Vec::new();
         }
         let others = instances.filter(|(ObservedInstance { instance, .. }, other_job)| {
             instance.service != job.spec.name && is_outdated(instance, *other_job)
         });
-        let held = others.flat_map(|(ObservedInstance { instance, status }, _)| {
+        let holders = others.flat_map(|(ObservedInstance { instance, status }, _)| {
             let status = status.filter(|status| status.exit.is_none());
             let numbers = status.into_iter().flat_map(|status| status.ports.values().copied());
             numbers.map(|number| Self { number, service: instance.service.clone() })
         });
-        held.filter(|holder| fixed.contains(&holder.number)).collect()
+        holders.filter(|holder| fixed_ports.contains(&holder.number)).collect()
     }
 
     /// Returns the ports that `service` must release so that `held` can start. The list is empty
     /// unless `holders` are the only thing blocking it.
     #[must_use]
-    pub fn ports_to_release(holders: &[Self], held: &Instance, service: &str) -> Vec<u16> {
+    pub fn ports_to_release(holders: &[Self], waiting: &Instance, service: &str) -> Vec<u16> {
         let reasons: Vec<_> = holders.iter().map(ToString::to_string).collect();
-        if held.wait_reasons != reasons {
+        if waiting.wait_reasons != reasons {
             return Vec::new();
         }
-        let own = holders.iter().filter(|holder| holder.service == service);
-        own.map(|holder| holder.number).collect()
+        let service_holders = holders.iter().filter(|holder| holder.service == service);
+        service_holders.map(|holder| holder.number).collect()
     }
 
     /// Returns whether a port holder is among the wait reasons of `held`.
     #[must_use]
-    pub fn blocks(held: &Instance) -> bool {
-        held.wait_reasons
+    pub fn blocks(waiting: &Instance) -> bool {
+        waiting
+            .wait_reasons
             .iter()
             .any(|reason| reason.starts_with("port ") && reason.contains(HOLDER_SEPARATOR))
     }

@@ -158,7 +158,7 @@ impl<'a> Planner<'a> {
         // Only the last slot keeps its old instance on standby. More would use too many resources,
         // and a version that fails in an earlier slot halts the update anyway.
         let is_last = slots.iter().filter(|slot| slot.old.is_some()).count() == 1;
-        slots.iter_mut().for_each(|slot| slot.is_last = is_last);
+        slots.iter_mut().for_each(|slot| slot.is_last_to_update = is_last);
         // Replace the next outdated slot only when all slots are serving and none is being
         // replaced.
         let all_stable =
@@ -199,9 +199,9 @@ impl<'a> Planner<'a> {
     /// Creates the slot's next instance, unless another must stop first.
     fn create(&mut self, slot: &SlotInstances<'a>) {
         let may_create = match (slot.old, self.stops_first(slot)) {
-            (Some(_), _) => (slot.should_replace || slot.is_rolling()) && slot.stopping() < 1,
-            (None, true) => slot.stopping() == 0,
-            (None, false) => slot.stopping() < 2,
+            (Some(_), _) => (slot.should_replace || slot.is_rolling()) && slot.stopping_count() < 1,
+            (None, true) => slot.stopping_count() == 0,
+            (None, false) => slot.stopping_count() < 2,
         };
         if !may_create {
             return;
@@ -214,7 +214,7 @@ impl<'a> Planner<'a> {
             }
             // A new version or a manual restart resets the backoff.
             Some(last) => RestartState {
-                previous: last.status.and_then(|status| status.exit.clone()),
+                previous_exit: last.status.and_then(|status| status.exit.clone()),
                 ..RestartState::default()
             },
             None => RestartState::default(),
@@ -235,7 +235,7 @@ impl<'a> Planner<'a> {
             restarts: last.map_or(0, |last| next_restart_count(last, job)),
             not_before_ms: restart.not_before_ms,
             created_ms: self.now_ms,
-            previous_exit: restart.previous,
+            previous_exit: restart.previous_exit,
         };
         instance.wait_reasons = self.check_blockers(slot, &instance);
         if instance.wait_reasons.is_empty() {
@@ -305,7 +305,7 @@ impl<'a> Planner<'a> {
         let allows_standby =
             !job.spec.stops_first() && old.restart_nonce >= job.manual_restart_nonce;
         let must_stabilize = |current: &ObservedInstance<'_>| {
-            current.instance.failures > 0 || slot.is_last && allows_standby
+            current.instance.failures > 0 || slot.is_last_to_update && allows_standby
         };
         let current =
             slot.current.filter(|current| current.is_ready() && must_stabilize(current))?;
@@ -322,8 +322,8 @@ impl<'a> Planner<'a> {
     /// its predecessor if that is the only blocker.
     fn check_blockers(&mut self, slot: &SlotInstances<'a>, instance: &Instance) -> Vec<String> {
         let has_run = slot.current_attempted || instance.restarts > 0;
-        let mut wait_reasons = self.own_blockers(instance, has_run);
-        let is_occupied = slot.old.is_some() || slot.stopping() > 0;
+        let mut wait_reasons = self.blockers_outside_slot(instance, has_run);
+        let is_occupied = slot.old.is_some() || slot.stopping_count() > 0;
         if !wait_reasons.is_empty() || !is_occupied || !self.stops_first(slot) {
             return wait_reasons;
         }
@@ -339,7 +339,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the wait reasons that do not depend on other instances in the slot.
-    fn own_blockers(&mut self, instance: &Instance, has_run: bool) -> Vec<String> {
+    fn blockers_outside_slot(&mut self, instance: &Instance, has_run: bool) -> Vec<String> {
         let JobView { job, needs, .. } = self.view;
         let mut wait_reasons = Vec::new();
         if instance.not_before_ms == NEVER_MS {

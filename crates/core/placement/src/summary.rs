@@ -102,7 +102,7 @@ pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
     summary.state =
         match slots.iter().map(|slot| slot.progress).min().expect("at least one slot is desired") {
             SlotProgress::Ready if job.spec.kind == Kind::Task => ServiceState::Done,
-            SlotProgress::Ready if slots.iter().all(|slot| slot.current) && !outdated => {
+            SlotProgress::Ready if slots.iter().all(|slot| slot.current_is_ready) && !outdated => {
                 ServiceState::Ready
             }
             SlotProgress::Ready => ServiceState::Updating,
@@ -151,7 +151,7 @@ struct SlotSummary {
     progress: SlotProgress,
     running: bool,
     /// Whether an instance of the current version is ready.
-    current: bool,
+    current_is_ready: bool,
     reason: Option<String>,
 }
 
@@ -170,7 +170,7 @@ impl SlotSummary {
             None => (SlotProgress::Held, None),
         };
         let slot_progress = if in_slot().any(is_ready) { SlotProgress::Ready } else { progress };
-        Self { progress: slot_progress, running, current: current().any(is_ready), reason }
+        Self { progress: slot_progress, running, current_is_ready: current().any(is_ready), reason }
     }
 }
 

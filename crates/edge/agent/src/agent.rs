@@ -278,7 +278,7 @@ impl Agent {
                 // The job is unreadable, so the current directory is unknown. Keep the instance's
                 // role until it is known.
                 let is_rebuilding =
-                    last_status.as_ref().is_some_and(|status| status.standby.is_some());
+                    last_status.as_ref().is_some_and(|status| status.standby_address.is_some());
                 (if is_rebuilding { DesiredMode::Rebuild } else { DesiredMode::Run }, last_status)
             }
             (None, None) => (DesiredMode::Stop, None),

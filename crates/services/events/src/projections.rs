@@ -207,7 +207,7 @@ fn instance_wait_reason(service: &ServiceStatus, directory: u32) -> Option<Strin
         return Some("its instance is about to start".to_owned());
     };
     let (instance, status) = (&newest.instance, newest.status.as_ref());
-    if status.is_some_and(|status| status.standby.is_some()) {
+    if status.is_some_and(|status| status.standby_address.is_some()) {
         return None;
     }
     let reason = status.and_then(|status| status.reason.clone());

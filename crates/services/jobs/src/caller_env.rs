@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use synod_placement::{Job, JobState, Surroundings};
+use synod_placement::{CallerEnvRef, Job, JobState};
 use synod_spec::Service;
 use synod_store::BoxFuture;
 
@@ -14,14 +14,14 @@ use crate::mirror::Versioned;
 pub trait CallerEnvironment: Send + Sync {
     /// Returns the variables that `service` references and that differ from `old`, or from the
     /// daemon's environment if `old` is `None`.
-    fn changed_references(&self, service: &Service, old: Option<&Surroundings>) -> Vec<String>;
+    fn changed_references(&self, service: &Service, old: Option<&CallerEnvRef>) -> Vec<String>;
 
     /// Returns the variables that differ from `old` and may matter to the user, whether or not the
     /// manifest references them.
-    fn changed_variables(&self, old: &Surroundings) -> Vec<String>;
+    fn changed_variables(&self, old: &CallerEnvRef) -> Vec<String>;
 
     /// Whether the node still has the saved environment `old`.
-    fn is_saved(&self, old: &Surroundings) -> bool;
+    fn is_saved(&self, old: &CallerEnvRef) -> bool;
 
     /// Saves the environment durably, so that jobs can refer to it. Idempotent.
     ///
@@ -30,7 +30,7 @@ pub trait CallerEnvironment: Send + Sync {
     fn save(&self) -> BoxFuture<'_, io::Result<()>>;
 
     /// Returns the reference that jobs store.
-    fn reference(&self) -> &Surroundings;
+    fn reference(&self) -> &CallerEnvRef;
 
     /// Returns this environment merged with the daemon's. The caller's variables take precedence.
     fn with_daemon_environment(&self) -> &dyn CallerEnvironment;
@@ -68,7 +68,7 @@ pub(crate) fn choose_environment(
     }
     // Instances that run with the daemon's environment, as those of 0.1.0 do, get the caller's variables at their
     // next start. They must not lose the daemon's, since the plan reports no change.
-    let uses_daemon_env = old.environment.as_ref().is_none_or(Surroundings::is_daemon);
+    let uses_daemon_env = old.environment.as_ref().is_none_or(CallerEnvRef::is_daemon);
     let merged = caller
         .filter(|_| uses_daemon_env)
         .map(|caller| caller.with_daemon_environment().reference());
@@ -101,7 +101,7 @@ pub(crate) fn ignored_variables(
         stored.values().map(|job| &job.value).filter(|job| is_unchanged(&job.spec.name));
     let unchanged = unchanged.filter(|job| job.state == JobState::Run);
     // Deduplicate, because most jobs share the environment of one `up`.
-    let environments: BTreeMap<&str, &Surroundings> = unchanged
+    let environments: BTreeMap<&str, &CallerEnvRef> = unchanged
         .filter_map(|job| job.environment.as_ref())
         .map(|environment| (environment.id.as_str(), environment))
         .collect();

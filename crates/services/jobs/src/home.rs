@@ -3,7 +3,7 @@
 //! A job's environment reference names its node. Jobs that releases up to 0.2.0 applied without an
 //! environment have no node until the next apply, so their instances determine it.
 
-use synod_placement::{Job, JobState, Surroundings};
+use synod_placement::{CallerEnvRef, Job, JobState};
 use synod_spec::App;
 
 use crate::ApplyError;
@@ -16,7 +16,7 @@ impl MirroredApp {
         self.home_environment().map(|home| home.node.as_str()).or_else(|| placed.min())
     }
 
-    fn home_environment(&self) -> Option<&Surroundings> {
+    fn home_environment(&self) -> Option<&CallerEnvRef> {
         let jobs = self.jobs.values().map(|job| &job.value);
         // Stopped and removed jobs may still name the node that the app has left.
         let pinned = jobs.filter(|job| job.environment.is_some());
@@ -25,9 +25,9 @@ impl MirroredApp {
 
     /// Returns the environment for an apply on `node` that supplies none. It keeps the app on one
     /// node.
-    pub(crate) fn default_environment(&self, node: &str) -> Surroundings {
+    pub(crate) fn default_environment(&self, node: &str) -> CallerEnvRef {
         let elsewhere = self.home_environment().filter(|home| home.node != node);
-        elsewhere.cloned().unwrap_or_else(|| Surroundings::daemon(node))
+        elsewhere.cloned().unwrap_or_else(|| CallerEnvRef::daemon(node))
     }
 
     /// Returns a node other than `node` on which the job runs.

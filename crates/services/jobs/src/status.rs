@@ -137,7 +137,9 @@ impl InstanceReport {
             Phase::Starting => ("starting", status.reason.clone()),
             Phase::Running if status.ready => ("ready", None),
             Phase::Running if kind == Kind::Task => ("running", None),
-            Phase::Running if status.standby.is_some() => ("standby", status.reason.clone()),
+            Phase::Running if status.standby_address.is_some() => {
+                ("standby", status.reason.clone())
+            }
             Phase::Running if status.ready_ms.is_none() => ("starting", status.reason.clone()),
             Phase::Running => ("unready", status.reason.clone()),
             Phase::Draining => ("draining", status.reason.clone()),

@@ -222,7 +222,7 @@ fn distinguishes_wrong_port_from_slow_start() {
         id: "web-0-7".into(),
         phase: Phase::Running,
         ready: false,
-        standby: None,
+        standby_address: None,
         reason: Some("ready: a connection to port 4000 failed: connection refused".into()),
         pid: Some(7),
         ports: [("http".into(), 4000)].into(),

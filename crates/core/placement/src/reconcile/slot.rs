@@ -54,7 +54,7 @@ pub(super) struct SlotInstances<'a> {
     /// Whether an instance of the current version has already run in this slot and exited.
     pub(super) current_attempted: bool,
     /// Whether no other slot has an instance of an older version.
-    pub(super) is_last: bool,
+    pub(super) is_last_to_update: bool,
 }
 
 impl<'a> SlotInstances<'a> {
@@ -72,7 +72,7 @@ impl<'a> SlotInstances<'a> {
             dead: Vec::new(),
             should_replace: false,
             current_attempted: false,
-            is_last: false,
+            is_last_to_update: false,
         };
         for observed in instances {
             slot.add(view, observed);
@@ -121,7 +121,7 @@ impl<'a> SlotInstances<'a> {
     }
 
     /// Returns the number of stopping instances, including those that this plan stops.
-    pub(super) fn stopping(&self) -> usize {
+    pub(super) fn stopping_count(&self) -> usize {
         self.stopping
     }
 

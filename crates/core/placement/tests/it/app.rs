@@ -25,7 +25,7 @@ const PORTS: [u16; 2] = [8080, 9090];
 pub(crate) struct ModelManifest {
     pub(crate) services: [Option<ModelService>; 4],
     /// The service that has each fixed port.
-    pub(crate) owners: [Option<usize>; 2],
+    pub(crate) port_owners: [Option<usize>; 2],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +40,8 @@ pub(crate) struct ModelService {
 pub(crate) struct AppModel {
     pub(crate) jobs: BTreeMap<&'static str, JobModel>,
     /// A service whose current version fails on every start.
-    pub(crate) broken: Option<&'static str>,
-    versions: u64,
+    pub(crate) broken_service: Option<&'static str>,
+    version_count: u64,
     /// The fixed ports that the instances of each version listen on.
     ports_by_version: BTreeMap<String, Vec<u16>>,
     /// The version, restart nonce and slot of every instance ever started.
@@ -55,7 +55,7 @@ impl ModelManifest {
         let ((name, kind), entry) = (SERVICES[index], self.services[index]?);
         let mut job = job(kind, entry.instances, None);
         job.spec.name = name.into();
-        let owned = PORTS.iter().zip(self.owners).filter(|(_, owner)| *owner == Some(index));
+        let owned = PORTS.iter().zip(self.port_owners).filter(|(_, owner)| *owner == Some(index));
         for (number, _) in owned.filter(|_| kind == Kind::Service) {
             let name = number.to_string();
             job.spec.ports.push(Port { name, number: Some(*number), protocol: Protocol::Http });
@@ -95,8 +95,8 @@ impl AppModel {
     /// Gives the service a new version.
     pub(crate) fn edit(&mut self, name: &str) {
         let job = &mut self.jobs.get_mut(name).expect("service exists").job;
-        self.versions += 1;
-        job.version = format!("v{}", self.versions);
+        self.version_count += 1;
+        job.version = format!("v{}", self.version_count);
         self.ports_by_version.insert(job.version.clone(), fixed_ports(job));
     }
 
@@ -152,12 +152,18 @@ impl AppModel {
 
     /// Returns the direct and indirect dependents that are stopping and still have instances.
     fn stopping_dependents(&self, name: &str) -> Vec<String> {
-        let mut reached = vec![name];
+        let mut service_and_dependents = vec![name];
         let mut stopping = Vec::new();
         for (other, _) in SERVICES {
             let Some(model) = self.jobs.get(other) else { continue };
-            if model.job.spec.needs.iter().any(|need| reached.contains(&need.service.as_str())) {
-                reached.push(other);
+            if model
+                .job
+                .spec
+                .needs
+                .iter()
+                .any(|need| service_and_dependents.contains(&need.service.as_str()))
+            {
+                service_and_dependents.push(other);
                 let stops = model.job.state != JobState::Run && !model.instances.is_empty();
                 stopping.extend(stops.then(|| other.to_owned()));
             }
@@ -166,22 +172,22 @@ impl AppModel {
     }
 
     /// Returns whether a process listens on the port.
-    fn is_taken(&self, number: u16) -> bool {
+    fn is_port_taken(&self, number: u16) -> bool {
         self.jobs.values().any(|model| listens(model, number))
     }
 
     /// Advances an instance by one agent step. An instance whose port is in use does not start.
-    pub(crate) fn step_agent(&mut self, name: &str, id: &str, end: Option<SimulatedExit>) {
+    pub(crate) fn step_agent(&mut self, name: &str, id: &str, exit: Option<SimulatedExit>) {
         let model = &self.jobs[name];
         let instance = &model.instances[id];
         let is_start = instance.desired == Desired::Run && !model.statuses.contains_key(id);
         let ports =
             if is_start { self.ports_by_version[&instance.version].clone() } else { Vec::new() };
-        if ports.iter().any(|number| self.is_taken(*number)) {
+        if ports.iter().any(|number| self.is_port_taken(*number)) {
             return;
         }
         let model = self.jobs.get_mut(name).expect("service exists");
-        model.step_agent(id, end);
+        model.step_agent(id, exit);
         if let Some(status) = model.statuses.get_mut(id) {
             status.ports.extend(ports.into_iter().map(|number| (number.to_string(), number)));
         }
@@ -195,10 +201,11 @@ impl AppModel {
             has_changed |= self.reconcile(name);
             let Some(before) = self.jobs.get(name).cloned() else { continue };
             for observed in before.observed() {
-                let is_broken = self.broken == Some(name) && observed.is_current(&before.job);
-                let end = if is_broken { SimulatedExit::Failed } else { SimulatedExit::Success };
+                let is_broken =
+                    self.broken_service == Some(name) && observed.is_current(&before.job);
+                let exit = if is_broken { SimulatedExit::Failed } else { SimulatedExit::Success };
                 let ends = observed.is_running() && (is_broken || kind == Kind::Task);
-                self.step_agent(name, &observed.instance.id, ends.then_some(end));
+                self.step_agent(name, &observed.instance.id, ends.then_some(exit));
             }
             has_changed |= self.jobs[name].statuses != before.statuses;
         }

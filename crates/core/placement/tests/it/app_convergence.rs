@@ -26,14 +26,15 @@ fn manifest() -> impl Strategy<Value = ModelManifest> {
         .prop_map(|(instances, needs, is_edited)| ModelService { instances, needs, is_edited });
     let services = array::uniform4(option::weighted(0.85, entry));
     let owners = array::uniform2(option::weighted(0.6, 0..SERVICES.len()));
-    (services, owners).prop_map(|(services, owners)| ModelManifest { services, owners })
+    (services, owners)
+        .prop_map(|(services, owners)| ModelManifest { services, port_owners: owners })
 }
 
 fn any_event() -> impl Strategy<Value = AppModelEvent> {
     let service = || 0..SERVICES.len();
-    let end = prop_oneof![4 => Just(None), 2 => Just(Some(SimulatedExit::Failed)), 1 => Just(Some(SimulatedExit::Success))];
+    let exit = prop_oneof![4 => Just(None), 2 => Just(Some(SimulatedExit::Failed)), 1 => Just(Some(SimulatedExit::Success))];
     prop_oneof![
-        8 => (service(), 0_usize..6, end).prop_map(|(service, index, end)| AppModelEvent::Agent(service, index, end)),
+        8 => (service(), 0_usize..6, exit).prop_map(|(service, index, exit)| AppModelEvent::Agent(service, index, exit)),
         2 => manifest().prop_map(AppModelEvent::Apply),
         3 => (service(), 0_usize..6).prop_map(|(service, index)| AppModelEvent::MissedProbe(service, index)),
         10 => service().prop_map(AppModelEvent::Reconcile),
@@ -51,9 +52,9 @@ fn instance(app: &AppModel, service: usize, index: usize) -> Option<(&'static st
 
 fn apply_event(app: &mut AppModel, event: AppModelEvent) {
     match event {
-        AppModelEvent::Agent(service, index, end) => {
+        AppModelEvent::Agent(service, index, exit) => {
             let Some((name, id)) = instance(app, service, index) else { return };
-            app.step_agent(name, &id, end);
+            app.step_agent(name, &id, exit);
         }
         AppModelEvent::Apply(manifest) => app.apply(&manifest),
         AppModelEvent::MissedProbe(service, index) => {
@@ -101,12 +102,12 @@ proptest! {
         broken in 0..SERVICES.len(),
     ) {
         let mut second = second;
-        let entry = second.services[broken].map_or([false; 3], |entry| entry.needs);
-        second.services[broken] = Some(ModelService { instances: 1, needs: entry, is_edited: true });
+        let needs = second.services[broken].map_or([false; 3], |needs| needs.needs);
+        second.services[broken] = Some(ModelService { instances: 1, needs, is_edited: true });
         let (name, _) = SERVICES[broken];
         let mut app = running_app(&first);
         app.apply(&second);
-        app.broken = Some(name);
+        app.broken_service = Some(name);
         let keeps_failing =
             |app: &AppModel| app.jobs[name].instances.values().any(|instance| instance.failures >= 3);
         app.run_until(keeps_failing);
@@ -115,7 +116,7 @@ proptest! {
         let reason = summary.reason.unwrap_or_default();
         prop_assert!(reason.starts_with("exited with code 3"), "the failure was not reported: {reason}");
 
-        app.broken = None;
+        app.broken_service = None;
         app.edit(name);
         app.assert_converges();
     }

@@ -33,11 +33,11 @@ enum RebuildStep {
 }
 
 fn any_event() -> impl Strategy<Value = JobModelEvent> {
-    let end = prop_oneof![3 => Just(None), 2 => Just(Some(SimulatedExit::Failed)), 1 => Just(Some(SimulatedExit::Success))];
+    let exit = prop_oneof![3 => Just(None), 2 => Just(Some(SimulatedExit::Failed)), 1 => Just(Some(SimulatedExit::Success))];
     let state = prop_oneof![4 => Just(JobState::Run), 1 => Just(JobState::Stop)];
     let step = prop_oneof![4 => Just(RebuildStep::Start), 2 => Just(RebuildStep::Finish), 1 => Just(RebuildStep::Abort)];
     prop_oneof![
-        12 => (0_usize..12, end).prop_map(|(index, end)| JobModelEvent::Agent(index, end)),
+        12 => (0_usize..12, exit).prop_map(|(index, exit)| JobModelEvent::Agent(index, exit)),
         1 => Just(JobModelEvent::NewVersion),
         1 => Just(JobModelEvent::NodeGone),
         1 => Just(JobModelEvent::NodeJoins),
@@ -55,23 +55,23 @@ fn any_job() -> impl Strategy<Value = Job> {
     let port = prop_oneof![2 => Just(None), 1 => Just(Some(8080))];
     prop_oneof![
         2 => (kind, 0_u32..5, port).prop_map(|(kind, instances, port)| job(kind, instances, port)),
-        1 => Just(read_model()),
+        1 => Just(job_with_data()),
     ]
 }
 
 /// Returns a service with a data directory.
-pub(crate) fn read_model() -> Job {
-    let mut model = job(Kind::Service, 1, None);
-    model.spec.data = Some(Template { segments: vec![TemplateSegment::Literal("/data".into())] });
-    model
+pub(crate) fn job_with_data() -> Job {
+    let mut service = job(Kind::Service, 1, None);
+    service.spec.data = Some(Template { segments: vec![TemplateSegment::Literal("/data".into())] });
+    service
 }
 
 fn apply_event(model: &mut JobModel, event: JobModelEvent) {
     match event {
-        JobModelEvent::Agent(index, end) => {
+        JobModelEvent::Agent(index, exit) => {
             let id = model.instances.keys().nth(index % model.instances.len().max(1)).cloned();
             if let Some(id) = id {
-                model.step_agent(&id, end);
+                model.step_agent(&id, exit);
             }
         }
         JobModelEvent::NewVersion => {
@@ -144,7 +144,7 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
             phase,
             ready: ready && phase == Phase::Running,
             files_unchanged: false,
-            standby: None,
+            standby_address: None,
             reason: None,
             pid: None,
             ports: BTreeMap::new(),

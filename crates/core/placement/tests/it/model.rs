@@ -323,7 +323,7 @@ impl JobModel {
     }
 
     /// Advances an instance by one agent step, or makes it exit if `end` is given.
-    pub(crate) fn step_agent(&mut self, id: &str, end: Option<SimulatedExit>) {
+    pub(crate) fn step_agent(&mut self, id: &str, exit: Option<SimulatedExit>) {
         let Some(instance) = self.instances.get(id).filter(|i| self.uses_capacity(i)) else {
             return;
         };
@@ -332,7 +332,7 @@ impl JobModel {
         let is_rebuilding = self.job.directories.next == Some(instance.directory);
         let status = self.statuses.entry(id.to_owned()).or_insert_with(|| starting_status(id));
         if desired == Desired::Stop {
-            (status.ready, status.standby) = (false, None);
+            (status.ready, status.standby_address) = (false, None);
             status.phase = match status.phase {
                 Phase::Starting | Phase::Running => Phase::Draining,
                 Phase::Draining => Phase::Stopping,
@@ -345,11 +345,12 @@ impl JobModel {
             }
             return;
         }
-        let Some(end) = end else {
+        let Some(exit) = exit else {
             let is_healthy = status.phase == Phase::Running;
             let is_standby = is_rebuilding || on_standby;
             status.ready = is_healthy && !is_standby;
-            status.standby = (is_healthy && is_standby).then_some(Ipv4Addr::LOCALHOST.into());
+            status.standby_address =
+                (is_healthy && is_standby).then_some(Ipv4Addr::LOCALHOST.into());
             if status.ready {
                 status.ready_ms.get_or_insert(self.now_ms);
             }
@@ -357,10 +358,10 @@ impl JobModel {
             status.started_ms.get_or_insert(self.now_ms);
             return;
         };
-        let failure = end != SimulatedExit::Success;
-        (status.ready, status.standby) = (false, None);
+        let failure = exit != SimulatedExit::Success;
+        (status.ready, status.standby_address) = (false, None);
         status.phase = Phase::Exited;
-        let cause = match end {
+        let cause = match exit {
             SimulatedExit::Failed => ExitCause::Code(3),
             SimulatedExit::Success => ExitCause::Code(0),
             SimulatedExit::Unobserved => ExitCause::Signal(15),
@@ -370,20 +371,20 @@ impl JobModel {
             cause,
             failure,
             at_ms: self.now_ms,
-            unobserved: end == SimulatedExit::Unobserved,
+            unobserved: exit == SimulatedExit::Unobserved,
         });
         let ran_ms = self.now_ms - status.started_ms.unwrap_or(self.now_ms);
-        self.record_exit(slot, version, end, ran_ms);
+        self.record_exit(slot, version, exit, ran_ms);
     }
 
-    fn record_exit(&mut self, slot: u32, version: VersionKey, end: SimulatedExit, ran_ms: u64) {
+    fn record_exit(&mut self, slot: u32, version: VersionKey, exit: SimulatedExit, ran_ms: u64) {
         let before = self.backoffs.remove(&(slot, version.clone()));
-        let lost = matches!(end, SimulatedExit::Lost | SimulatedExit::Unobserved);
+        let lost = matches!(exit, SimulatedExit::Lost | SimulatedExit::Unobserved);
         let ran_long_enough = ran_ms >= if lost { RESET_MS + MAX_DOWNTIME_MS } else { RESET_MS };
         let is_reset = ran_long_enough && self.job.spec.restart.tries.is_none();
         let skips_backoff =
             lost && (ran_long_enough || !before.as_ref().is_some_and(|before| before.lost));
-        let failure = end != SimulatedExit::Success && !skips_backoff;
+        let failure = exit != SimulatedExit::Success && !skips_backoff;
         let before = before.map_or(0, |p| if is_reset { 0 } else { p.failures });
         let failures = before + u32::from(failure);
         let mut wait_ms = BACKOFF_MIN_MS;
@@ -443,11 +444,9 @@ impl JobModel {
             usize::from(next.is_some()),
             "one instance per rebuild: {self:#?}"
         );
-        assert!(
-            rebuilding
-                .iter()
-                .all(|observed| observed.status.is_some_and(|status| status.standby.is_some()))
-        );
+        assert!(rebuilding.iter().all(|observed| {
+            observed.status.is_some_and(|status| status.standby_address.is_some())
+        }));
         let slots: Vec<_> = serving.iter().map(|observed| observed.instance.slot).collect();
         let mut sorted = slots.clone();
         sorted.sort_unstable();
@@ -477,7 +476,7 @@ fn starting_status(id: &str) -> InstanceStatus {
         phase: Phase::Starting,
         ready: false,
         files_unchanged: false,
-        standby: None,
+        standby_address: None,
         reason: None,
         pid: None,
         ports: BTreeMap::new(),

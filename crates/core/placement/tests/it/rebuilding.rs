@@ -3,11 +3,11 @@
 use proptest::prelude::*;
 use synod_placement::{Desired, JobState, ServiceState};
 
-use crate::convergence::read_model;
+use crate::convergence::job_with_data;
 use crate::model::{JobModel, SimulatedExit};
 
-fn rebuilding() -> JobModel {
-    let mut model = JobModel::new(read_model());
+fn model_with_rebuild() -> JobModel {
+    let mut model = JobModel::new(job_with_data());
     model.settle();
     assert_eq!(model.job.directories.start_rebuild(|_| false), Some(1));
     model
@@ -27,7 +27,7 @@ proptest! {
         steps in proptest::collection::vec((0_usize..4, any::<bool>()), 0..80),
         finish_at in 0_usize..80,
     ) {
-        let mut model = rebuilding();
+        let mut model = model_with_rebuild();
         for (count, (index, fails)) in steps.into_iter().enumerate() {
             if count == finish_at {
                 prop_assert!(model.job.directories.finish_rebuild(1));
@@ -47,7 +47,7 @@ proptest! {
 
 #[test]
 fn new_directory_takes_over_when_ready() {
-    let mut model = rebuilding();
+    let mut model = model_with_rebuild();
     model.settle();
     model.assert_converged();
     assert_eq!(model.summary().state, ServiceState::Ready, "a rebuild does not affect the state");
@@ -66,7 +66,7 @@ fn new_directory_takes_over_when_ready() {
 
 #[test]
 fn aborted_rebuild_keeps_serving_instance() {
-    let mut model = rebuilding();
+    let mut model = model_with_rebuild();
     model.settle();
     let (old, new) = (owner(&model, 0), owner(&model, 1));
     model.job.directories.abort_rebuild("it was changed");
@@ -79,7 +79,7 @@ fn aborted_rebuild_keeps_serving_instance() {
 
 #[test]
 fn rebuild_resumes_after_stop() {
-    let mut model = rebuilding();
+    let mut model = model_with_rebuild();
     model.settle();
     model.job.state = JobState::Stop;
     model.settle();

@@ -8,8 +8,8 @@ use crate::model::{JobModel, SimulatedExit, job};
 
 /// Generates agent steps: an instance index, and whether the instance fails.
 fn agent_steps() -> impl Strategy<Value = Vec<(usize, Option<SimulatedExit>)>> {
-    let end = prop_oneof![3 => Just(None), 1 => Just(Some(SimulatedExit::Failed))];
-    proptest::collection::vec((0_usize..8, end), 0..150)
+    let exit = prop_oneof![3 => Just(None), 1 => Just(Some(SimulatedExit::Failed))];
+    proptest::collection::vec((0_usize..8, exit), 0..150)
 }
 
 proptest! {
@@ -23,14 +23,14 @@ proptest! {
         let mut model = JobModel::new(job(Kind::Service, desired, None));
         model.settle();
         model.job.version = "v2".into();
-        for (index, end) in steps {
+        for (index, exit) in steps {
             model.step();
             prop_assert!(model.ready_count() >= desired as usize, "{model:#?}");
             model.now_ms += 300;
             let id = model.instances.keys().nth(index % model.instances.len()).cloned().unwrap();
             // Only an instance that is not serving yet may fail.
             let serves = model.statuses.get(&id).is_some_and(|status| status.ready);
-            model.step_agent(&id, end.filter(|_| !serves));
+            model.step_agent(&id, exit.filter(|_| !serves));
         }
         model.settle();
         model.assert_converged();
@@ -44,14 +44,14 @@ proptest! {
         let mut model = JobModel::new(job(Kind::Service, desired, Some(8080)));
         model.settle();
         model.job.version = "v2".into();
-        for (index, end) in steps {
+        for (index, exit) in steps {
             model.step();
             prop_assert!(model.ready_count() + 1 >= desired as usize, "{model:#?}");
             model.now_ms += 300;
             let id = model.instances.keys().nth(index % model.instances.len()).cloned();
             if let Some(id) = id {
                 let serves = model.statuses.get(&id).is_some_and(|status| status.ready);
-                model.step_agent(&id, end.filter(|_| !serves));
+                model.step_agent(&id, exit.filter(|_| !serves));
             }
         }
         model.settle();

@@ -15,11 +15,11 @@ fn fail(model: &mut JobModel, ran_ms: u64) -> String {
     exit_after(model, ran_ms, SimulatedExit::Failed)
 }
 
-fn exit_after(model: &mut JobModel, ran_ms: u64, end: SimulatedExit) -> String {
+fn exit_after(model: &mut JobModel, ran_ms: u64, exit: SimulatedExit) -> String {
     let id = only_instance(model);
     model.step_agent(&id, None);
     model.now_ms += ran_ms;
-    model.step_agent(&id, Some(end));
+    model.step_agent(&id, Some(exit));
     model.step();
     only_instance(model)
 }

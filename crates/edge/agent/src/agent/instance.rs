@@ -119,7 +119,7 @@ impl InstanceTask {
             phase: Phase::Starting,
             ready: false,
             files_unchanged: false,
-            standby: None,
+            standby_address: None,
             reason: None,
             pid: None,
             ports: BTreeMap::new(),
@@ -272,7 +272,7 @@ impl InstanceTask {
         let is_running =
             started.is_some_and(|started| Process::from(started.instance).is_running());
         self.status.ready &= is_running;
-        self.status.standby = self.status.standby.filter(|_| is_running);
+        self.status.standby_address = self.status.standby_address.filter(|_| is_running);
         self.status.reason = Some("its shim is not responding yet".to_owned());
         entry.sync(self.status.ready).await;
         self.report_status();
@@ -342,18 +342,19 @@ impl InstanceTask {
         let standby_reason = self.desired.borrow().standby_reason();
         self.status.ready = is_healthy && standby_reason.is_none();
         let address = health.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
-        self.status.standby = (is_healthy && standby_reason.is_some()).then_some(address);
+        self.status.standby_address = (is_healthy && standby_reason.is_some()).then_some(address);
         if self.status.ready {
             self.status.ready_ms.get_or_insert_with(now_ms);
         }
         let reason =
             if is_running { health.reason.clone() } else { Some(ORPHANS_REASON.to_owned()) };
-        let reason = reason.or_else(|| self.status.standby.and(standby_reason).map(str::to_owned));
+        let reason =
+            reason.or_else(|| self.status.standby_address.and(standby_reason).map(str::to_owned));
         self.status.reason = reason.or_else(|| self.log_error.clone());
     }
 
     fn mark_unready(&mut self) {
-        (self.status.ready, self.status.standby) = (false, None);
+        (self.status.ready, self.status.standby_address) = (false, None);
     }
 
     /// Sends a stop request to the shim.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_jobs::CallerEnvironment;
-use synod_placement::{Job, Surroundings};
+use synod_placement::{CallerEnvRef, Job};
 use synod_spec::Service;
 use synod_store::BoxFuture;
 use synod_sys::file::{Durability, replace};
@@ -63,7 +63,7 @@ impl EnvironmentStore {
 
     fn new_caller(&self, node: &str, environment: SuppliedEnvironment) -> io::Result<ApplyCaller> {
         let id = synod_sys::random::hex(ID_BYTES)?;
-        let reference = Surroundings { id, node: node.to_owned() };
+        let reference = CallerEnvRef { id, node: node.to_owned() };
         Ok(ApplyCaller {
             environments: self.clone(),
             environment,
@@ -79,7 +79,7 @@ impl EnvironmentStore {
     /// Fails if the saved environment is missing or unreadable.
     pub(crate) fn load(
         &self,
-        reference: Option<&Surroundings>,
+        reference: Option<&CallerEnvRef>,
     ) -> io::Result<Arc<SuppliedEnvironment>> {
         match reference.filter(|reference| !reference.is_daemon()) {
             Some(reference) => Ok(Arc::new(self.read(&reference.id)?)),
@@ -155,7 +155,7 @@ fn ids(directory: &Path) -> io::Result<Vec<String>> {
 pub struct ApplyCaller {
     environments: EnvironmentStore,
     environment: SuppliedEnvironment,
-    reference: Surroundings,
+    reference: CallerEnvRef,
     /// This caller with the daemon's variables added; `None` if it has them already.
     merged: Option<Box<ApplyCaller>>,
     /// Caches the last loaded environment, which most services of an app share.
@@ -163,7 +163,7 @@ pub struct ApplyCaller {
 }
 
 impl ApplyCaller {
-    fn load_previous(&self, old: Option<&Surroundings>) -> io::Result<Arc<SuppliedEnvironment>> {
+    fn load_previous(&self, old: Option<&CallerEnvRef>) -> io::Result<Arc<SuppliedEnvironment>> {
         let Some(old) = old else { return self.environments.load(None) };
         let mut last = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((id, environment)) = &*last
@@ -178,7 +178,7 @@ impl ApplyCaller {
 }
 
 impl CallerEnvironment for ApplyCaller {
-    fn changed_references(&self, service: &Service, old: Option<&Surroundings>) -> Vec<String> {
+    fn changed_references(&self, service: &Service, old: Option<&CallerEnvRef>) -> Vec<String> {
         match self.load_previous(old) {
             Ok(previous) => self.environment.changed_for_service(service, &previous),
             // Treat a lost environment as empty.
@@ -188,13 +188,13 @@ impl CallerEnvironment for ApplyCaller {
         }
     }
 
-    fn changed_variables(&self, old: &Surroundings) -> Vec<String> {
+    fn changed_variables(&self, old: &CallerEnvRef) -> Vec<String> {
         let previous = self.load_previous(Some(old));
         previous
             .map_or_else(|_| Vec::new(), |previous| self.environment.changed_variables(&previous))
     }
 
-    fn is_saved(&self, old: &Surroundings) -> bool {
+    fn is_saved(&self, old: &CallerEnvRef) -> bool {
         self.load_previous(Some(old)).is_ok()
     }
 
@@ -207,7 +207,7 @@ impl CallerEnvironment for ApplyCaller {
         })
     }
 
-    fn reference(&self) -> &Surroundings {
+    fn reference(&self) -> &CallerEnvRef {
         &self.reference
     }
 

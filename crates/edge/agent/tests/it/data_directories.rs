@@ -121,14 +121,17 @@ async fn rebuilding_instance_serves_once_directory_is_current() {
     harness.set_directories(&web, directories.clone()).await;
     let second = Instance { directory: 1, ..instance("web-0-2", "web", Desired::Run) };
     harness.write_instance(&second).await;
-    let status = harness.wait_for_status("web-0-2", |status| status.standby.is_some()).await;
+    let status =
+        harness.wait_for_status("web-0-2", |status| status.standby_address.is_some()).await;
     assert!(!status.ready && status.ready_ms.is_none(), "{status:?}");
     assert!(status.reason.is_some_and(|reason| reason.contains("rebuilding in a new directory")));
     harness.wait_for_line(&format!("has {}.1", dir.display())).await;
 
     directories.finish_rebuild(1);
     harness.set_directories(&web, directories.clone()).await;
-    harness.wait_for_status("web-0-2", |status| status.ready && status.standby.is_none()).await;
+    harness
+        .wait_for_status("web-0-2", |status| status.ready && status.standby_address.is_none())
+        .await;
 
     // An unneeded directory is deleted once it is unlocked.
     directories.prune();

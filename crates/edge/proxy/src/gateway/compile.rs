@@ -293,7 +293,7 @@ fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool
         mirror.status(&app.name, &instance.id).filter(|_| !is_next)
     });
     // An instance on standby is about to serve again.
-    if statuses.any(|status| status.standby.is_some()) {
+    if statuses.any(|status| status.standby_address.is_some()) {
         return true;
     }
     let mut newest: BTreeMap<u32, &Instance> = BTreeMap::new();

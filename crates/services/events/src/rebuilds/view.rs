@@ -52,7 +52,7 @@ fn find_standby(service: &ServiceStatus, directory: u32, to: &Listener) -> Optio
     let standbys = service.instances.iter().filter(|report| report.instance.directory == directory);
     standbys.filter_map(|report| report.status.as_ref()).find_map(|status| {
         let port = status.ports.get(&to.port)?;
-        Some(SocketAddr::new(status.standby?, *port))
+        Some(SocketAddr::new(status.standby_address?, *port))
     })
 }
 

@@ -174,7 +174,7 @@ impl EventsHarness {
             id,
             phase,
             ready,
-            standby: is_standby.then_some(Ipv4Addr::LOCALHOST.into()),
+            standby_address: is_standby.then_some(Ipv4Addr::LOCALHOST.into()),
             reason: None,
             pid: None,
             ports: BTreeMap::from([("http".into(), 9)]),

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use synod_controller::RecordDecodeError;
 use synod_placement::{
-    DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Node,
-    Phase, Surroundings,
+    CallerEnvRef, DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job,
+    JobState, Node, Phase,
 };
 use synod_spec::Service;
 
@@ -53,7 +53,7 @@ fields!(Job {
     // Release 0.1.0 ignores this field, and gives instances its daemon's environment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "surroundings")]
-    environment: Option<Surroundings>,
+    environment: Option<CallerEnvRef>,
     #[serde(default, skip_serializing_if = "is_default")]
     directories: DataDirectories,
 });
@@ -95,7 +95,7 @@ impl HasRepr for DataDirectories {
     }
 }
 
-fields!(Surroundings { id: String, node: String });
+fields!(CallerEnvRef { id: String, node: String });
 
 words!(JobState {
     Remove = "remove",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use synod_placement::{
-    DataDirectories, Desired, Instance, Job, JobState, ObservedInstance, Surroundings,
+    CallerEnvRef, DataDirectories, Desired, Instance, Job, JobState, ObservedInstance,
 };
 use synod_spec::{App, Need, Service};
 use synod_store::Revision;
@@ -78,7 +78,7 @@ impl AppDiff {
         builds: &BTreeMap<String, String>,
         snapshot: &AppSnapshot,
         caller: Option<&dyn CallerEnvironment>,
-        target: Option<&Surroundings>,
+        target: Option<&CallerEnvRef>,
     ) -> Result<(), CorruptValueError> {
         let existing = &snapshot.state.jobs;
         for (name, spec) in &apply.app.services {
@@ -212,7 +212,7 @@ fn diff_service(
     build: Option<&str>,
     state: &MirroredApp,
     caller: Option<&dyn CallerEnvironment>,
-    target: Option<&Surroundings>,
+    target: Option<&CallerEnvRef>,
 ) -> Result<(PlanChange, Option<Job>), CorruptValueError> {
     let record = state.record.as_ref().map(|record| &*record.value);
     let old = state.jobs.get(&spec.name);

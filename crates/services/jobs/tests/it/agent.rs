@@ -114,7 +114,7 @@ impl FakeAgentWorker {
             phase,
             ready,
             files_unchanged: false,
-            standby: None,
+            standby_address: None,
             reason: None,
             pid: Some(1),
             ports: fixed.collect(),

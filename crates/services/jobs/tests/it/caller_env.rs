@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use synod_jobs::{AppStatus, ApplyError, ApplyPlan, CallerEnvironment, Jobs, PlanChange};
-use synod_placement::{Job, Surroundings};
+use synod_placement::{CallerEnvRef, Job};
 use synod_spec::Service;
 use synod_store::BoxFuture;
 
@@ -14,7 +14,7 @@ use crate::cluster::{JobsCluster, app, literal, service};
 
 /// A caller environment that can report a changed `TOKEN` variable, and counts its saves.
 pub(crate) struct FakeCallerEnv {
-    reference: Surroundings,
+    reference: CallerEnvRef,
     is_changed: bool,
     has_disk_space: bool,
     saves: AtomicUsize,
@@ -22,7 +22,7 @@ pub(crate) struct FakeCallerEnv {
 
 impl FakeCallerEnv {
     pub(crate) fn new(id: &str, node: &str) -> Self {
-        let reference = Surroundings { id: id.into(), node: node.into() };
+        let reference = CallerEnvRef { id: id.into(), node: node.into() };
         Self { reference, is_changed: false, has_disk_space: true, saves: AtomicUsize::new(0) }
     }
 
@@ -32,15 +32,15 @@ impl FakeCallerEnv {
 }
 
 impl CallerEnvironment for FakeCallerEnv {
-    fn changed_references(&self, _: &Service, _: Option<&Surroundings>) -> Vec<String> {
+    fn changed_references(&self, _: &Service, _: Option<&CallerEnvRef>) -> Vec<String> {
         if self.is_changed { vec!["TOKEN".into()] } else { Vec::new() }
     }
 
-    fn changed_variables(&self, _: &Surroundings) -> Vec<String> {
+    fn changed_variables(&self, _: &CallerEnvRef) -> Vec<String> {
         vec!["EDITION".into()]
     }
 
-    fn is_saved(&self, old: &Surroundings) -> bool {
+    fn is_saved(&self, old: &CallerEnvRef) -> bool {
         old.id != "lost"
     }
 
@@ -51,7 +51,7 @@ impl CallerEnvironment for FakeCallerEnv {
         Box::pin(async move { saved })
     }
 
-    fn reference(&self) -> &Surroundings {
+    fn reference(&self) -> &CallerEnvRef {
         &self.reference
     }
 

@@ -25,7 +25,7 @@ pub(super) fn check_plan(app: &AppModel, model: &JobModel, plan: &ReconcilePlan)
 
 fn check_start(app: &AppModel, model: &JobModel, instance: &Instance) {
     let Instance { id, slot, .. } = instance;
-    let is_new = is_new(app, &model.job, *slot);
+    let first_run = is_first_run(app, &model.job, *slot);
     let mut job = model.job.clone();
     if job.spec.kind == Kind::Service && instance.restarts > 0 {
         // A crashed service does not wait for a failed task.
@@ -35,8 +35,8 @@ fn check_start(app: &AppModel, model: &JobModel, instance: &Instance) {
                 .is_some_and(|task| (task.kind, task.state) == (Kind::Task, ServiceState::Failed))
         });
     }
-    assert!(needs_met(app, &job, is_new), "{id} starts with unmet needs");
-    let is_taken = fixed_ports(&model.job).into_iter().any(|number| app.is_taken(number));
+    assert!(needs_met(app, &job, first_run), "{id} starts with unmet needs");
+    let is_taken = fixed_ports(&model.job).into_iter().any(|number| app.is_port_taken(number));
     assert!(!is_taken, "{id} starts while its port is taken");
 }
 
@@ -66,7 +66,7 @@ fn blocks_successor(app: &AppModel, model: &JobModel, slot: u32) -> bool {
     let mut others = app.jobs.values().filter(|other| other.job.spec.name != job.spec.name);
     let lacks_a_port =
         others.any(|other| fixed_ports(job).iter().any(|port| listens(other, *port)));
-    model.stops_first() && needs_met(app, job, is_new(app, job, slot)) && !lacks_a_port
+    model.stops_first() && needs_met(app, job, is_first_run(app, job, slot)) && !lacks_a_port
 }
 
 /// Returns whether `holder` has a port of another service that is blocked only by ports.
@@ -77,17 +77,19 @@ fn must_release_port(app: &AppModel, holder: ObservedInstance<'_>) -> bool {
     jobs.any(|other| fixed_ports(&other.job).iter().any(|number| ports.contains(number)))
 }
 
-fn is_new(app: &AppModel, job: &Job, slot: u32) -> bool {
+fn is_first_run(app: &AppModel, job: &Job, slot: u32) -> bool {
     !app.has_run.contains(&(job.version.clone(), job.restart_nonce, slot))
 }
 
 /// Returns whether every slot of every dependency is ready or done. If `is_new`, only the
 /// dependency's current version counts.
-pub(super) fn needs_met(app: &AppModel, job: &Job, is_new: bool) -> bool {
+pub(super) fn needs_met(app: &AppModel, job: &Job, first_run: bool) -> bool {
     job.spec.needs.iter().all(|need| {
         let Some(needed) = app.jobs.get(need.service.as_str()) else { return false };
         let counts = |instance: &ObservedInstance<'_>| match needed.job.spec.kind {
-            Kind::Service => instance.is_ready() && (!is_new || instance.is_current(&needed.job)),
+            Kind::Service => {
+                instance.is_ready() && (!first_run || instance.is_current(&needed.job))
+            }
             Kind::Task => instance.is_done() && instance.is_current(&needed.job),
         };
         let all = needed.observed();

@@ -24,7 +24,7 @@ impl InstanceTask {
             ready: self
                 .reported
                 .as_ref()
-                .is_some_and(|status| status.ready || status.standby.is_some()),
+                .is_some_and(|status| status.ready || status.standby_address.is_some()),
         };
         match self.adopt(&mut entry).await {
             Adoption::Running(link, status) => {
