@@ -15,15 +15,15 @@ use crate::{LogEntry, RaftOptions};
 #[derive(Debug)]
 pub(crate) struct ApplyWindow {
     applied: LogIndex,
-    sent: LogIndex,
+    last_sent: LogIndex,
     /// The last index and byte size of each batch in flight.
     batches: VecDeque<(LogIndex, usize)>,
-    bytes: usize,
+    bytes_in_flight: usize,
 }
 
 impl ApplyWindow {
     pub(crate) const fn new(applied: LogIndex) -> Self {
-        Self { applied, sent: applied, batches: VecDeque::new(), bytes: 0 }
+        Self { applied, last_sent: applied, batches: VecDeque::new(), bytes_in_flight: 0 }
     }
 
     pub(crate) const fn applied(&self) -> LogIndex {
@@ -39,7 +39,7 @@ impl ApplyWindow {
     /// entries.
     #[must_use]
     pub(crate) fn on_applied(&mut self, index: LogIndex) -> bool {
-        assert!(index <= self.sent, "applied index must not exceed the last entry sent");
+        assert!(index <= self.last_sent, "applied index must not exceed the last entry sent");
         if index <= self.applied {
             mark!(RaftAppliedBeforeSnapshot);
             return false;
@@ -47,7 +47,7 @@ impl ApplyWindow {
         self.applied = index;
         while self.batches.front().is_some_and(|(last, _)| *last <= index) {
             let (_, bytes) = self.batches.pop_front().expect("there is a first batch");
-            self.bytes -= bytes;
+            self.bytes_in_flight -= bytes;
         }
         true
     }
@@ -55,24 +55,24 @@ impl ApplyWindow {
     /// Returns the next entries up to `until`, unless too many bytes are in flight.
     pub(crate) fn next_batch(
         &mut self,
-        until: LogIndex,
+        last_index: LogIndex,
         log: &MemoryLog,
         options: &RaftOptions,
     ) -> Option<Vec<LogEntry>> {
-        if self.sent >= until {
+        if self.last_sent >= last_index {
             return None;
         }
-        let free_bytes = options.apply_bytes_max.saturating_sub(self.bytes);
-        let next = log.entry(self.sent.next());
+        let free_bytes = options.apply_bytes_max.saturating_sub(self.bytes_in_flight);
+        let next = log.entry(self.last_sent.next());
         let next = next.expect("entries not applied yet are in memory");
         if next.payload.size() > free_bytes && !self.batches.is_empty() {
             mark!(RaftApplyHeldBack);
             return None;
         }
-        let (entries, bytes) = log.copy(self.sent.next(), until, free_bytes);
-        self.sent = entries.last().expect("a copy is never empty").index();
-        self.batches.push_back((self.sent, bytes));
-        self.bytes += bytes;
+        let (entries, bytes) = log.copy(self.last_sent.next(), last_index, free_bytes);
+        self.last_sent = entries.last().expect("a copy is never empty").index();
+        self.batches.push_back((self.last_sent, bytes));
+        self.bytes_in_flight += bytes;
         Some(entries)
     }
 }

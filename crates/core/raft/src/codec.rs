@@ -64,11 +64,11 @@ impl Encode for AppendOutcome {
                 0_u8.encode(out);
                 last.encode(out);
             }
-            Self::Mismatch { prev, hint, has_lost_entries: is_damaged } => {
+            Self::Mismatch { prev, hint, has_lost_entries } => {
                 1_u8.encode(out);
                 prev.encode(out);
                 hint.encode(out);
-                is_damaged.encode(out);
+                has_lost_entries.encode(out);
             }
         }
     }
@@ -95,16 +95,10 @@ impl Encode for RaftMessage {
         kind(&self.body).encode(out);
         self.term.encode(out);
         match &self.body {
-            MessageBody::AppendEntries {
-                prev,
-                entries,
-                commit,
-                fully_replicated: shared,
-                round,
-            } => {
+            MessageBody::AppendEntries { prev, entries, commit, fully_replicated, round } => {
                 prev.encode(out);
                 commit.encode(out);
-                shared.encode(out);
+                fully_replicated.encode(out);
                 round.encode(out);
                 entries.encode(out);
             }
@@ -174,16 +168,10 @@ impl Decode for RaftMessage {
             1 => {
                 let prev = Decode::decode(input)?;
                 let commit = LogIndex::decode(input)?;
-                let shared = LogIndex::decode(input)?;
+                let fully_replicated = LogIndex::decode(input)?;
                 let round = u64::decode(input)?;
                 let entries = decode_list(input, ENTRY_BYTES_MIN)?;
-                MessageBody::AppendEntries {
-                    prev,
-                    entries,
-                    commit,
-                    fully_replicated: shared,
-                    round,
-                }
+                MessageBody::AppendEntries { prev, entries, commit, fully_replicated, round }
             }
             2 => MessageBody::AppendResponse {
                 outcome: Decode::decode(input)?,

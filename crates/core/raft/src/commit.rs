@@ -22,8 +22,8 @@ pub(crate) fn advance(
         return false;
     }
     let durable = journal.durable();
-    let others = leader_state.progress.iter().map(|(_, progress)| progress.matched);
-    journal.advance_fully_replicated(others.fold(durable, LogIndex::min));
+    let follower_matches = leader_state.progress.iter().map(|(_, progress)| progress.matched);
+    journal.advance_fully_replicated(follower_matches.fold(durable, LogIndex::min));
     let matched = |member| {
         if member == id {
             return durable.get();

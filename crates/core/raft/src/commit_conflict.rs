@@ -15,7 +15,7 @@ pub struct CommitConflict {
     /// The first entry that the leader is known to lack.
     pub first: LogIndex,
     /// Whether the leader is known to have all entries before `first`.
-    pub has_earlier: bool,
+    pub has_earlier_entries: bool,
     /// The last entry that this member knows to be committed.
     pub last: LogIndex,
 }
@@ -28,13 +28,13 @@ impl CommitConflict {
         positions: impl IntoIterator<Item = LogPosition>,
     ) -> Option<Self> {
         let committed = journal.known_committed();
-        let mut has_earlier = false;
+        let mut has_earlier_entries = false;
         for position in positions {
             // Terms never decrease along a log, so conflicts are detectable even for compacted
             // entries.
             if position.index > committed.index {
                 let (first, last) = (committed.index, committed.index);
-                let conflict = Self { leader, first, has_earlier, last };
+                let conflict = Self { leader, first, has_earlier_entries, last };
                 return (position.term < committed.term).then_some(conflict);
             }
             let local = journal.log().position_of(position.index);
@@ -42,11 +42,11 @@ impl CommitConflict {
                 return Some(Self {
                     leader,
                     first: position.index,
-                    has_earlier,
+                    has_earlier_entries,
                     last: committed.index,
                 });
             }
-            has_earlier = local.is_some();
+            has_earlier_entries = local.is_some();
         }
         None
     }

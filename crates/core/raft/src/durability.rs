@@ -126,12 +126,13 @@ impl DurabilityTracker {
             return None;
         }
         let truncates = has_entries && (self.is_reset || self.dirty_from <= self.last_submitted);
-        let before = LogIndex::new(self.dirty_from.get().saturating_sub(1));
+        let last_kept = LogIndex::new(self.dirty_from.get().saturating_sub(1));
         let persist = PersistRequest {
             ticket: self.next_ticket,
             hard_state: self.is_hard_state_dirty.then_some(hard_state),
-            truncate_to: truncates
-                .then(|| log.position_of(before).expect("truncation never precedes the log base")),
+            truncate_to: truncates.then(|| {
+                log.position_of(last_kept).expect("truncation never precedes the log base")
+            }),
             entries: if has_entries {
                 log.iter_from(self.dirty_from).cloned().collect()
             } else {

@@ -161,7 +161,7 @@ impl ElectionHandler<'_> {
     /// Starts a transfer's campaign if it was waiting for the log to become durable.
     pub(crate) fn on_durable(&mut self) -> ElectionOutcome {
         let is_transfer_target = matches!(self.role, RoleState::Follower(follower_state)
-            if follower_state.transfer_deadline.is_some_and(|until| self.context.now < until));
+            if follower_state.transfer_deadline.is_some_and(|deadline| self.context.now < deadline));
         if is_transfer_target { self.campaign_if_durable() } else { ElectionOutcome::NotElected }
     }
 
@@ -233,9 +233,9 @@ impl ElectionHandler<'_> {
     }
 
     /// Returns whether the candidate's log has every entry that this member may have acknowledged.
-    fn is_up_to_date(&self, candidate: LogPosition) -> bool {
-        let own = self.journal.last().max(self.journal.lost_up_to());
-        candidate >= own
+    fn is_up_to_date(&self, candidate_last: LogPosition) -> bool {
+        let local_last = self.journal.last().max(self.journal.lost_up_to());
+        candidate_last >= local_last
     }
 
     /// Returns whether this member considers itself a voter and has every entry that it may have

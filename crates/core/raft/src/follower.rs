@@ -95,8 +95,8 @@ impl FollowerHandler<'_> {
     fn send_mismatch(&mut self, prev: LogPosition, round: u64) {
         mark!(RaftAppendMismatch);
         let log = self.journal.log();
-        let until = LogPosition::new(prev.term, prev.index.min(log.last().index));
-        let index = log.last_possible_match(until).max(self.journal.commit());
+        let upper_bound = LogPosition::new(prev.term, prev.index.min(log.last().index));
+        let index = log.last_possible_match(upper_bound).max(self.journal.commit());
         let hint =
             log.position_of(index).expect("positions from the commit index on are in memory");
         let has_lost_entries = self.journal.lost_up_to() != LogPosition::ZERO;
@@ -112,16 +112,16 @@ impl FollowerHandler<'_> {
 /// Returns whether the entries follow `prev` without gaps, with terms that neither decrease nor
 /// exceed the sender's `term`.
 pub(crate) fn is_valid_append(prev: LogPosition, entries: &[LogEntry], term: Term) -> bool {
-    let mut before = prev;
+    let mut previous = prev;
     is_plausible(prev.index, entries.len())
         && prev.term <= term
         && (prev.term == Term::ZERO) == (prev.index == LogIndex::ZERO)
         && entries.iter().all(|entry| {
-            let follows = entry.index() == before.index.next()
-                && entry.term() >= before.term
+            let follows = entry.index() == previous.index.next()
+                && entry.term() >= previous.term
                 && entry.term() > Term::ZERO
                 && entry.term() <= term;
-            before = entry.position;
+            previous = entry.position;
             follows
         })
 }

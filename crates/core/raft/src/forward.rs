@@ -55,9 +55,9 @@ struct ForwardStream {
     id: u64,
     term: Term,
     /// The number of sequence numbers assigned so far.
-    count: u64,
+    assigned_count: u64,
     /// The next sequence number to send.
-    next: u64,
+    next_to_send: u64,
     /// The first sequence number and the time of the last resend.
     last_resend: (u64, Time),
     /// The first unapplied sequence number at the last check for loss.
@@ -132,13 +132,14 @@ impl ProposalQueue {
     /// Returns the offset in `submitted` and the sequence number of the stream's first unapplied
     /// proposal.
     fn first_unapplied(&self) -> (usize, u64) {
-        let ForwardStream { term, count, .. } = self.stream;
-        let older = self.submitted.partition_point(|proposal| proposal.term < term);
+        let ForwardStream { term, assigned_count, .. } = self.stream;
+        let older_count = self.submitted.partition_point(|proposal| proposal.term < term);
         // `in_term` exceeds `count` only if a peer claims to lead a term that this member led. The
         // proposals appended as leader then come first and have no sequence numbers.
-        let in_term = self.submitted.len() - older;
-        let numbered = usize::try_from(count).map_or(in_term, |count| count.min(in_term));
-        (self.submitted.len() - numbered, count - numbered as u64)
+        let in_term = self.submitted.len() - older_count;
+        let numbered = usize::try_from(assigned_count)
+            .map_or(in_term, |assigned_count| assigned_count.min(in_term));
+        (self.submitted.len() - numbered, assigned_count - numbered as u64)
     }
 }
 
@@ -151,8 +152,8 @@ impl ForwardStream {
         Self {
             id,
             term,
-            count: 0,
-            next: 0,
+            assigned_count: 0,
+            next_to_send: 0,
             last_resend: (0, Time::ZERO),
             last_checked: 0,
             pacer: Pacer::NEW,
@@ -193,7 +194,7 @@ impl ProposalForwarder<'_> {
             &self.context.options,
         );
         let ProposalQueue { waiting, stream, .. } = &*self.proposals;
-        if waiting.is_empty() && stream.next == stream.count {
+        if waiting.is_empty() && stream.next_to_send == stream.assigned_count {
             return;
         }
         match self.leader() {
@@ -230,7 +231,7 @@ impl ProposalForwarder<'_> {
             mark!(RaftForwardOfStranger);
             return;
         }
-        let mut next = *leader_state.forwarded.entry(stream).or_default();
+        let mut next = *leader_state.forwarded_counts.entry(stream).or_default();
         if first > next {
             mark!(RaftForwardGap);
             return self.context.send(
@@ -250,7 +251,7 @@ impl ProposalForwarder<'_> {
             next += 1;
         }
         if let Some(leader_state) = self.role.as_leader_mut() {
-            leader_state.forwarded.insert(stream, next);
+            leader_state.forwarded_counts.insert(stream, next);
         }
     }
 
@@ -258,10 +259,11 @@ impl ProposalForwarder<'_> {
     pub(crate) fn on_forward_missing(&mut self, stream: u64, next: u64) {
         let now = self.context.now;
         let own_stream = &mut self.proposals.stream;
-        let (missing, since) = own_stream.last_resend;
-        let is_repeated = missing == next && now.since(since) < self.context.reply_timeout();
+        let (resent_from, resent_at) = own_stream.last_resend;
+        let is_repeated =
+            resent_from == next && now.since(resent_at) < self.context.reply_timeout();
         if (stream, self.journal.term()) != (own_stream.id, own_stream.term)
-            || next >= own_stream.next
+            || next >= own_stream.next_to_send
             || is_repeated
         {
             mark!(RaftMessageStale);
@@ -269,7 +271,7 @@ impl ProposalForwarder<'_> {
         }
         mark!(RaftForwardedAgain);
         own_stream.last_resend = (next, now);
-        own_stream.next = next;
+        own_stream.next_to_send = next;
     }
 
     /// Probes the leader for lost commands if none was applied since the last call.
@@ -284,8 +286,11 @@ impl ProposalForwarder<'_> {
         let stream = &mut self.proposals.stream;
         let is_stalled =
             core::mem::replace(&mut stream.last_checked, first_unapplied) == first_unapplied;
-        let body =
-            MessageBody::Forward { stream: stream.id, first: stream.count, commands: Vec::new() };
+        let body = MessageBody::Forward {
+            stream: stream.id,
+            first: stream.assigned_count,
+            commands: Vec::new(),
+        };
         if let Some(leader) = self.leader().filter(|_| is_stalled) {
             self.context.send(self.journal, leader, body);
         }
@@ -316,13 +321,13 @@ impl ProposalForwarder<'_> {
     /// Fails the proposals whose deadline has passed. Returns the next deadline.
     pub(crate) fn expire(&mut self) -> Time {
         let now = self.context.now;
-        let mut next = NEVER;
+        let mut next_deadline = NEVER;
         let error =
             self.leader().map_or(RaftError::NotLeader { leader: None }, |_| RaftError::Busy);
         let ProposalQueue { submitted, waiting, waiting_bytes, .. } = &mut *self.proposals;
         waiting.retain(|proposal| {
             if proposal.deadline > now {
-                next = next.min(proposal.deadline);
+                next_deadline = next_deadline.min(proposal.deadline);
                 return true;
             }
             mark!(RaftProposalNotPlaced);
@@ -332,7 +337,7 @@ impl ProposalForwarder<'_> {
         });
         for proposal in submitted {
             if proposal.deadline > now {
-                next = next.min(proposal.deadline);
+                next_deadline = next_deadline.min(proposal.deadline);
                 continue;
             }
             mark!(RaftProposalNotSeen);
@@ -341,7 +346,7 @@ impl ProposalForwarder<'_> {
             // Keep the proposal queued, because applied entries are matched in order.
             proposal.deadline = NEVER;
         }
-        next
+        next_deadline
     }
 
     const fn leader(&self) -> Option<MemberId> {
@@ -375,7 +380,7 @@ impl ProposalForwarder<'_> {
         {
             proposal.term = term;
             proposals.push_submitted(proposal);
-            proposals.stream.count += 1;
+            proposals.stream.assigned_count += 1;
         }
     }
 
@@ -384,25 +389,25 @@ impl ProposalForwarder<'_> {
         let (offset, first_unapplied) = self.proposals.first_unapplied();
         let ProposalQueue { submitted, submitted_bytes, stream, .. } = &mut *self.proposals;
         let bytes_max = stream.pacer.message_bytes(0, self.context.options.append_bytes_max);
-        stream.next = stream.next.max(first_unapplied);
-        let skipped =
-            usize::try_from(stream.next - first_unapplied).expect("bounded by the queue length");
-        let mut rest = submitted.range(offset + skipped..).peekable();
-        if rest.peek().is_some() {
-            stream.pacer.start_sample(stream.count, *submitted_bytes, self.context.now);
+        stream.next_to_send = stream.next_to_send.max(first_unapplied);
+        let skipped = usize::try_from(stream.next_to_send - first_unapplied)
+            .expect("bounded by the queue length");
+        let mut unsent = submitted.range(offset + skipped..).peekable();
+        if unsent.peek().is_some() {
+            stream.pacer.start_sample(stream.assigned_count, *submitted_bytes, self.context.now);
         }
-        while rest.peek().is_some() {
+        while unsent.peek().is_some() {
             let mut commands = Vec::new();
             let mut bytes = 0;
-            while let Some(proposal) = rest.next_if(|proposal| {
+            while let Some(proposal) = unsent.next_if(|proposal| {
                 let len = proposal.command.bytes.len();
                 commands.is_empty() || bytes + len <= bytes_max
             }) {
                 bytes += proposal.command.bytes.len();
                 commands.push(proposal.command.clone());
             }
-            let first = stream.next;
-            stream.next += commands.len() as u64;
+            let first = stream.next_to_send;
+            stream.next_to_send += commands.len() as u64;
             let body = MessageBody::Forward { stream: stream.id, first, commands };
             self.context.send(self.journal, leader, body);
         }

@@ -221,18 +221,18 @@ impl RaftJournal {
         retain_after: Option<LogIndex>,
         options: &RaftOptions,
     ) {
-        let until = applied.min(self.durable());
-        let droppable = until.min(retain_after.unwrap_or(until));
+        let applied_and_durable = applied.min(self.durable());
+        let droppable = applied_and_durable.min(retain_after.unwrap_or(applied_and_durable));
         // Until this member knows the membership, it cannot create a snapshot to replace these
         // entries.
         let has_members = !self.memberships.committed().voters().is_empty();
         let fully_replicated = if has_members { self.fully_replicated } else { LogIndex::ZERO };
-        let in_snapshot = self.snapshot_position().index;
+        let snapshot_index = self.snapshot_position().index;
         self.log.compact(droppable.min(fully_replicated), options.replicated_bytes_max);
-        self.log.compact(droppable.min(in_snapshot), options.retained_bytes_max);
+        self.log.compact(droppable.min(snapshot_index), options.retained_bytes_max);
         let catch_up_bytes_max =
             options.retained_bytes_max.saturating_mul(RaftOptions::CATCH_UP_FACTOR);
-        self.log.compact(until.min(in_snapshot), catch_up_bytes_max);
+        self.log.compact(applied_and_durable.min(snapshot_index), catch_up_bytes_max);
     }
 
     /// Clears `lost_up_to` once the durable log has reached that position.

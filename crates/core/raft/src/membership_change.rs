@@ -115,9 +115,9 @@ impl ChangeHandler<'_> {
         }
         mark!(RaftLeaderRetired);
         let last = self.journal.last().index;
-        let mut others = self.leader_state.progress.iter();
-        let successor =
-            others.find(|(member, progress)| current.is_voter(*member) && progress.matched == last);
+        let mut followers = self.leader_state.progress.iter();
+        let successor = followers
+            .find(|(member, progress)| current.is_voter(*member) && progress.matched == last);
         if let Some((successor, _)) = successor {
             self.context.send(self.journal, successor, MessageBody::TimeoutNow);
         }

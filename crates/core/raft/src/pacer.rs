@@ -71,7 +71,7 @@ impl Pacer {
         if queue_delay > options.heartbeat_interval * QUEUE_DELAY_MAX && in_flight >= BUDGET_MIN {
             self.budget = (self.budget.min(in_flight) / 2).max(BUDGET_MIN);
         } else if queue_delay < options.heartbeat_interval && in_flight >= self.budget / 2 {
-            self.raise(self.budget, options);
+            self.raise_budget(self.budget, options);
         }
     }
 
@@ -81,14 +81,14 @@ impl Pacer {
     pub(crate) fn on_delivered(&mut self, bytes: usize, rtt: Duration, options: &RaftOptions) {
         let interval = options.heartbeat_interval.as_micros();
         if bytes as u128 * interval > self.budget as u128 * rtt.as_micros() {
-            self.raise(bytes, options);
+            self.raise_budget(bytes, options);
         }
     }
 
-    fn raise(&mut self, bytes: usize, options: &RaftOptions) {
-        let largest = options.append_bytes_max.max(options.snapshot_chunk_bytes as usize);
+    fn raise_budget(&mut self, bytes: usize, options: &RaftOptions) {
+        let largest_message = options.append_bytes_max.max(options.snapshot_chunk_bytes as usize);
         // Large enough that only the limits in the options apply.
-        let limit = options.in_flight_bytes_max.saturating_add(largest).saturating_mul(2);
+        let limit = options.in_flight_bytes_max.saturating_add(largest_message).saturating_mul(2);
         self.budget = self.budget.saturating_add(bytes).min(limit.max(INITIAL_BUDGET));
     }
 }

@@ -116,12 +116,12 @@ impl PeerSender<'_> {
     }
 
     fn send_entries(&mut self, prev: LogPosition, entries: Vec<LogEntry>) {
-        let (commit, shared) = (self.journal.commit(), self.journal.fully_replicated());
+        let (commit, fully_replicated) = (self.journal.commit(), self.journal.fully_replicated());
         let body = MessageBody::AppendEntries {
             prev,
             entries,
             commit,
-            fully_replicated: shared,
+            fully_replicated,
             round: self.round,
         };
         self.context.send(self.journal, self.to, body);
@@ -137,7 +137,7 @@ impl PeerSender<'_> {
 
     /// Returns the position before the next entry, or `None` if it is compacted.
     fn prev_position(&self) -> Option<LogPosition> {
-        let before = LogIndex::new(self.progress.next.get() - 1);
-        self.journal.log().position_of(before)
+        let prev_index = LogIndex::new(self.progress.next.get() - 1);
+        self.journal.log().position_of(prev_index)
     }
 }

@@ -189,7 +189,7 @@ impl FollowerProgress {
 
     /// Handles a follower that has committed past the end of the leader's log. The next probe
     /// carries entries, so that the follower can detect the [conflict](crate::CommitConflict).
-    pub(crate) fn on_ahead(&mut self, now: Time, reply_timeout: Duration) {
+    pub(crate) fn on_follower_ahead(&mut self, now: Time, reply_timeout: Duration) {
         if matches!(self.state, ReplicationState::Probe { sent_at: Some(sent_at), .. } if now.since(sent_at) >= reply_timeout)
         {
             self.probe_at(self.next);
@@ -253,12 +253,12 @@ impl ProgressTable {
 
     /// Keeps exactly `members`. New members are probed at `next`.
     pub(crate) fn reconcile(&mut self, members: impl Iterator<Item = MemberId>, next: LogIndex) {
-        let mut before = core::mem::take(&mut self.0);
+        let mut old_table = core::mem::take(&mut self.0);
         for member in members {
-            let known = before.binary_search_by_key(&member, |(id, _)| *id);
-            let entry = known.map_or_else(
+            let old_index = old_table.binary_search_by_key(&member, |(id, _)| *id);
+            let entry = old_index.map_or_else(
                 |_| (member, FollowerProgress::new(next)),
-                |index| before.remove(index),
+                |index| old_table.remove(index),
             );
             self.0.push(entry);
         }

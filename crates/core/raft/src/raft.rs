@@ -507,7 +507,7 @@ impl Raft {
         {
             replicator.start_round();
         }
-        self.read_handler().flush_queued();
+        self.read_handler().flush_leader_reads();
         if let Some(mut replicator) = self.replicator() {
             replicator.flush();
         }
@@ -520,9 +520,9 @@ impl Raft {
     }
 
     fn apply_committed(&mut self, outputs: &mut RaftOutputs) {
-        let until = self.journal.commit().min(self.journal.durable());
+        let last_index = self.journal.commit().min(self.journal.durable());
         while let Some(entries) =
-            self.apply_window.next_batch(until, self.journal.log(), &self.context.options)
+            self.apply_window.next_batch(last_index, self.journal.log(), &self.context.options)
         {
             entries.iter().for_each(|entry| self.proposals.on_entry(entry));
             outputs.push(RaftOutput::Apply { entries });

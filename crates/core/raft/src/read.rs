@@ -28,7 +28,7 @@ use crate::{MessageBody, RaftError, RaftMessage, RaftOutput, RaftToken};
 #[derive(Debug)]
 pub(crate) struct ReadQueue {
     /// Reads on the leader, ordered by round.
-    queued: VecDeque<LeaderRead>,
+    leader_reads: VecDeque<LeaderRead>,
     /// Reads received since the last flush, which will share one request.
     unbatched: Vec<RaftToken>,
     /// Requests to the leader, oldest first.
@@ -74,7 +74,7 @@ struct ReadIndexRequest {
 impl ReadQueue {
     pub(crate) fn new(rng: &mut Xoshiro256) -> Self {
         Self {
-            queued: VecDeque::new(),
+            leader_reads: VecDeque::new(),
             unbatched: Vec::new(),
             requests: VecDeque::new(),
             next_id: rng.next_u64(),
@@ -85,13 +85,13 @@ impl ReadQueue {
 
     /// Returns whether no local or remote read is pending.
     pub(crate) fn is_empty(&self) -> bool {
-        self.queued.is_empty() && self.requests.is_empty()
+        self.leader_reads.is_empty() && self.requests.is_empty()
     }
 
     /// Returns whether queued reads need a new round now. Only one round runs at a time, and reads
     /// that arrive meanwhile share the next. If a round is lost, the next heartbeat replaces it.
     pub(crate) fn needs_round(&self, leader_state: &LeaderState) -> bool {
-        self.queued.back().is_some_and(|read| read.round > leader_state.round)
+        self.leader_reads.back().is_some_and(|read| read.round > leader_state.round)
             && leader_state.pending_rounds.is_empty()
     }
 
@@ -115,7 +115,7 @@ impl ReadQueue {
     /// Turns a former leader's local reads into requests for the next leader. Remote reads are
     /// dropped, since their members retry them.
     pub(crate) fn on_stepped_down(&mut self) {
-        for read in core::mem::take(&mut self.queued) {
+        for read in core::mem::take(&mut self.leader_reads) {
             let ReadOrigin::Local { token, deadline } = read.origin else { continue };
             match self.requests.back_mut() {
                 Some(newest) if newest.deadline == deadline && newest.index.is_none() => {
@@ -184,23 +184,23 @@ impl ReadIndexHandler<'_> {
     /// Rejects the reads whose deadline has passed. Returns the next deadline.
     pub(crate) fn expire(&mut self) -> Time {
         let now = self.context.now;
-        let mut next = NEVER;
+        let mut next_deadline = NEVER;
         let mut expired = Vec::new();
         self.reads.requests.retain_mut(|request| {
             if request.deadline > now {
-                next = next.min(request.deadline);
+                next_deadline = next_deadline.min(request.deadline);
                 return true;
             }
             expired.append(&mut request.tokens);
             false
         });
-        self.reads.queued.retain(|read| match read.origin {
+        self.reads.leader_reads.retain(|read| match read.origin {
             ReadOrigin::Local { token, deadline } if deadline <= now => {
                 expired.push(token);
                 false
             }
             ReadOrigin::Local { deadline, .. } => {
-                next = next.min(deadline);
+                next_deadline = next_deadline.min(deadline);
                 true
             }
             ReadOrigin::Remote { .. } => true,
@@ -210,7 +210,7 @@ impl ReadIndexHandler<'_> {
             mark!(RaftReadGivenUp);
             self.context.reject(token, RaftError::NotLeader { leader });
         }
-        next
+        next_deadline
     }
 
     /// Completes the requests whose index is committed locally, and sends the latest request to the
@@ -241,17 +241,17 @@ impl ReadIndexHandler<'_> {
     }
 
     /// Completes the reads whose round is confirmed.
-    pub(crate) fn flush_queued(&mut self) {
+    pub(crate) fn flush_leader_reads(&mut self) {
         let Some(leader_state) = self.role.as_leader() else { return };
         while leader_state.has_committed_in_term(self.journal)
             && self
                 .reads
-                .queued
+                .leader_reads
                 .front()
                 .is_some_and(|read| read.round <= leader_state.confirmed_round)
         {
             let LeaderRead { index, origin, .. } =
-                self.reads.queued.pop_front().expect("there is a first read");
+                self.reads.leader_reads.pop_front().expect("there is a first read");
             self.context.outputs.push(match origin {
                 ReadOrigin::Local { token, .. } => RaftOutput::ReadReady { token, index },
                 ReadOrigin::Remote { member, id } => {
@@ -266,6 +266,10 @@ impl ReadIndexHandler<'_> {
 
     fn queue(&mut self, leader_state: &LeaderState, origin: ReadOrigin) {
         let index = self.journal.commit().max(leader_state.term_start);
-        self.reads.queued.push_back(LeaderRead { round: leader_state.round + 1, index, origin });
+        self.reads.leader_reads.push_back(LeaderRead {
+            round: leader_state.round + 1,
+            index,
+            origin,
+        });
     }
 }

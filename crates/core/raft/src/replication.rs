@@ -51,7 +51,7 @@ impl Replicator<'_> {
         match outcome {
             AppendOutcome::Matched { last } if last > log.last().index => {
                 mark!(RaftMessageAbsurd);
-                progress.on_ahead(self.context.now, self.context.reply_timeout());
+                progress.on_follower_ahead(self.context.now, self.context.reply_timeout());
             }
             AppendOutcome::Matched { last } => {
                 progress.record_rtts(last, self.context.now, &self.context.options);

@@ -60,7 +60,7 @@ pub(crate) struct LeaderState {
     pub(crate) confirmed_at: Time,
     /// The number of commands accepted from each forwarding stream. A restarted member opens a new
     /// stream, but the old one must be kept because its messages may still arrive.
-    pub(crate) forwarded: BTreeMap<u64, u64>,
+    pub(crate) forwarded_counts: BTreeMap<u64, u64>,
 }
 
 impl RoleState {
@@ -135,7 +135,7 @@ impl LeaderState {
             confirmed_round: 0,
             pending_rounds: VecDeque::new(),
             confirmed_at: context.now,
-            forwarded: BTreeMap::new(),
+            forwarded_counts: BTreeMap::new(),
         }
     }
 

@@ -31,7 +31,7 @@ pub(crate) struct SnapshotSender {
     /// The end offset and send time of each unacknowledged chunk.
     in_flight: VecDeque<(u64, Time)>,
     is_reading: bool,
-    progress_at: Time,
+    last_progress_at: Time,
     /// The maximum number of chunks in flight.
     window: usize,
     /// The time of the last window adjustment. Chunks sent earlier do not reflect the new window.
@@ -51,7 +51,7 @@ impl SnapshotSender {
             acked_bytes: 0,
             in_flight: VecDeque::new(),
             is_reading: false,
-            progress_at: context.now,
+            last_progress_at: context.now,
             window: context.options.snapshot_window.max(1) as usize,
             adjusted_at: context.now,
             min_rtt: Duration::MAX,
@@ -133,7 +133,7 @@ impl SnapshotSender {
         } else if next > self.acked_bytes {
             self.on_progress(next, context.now, &context.options);
         } else if next < self.acked_bytes
-            || context.now.since(self.progress_at) >= context.reply_timeout()
+            || context.now.since(self.last_progress_at) >= context.reply_timeout()
         {
             // The follower has restarted the file, or a chunk was lost.
             self.acked_bytes = next;
@@ -153,7 +153,7 @@ impl SnapshotSender {
     fn on_progress(&mut self, acked_bytes: u64, now: Time, options: &RaftOptions) {
         self.acked_bytes = acked_bytes;
         self.sent_bytes = self.sent_bytes.max(acked_bytes);
-        self.progress_at = now;
+        self.last_progress_at = now;
         self.stalls = 0;
         let mut last_sent_at = None;
         while let Some((_, sent_at)) = self.in_flight.front().filter(|(end, _)| *end <= acked_bytes)
@@ -175,9 +175,9 @@ impl SnapshotSender {
         }
         self.adjusted_at = now;
         let queue_delay = rtt - self.min_rtt;
-        let chunk = options.snapshot_chunk_bytes.max(1) as usize;
+        let chunk_bytes = options.snapshot_chunk_bytes.max(1) as usize;
         let window_max =
-            (options.in_flight_bytes_max / chunk).max(options.snapshot_window as usize);
+            (options.in_flight_bytes_max / chunk_bytes).max(options.snapshot_window as usize);
         if queue_delay > options.heartbeat_interval * 2 {
             self.window = (self.window - 1).max(1);
         } else if queue_delay < options.heartbeat_interval {
@@ -190,7 +190,7 @@ impl SnapshotSender {
     fn is_stalled(&self, context: &RaftContext) -> bool {
         let backoff = Backoff::new(context.options.election_timeout, Duration::MAX);
         let timeout = backoff.delay(self.stalls.min(BACKOFF_STEPS_MAX));
-        context.now.since(self.progress_at) >= timeout
+        context.now.since(self.last_progress_at) >= timeout
     }
 
     /// Resumes sending at the last acknowledged offset.
@@ -199,7 +199,7 @@ impl SnapshotSender {
         self.sent_bytes = self.acked_bytes;
         self.in_flight.clear();
         self.is_reading = false;
-        self.progress_at = context.now;
+        self.last_progress_at = context.now;
         if self.acked_bytes == self.meta.len {
             // The follower has all bytes but has not reported completion. Poll it with an empty
             // chunk.

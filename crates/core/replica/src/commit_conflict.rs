@@ -11,7 +11,7 @@ use synod_raft::CommitConflict;
 /// Formats the message. It lists only the revisions of conflicting entries that `keyspaces` has
 /// applied.
 pub(crate) fn describe_conflict(conflict: CommitConflict, keyspaces: &Keyspaces) -> String {
-    let CommitConflict { leader, first, has_earlier, last } = conflict;
+    let CommitConflict { leader, first, has_earlier_entries: has_earlier, last } = conflict;
     let spans = keyspaces.names().filter_map(|(keyspace, name)| {
         let (oldest, newest) = revisions_from(keyspaces, keyspace, first)?;
         Some(format!("revisions {oldest} to {newest} of keyspace {name}"))

@@ -83,7 +83,7 @@ fn run_seed(seed: u64, params: SafetyParams) -> RaftSimulation {
                     && let Some(leader) = cluster.leader()
                 {
                     let change = random_change(&mut rng, &cluster, leader);
-                    cluster.change(leader, change);
+                    cluster.change_membership(leader, change);
                 }
             }
         }
@@ -109,7 +109,7 @@ fn run_seed(seed: u64, params: SafetyParams) -> RaftSimulation {
     assert_eq!(cluster.pending_proposals(), 0, "seed {seed}: every proposal completes");
     assert_eq!(
         status.last.index.get(),
-        cluster.committed() as u64,
+        cluster.committed_count() as u64,
         "seed {seed}: the whole log is committed"
     );
     let members: Vec<MemberId> =
@@ -178,5 +178,5 @@ fn single_member_serves_writes_and_reads() {
     cluster.propose(member(1), "alone");
     cluster.read(member(1));
     cluster.run(Duration::from_millis(50));
-    assert_eq!((cluster.committed(), cluster.reads_completed), (2, 1));
+    assert_eq!((cluster.committed_count(), cluster.reads_completed), (2, 1));
 }

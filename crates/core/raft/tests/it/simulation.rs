@@ -148,9 +148,9 @@ struct MockMember {
     incarnation: u64,
     disk: MockDisk,
     pending_writes: VecDeque<PersistRequest>,
-    held: Vec<HeldMessage>,
+    held_messages: Vec<HeldMessage>,
     machine: DigestMachine,
-    incoming: Option<(SnapshotMeta, Vec<u8>)>,
+    incoming_snapshot: Option<(SnapshotMeta, Vec<u8>)>,
     was_leader: bool,
     commit_seen: LogIndex,
 }
@@ -174,7 +174,7 @@ pub(crate) struct RaftSimulation {
     cut_links: BTreeSet<(MemberId, MemberId)>,
     next_token: u64,
     /// Pending proposals and the members that received them.
-    proposed: BTreeMap<RaftToken, MemberId>,
+    proposers: BTreeMap<RaftToken, MemberId>,
     committed_tokens: BTreeSet<RaftToken>,
     rejected_tokens: BTreeSet<RaftToken>,
     /// The cluster's commit index at the start of each pending read.
@@ -222,7 +222,7 @@ impl RaftSimulation {
             event_count: 0,
             cut_links: BTreeSet::new(),
             next_token: 0,
-            proposed: BTreeMap::new(),
+            proposers: BTreeMap::new(),
             committed_tokens: BTreeSet::new(),
             rejected_tokens: BTreeSet::new(),
             reads: BTreeMap::new(),
@@ -238,20 +238,24 @@ impl RaftSimulation {
         };
         let membership = Membership::new((1..=voters).map(member));
         for number in 1..=voters + spares {
-            let known = if number <= voters { membership.clone() } else { Membership::default() };
-            let disk = MockDisk { membership: known.clone(), ..MockDisk::default() };
-            let new = MockMember {
+            let initial_membership =
+                if number <= voters { membership.clone() } else { Membership::default() };
+            let disk = MockDisk { membership: initial_membership.clone(), ..MockDisk::default() };
+            let mock_member = MockMember {
                 raft: None,
                 incarnation: 0,
                 disk,
                 pending_writes: VecDeque::new(),
-                held: Vec::new(),
-                machine: DigestMachine { membership: known, ..DigestMachine::default() },
-                incoming: None,
+                held_messages: Vec::new(),
+                machine: DigestMachine {
+                    membership: initial_membership,
+                    ..DigestMachine::default()
+                },
+                incoming_snapshot: None,
                 was_leader: false,
                 commit_seen: LogIndex::ZERO,
             };
-            cluster.members.insert(member(number), new);
+            cluster.members.insert(member(number), mock_member);
             cluster.start(member(number));
         }
         cluster
@@ -272,13 +276,13 @@ impl RaftSimulation {
         leaders.max_by_key(|status| status.term).map(|status| status.id)
     }
 
-    pub(crate) fn committed(&self) -> usize {
+    pub(crate) fn committed_count(&self) -> usize {
         self.committed.len()
     }
 
     /// Returns the number of pending proposals, excluding any lost in a crash.
     pub(crate) fn pending_proposals(&self) -> usize {
-        self.proposed.len()
+        self.proposers.len()
     }
 
     pub(crate) fn applied(&self, id: MemberId) -> LogIndex {
@@ -320,7 +324,7 @@ impl RaftSimulation {
     pub(crate) fn propose(&mut self, id: MemberId, command: &str) {
         let token = self.token();
         if self.members[&id].raft.is_some() {
-            self.proposed.insert(token, id);
+            self.proposers.insert(token, id);
         }
         self.step_member(id, RaftInput::Propose { token, command: Bytes::from(command) });
     }
@@ -331,7 +335,7 @@ impl RaftSimulation {
         self.step_member(id, RaftInput::Read { token });
     }
 
-    pub(crate) fn change(&mut self, id: MemberId, change: MembershipChange) {
+    pub(crate) fn change_membership(&mut self, id: MemberId, change: MembershipChange) {
         let token = self.token();
         self.step_member(id, RaftInput::ChangeMembership { token, change });
     }
@@ -363,19 +367,19 @@ impl RaftSimulation {
 
     /// Crashes a member. A random prefix of its pending writes reaches the disk.
     pub(crate) fn crash(&mut self, id: MemberId) {
-        self.proposed.retain(|_, proposer| *proposer != id);
+        self.proposers.retain(|_, proposer| *proposer != id);
         let rng = &mut self.rng;
         let member = self.members.get_mut(&id).expect("member exists");
         member.raft = None;
         member.incarnation += 1;
-        let survivors = rng.below(member.pending_writes.len() as u64 + 1) as usize;
-        for persist in member.pending_writes.drain(..).take(survivors) {
-            let before = persist.truncate_to.unwrap_or(member.disk.last());
-            check_log_matching(&mut self.seen_entries, before, &persist.entries);
+        let persisted_count = rng.below(member.pending_writes.len() as u64 + 1) as usize;
+        for persist in member.pending_writes.drain(..).take(persisted_count) {
+            let prev = persist.truncate_to.unwrap_or(member.disk.last());
+            check_log_matching(&mut self.seen_entries, prev, &persist.entries);
             member.disk.apply(persist);
         }
-        member.held.clear();
-        member.incoming = None;
+        member.held_messages.clear();
+        member.incoming_snapshot = None;
         member.was_leader = false;
     }
 
@@ -393,8 +397,8 @@ impl RaftSimulation {
             return;
         }
         member.disk.lost_up_to = member.disk.lost_up_to.max(member.disk.last());
-        let kept = self.rng.below(member.disk.entries.len() as u64) as usize;
-        member.disk.entries.truncate(kept);
+        let kept_count = self.rng.below(member.disk.entries.len() as u64) as usize;
+        member.disk.entries.truncate(kept_count);
     }
 
     pub(crate) fn start(&mut self, id: MemberId) {
@@ -455,9 +459,9 @@ impl RaftSimulation {
             {
                 self.now = self.now.max(deadline);
                 self.step_member(id, RaftInput::Timeout);
-                let after = self.raft(id).and_then(Raft::next_timeout);
+                let next_timeout = self.raft(id).and_then(Raft::next_timeout);
                 assert!(
-                    after.is_none_or(|after| after > self.now),
+                    next_timeout.is_none_or(|next_timeout| next_timeout > self.now),
                     "the next timeout must be in the future"
                 );
                 true
@@ -502,13 +506,13 @@ impl RaftSimulation {
         let mut ticket = Ticket::ZERO;
         for persist in member.pending_writes.drain(..count) {
             ticket = persist.ticket;
-            let before = persist.truncate_to.unwrap_or(member.disk.last());
-            check_log_matching(&mut self.seen_entries, before, &persist.entries);
+            let prev = persist.truncate_to.unwrap_or(member.disk.last());
+            check_log_matching(&mut self.seen_entries, prev, &persist.entries);
             member.disk.apply(persist);
         }
-        let held = std::mem::take(&mut member.held);
+        let held = std::mem::take(&mut member.held_messages);
         let (released, held) = held.into_iter().partition(|held| held.after <= ticket);
-        member.held = held;
+        member.held_messages = held;
         self.step_member(id, RaftInput::Durable { ticket });
         let released: Vec<HeldMessage> = released;
         for held in released {
@@ -521,7 +525,7 @@ impl RaftSimulation {
     fn finish_snapshot(&mut self, id: MemberId, snapshot: LogPosition) {
         let member = self.members.get_mut(&id).expect("member exists");
         let Some((meta, bytes)) = member
-            .incoming
+            .incoming_snapshot
             .take_if(|(meta, bytes)| meta.position == snapshot && meta.len == bytes.len() as u64)
         else {
             return;
@@ -551,7 +555,7 @@ impl RaftSimulation {
                     self.schedule(latency, id, ScheduledEvent::DiskDone);
                 }
                 RaftOutput::Rejected { token, error } => {
-                    let is_proposal = self.proposed.remove(&token).is_some();
+                    let is_proposal = self.proposers.remove(&token).is_some();
                     if is_proposal && !matches!(error, RaftError::Unknown(_)) {
                         assert!(
                             !self.committed_tokens.contains(&token),
@@ -561,8 +565,11 @@ impl RaftSimulation {
                     }
                 }
                 RaftOutput::ReadReady { token, index } => {
-                    if let Some(floor) = self.reads.remove(&token) {
-                        assert!(index >= floor, "a read at {index} misses entry {floor}");
+                    if let Some(commit_at_start) = self.reads.remove(&token) {
+                        assert!(
+                            index >= commit_at_start,
+                            "a read at {index} misses entry {commit_at_start}"
+                        );
                         self.reads_completed += 1;
                     }
                 }
@@ -584,7 +591,7 @@ impl RaftSimulation {
                         });
                     match after {
                         Some(after) if after > durable => {
-                            member.held.push(HeldMessage { to, message, after });
+                            member.held_messages.push(HeldMessage { to, message, after });
                         }
                         _ => self.send(id, to, &message),
                     }
@@ -592,14 +599,16 @@ impl RaftSimulation {
                 RaftOutput::Transferred { .. } => self.transfers_completed += 1,
                 RaftOutput::WriteSnapshot { snapshot, offset, bytes } => {
                     let position = snapshot.position;
-                    let (meta, held) = match member.incoming.take() {
-                        Some((meta, held)) if meta == snapshot && offset > 0 => (meta, held),
+                    let (meta, received_bytes) = match member.incoming_snapshot.take() {
+                        Some((meta, received_bytes)) if meta == snapshot && offset > 0 => {
+                            (meta, received_bytes)
+                        }
                         _ => (snapshot, Vec::new()),
                     };
-                    assert_eq!(offset, held.len() as u64, "chunks are written in order");
-                    let held = [&held[..], &bytes].concat();
-                    let is_complete = held.len() as u64 == meta.len;
-                    member.incoming = Some((meta, held));
+                    assert_eq!(offset, received_bytes.len() as u64, "chunks are written in order");
+                    let received_bytes = [&received_bytes[..], &bytes].concat();
+                    let is_complete = received_bytes.len() as u64 == meta.len;
+                    member.incoming_snapshot = Some((meta, received_bytes));
                     if is_complete {
                         let input =
                             RaftInput::SnapshotReceived { snapshot: position, is_intact: true };
@@ -640,9 +649,9 @@ impl RaftSimulation {
                 }
             }
             if let EntryPayload::Command(command) = &entry.payload
-                && self.proposed.get(&command.token) == Some(&id)
+                && self.proposers.get(&command.token) == Some(&id)
             {
-                self.proposed.remove(&command.token);
+                self.proposers.remove(&command.token);
             }
             let digest = member.machine.digest;
             let known = *self.digests.entry(entry.index()).or_insert(digest);
@@ -787,11 +796,11 @@ impl RaftSimulation {
                 || disk.lost_up_to >= position
         };
         let membership = raft.membership();
-        for half in [membership.voters(), membership.outgoing()] {
-            let count = half.iter().filter(has_entry).count();
+        for voters in [membership.voters(), membership.outgoing()] {
+            let count = voters.iter().filter(has_entry).count();
             assert!(
-                half.is_empty() || 2 * count > half.len(),
-                "commit {commit} is on {count} disks of {half:?}"
+                voters.is_empty() || 2 * count > voters.len(),
+                "commit {commit} is on {count} disks of {voters:?}"
             );
         }
     }
@@ -802,11 +811,11 @@ type SeenEntries = BTreeMap<LogPosition, (LogPosition, EntryPayload)>;
 /// Checks log matching: a position determines the entry's payload and predecessor. Only entries
 /// that were sent or persisted count, because a term that was lost in a crash before any peer saw
 /// it may be reused.
-fn check_log_matching(seen: &mut SeenEntries, mut before: LogPosition, entries: &[LogEntry]) {
+fn check_log_matching(seen: &mut SeenEntries, mut prev: LogPosition, entries: &[LogEntry]) {
     for entry in entries {
-        let new = (before, entry.payload.clone());
+        let new = (prev, entry.payload.clone());
         let known = seen.entry(entry.position).or_insert_with(|| new.clone());
         assert_eq!(known, &new, "log matching at {}", entry.position);
-        before = entry.position;
+        prev = entry.position;
     }
 }

@@ -16,8 +16,8 @@ const COMMAND_BYTES: usize = 4 << 10;
 const SNAPSHOT_BYTES: u64 = 1 << 20;
 
 /// Bytes per second: 2 Mbit/s and 1 Gbit/s.
-const SLOW: u64 = 250_000;
-const FAST: u64 = 125_000_000;
+const SLOW_RATE: u64 = 250_000;
+const FAST_RATE: u64 = 125_000_000;
 
 /// Two linked members whose disks and state machines complete instantly.
 struct LinkedPair {
@@ -160,7 +160,7 @@ fn open(number: u64, options: RaftOptions, now: Time, hard_state: HardState) -> 
 fn burst_saturates_slow_link_without_election() {
     // A forwarded command crosses the link twice.
     for (is_forwarded, millis_max) in [(false, 4000), (true, 6500)] {
-        let mut pair = LinkedPair::new(SLOW, RaftOptions::default());
+        let mut pair = LinkedPair::new(SLOW_RATE, RaftOptions::default());
         let started = pair.now;
         // The link needs 3.3 seconds for this burst.
         pair.burst(pair.leader ^ usize::from(is_forwarded), 200);
@@ -172,7 +172,7 @@ fn burst_saturates_slow_link_without_election() {
 #[test]
 fn snapshot_on_slow_link_causes_no_election() {
     let options = RaftOptions { retained_bytes_max: 0, ..RaftOptions::default() };
-    let mut pair = LinkedPair::new(SLOW, options);
+    let mut pair = LinkedPair::new(SLOW_RATE, options);
     let (leader, follower) = (pair.leader, 1 - pair.leader);
     pair.burst(leader, 1);
     let position = pair.members[leader].status().last;
@@ -191,7 +191,7 @@ fn snapshot_on_slow_link_causes_no_election() {
 fn fast_link_ramps_up_to_full_messages() {
     for is_forwarded in [false, true] {
         let options = RaftOptions::default();
-        let mut pair = LinkedPair::new(FAST, options);
+        let mut pair = LinkedPair::new(FAST_RATE, options);
         let started = pair.now;
         // The link needs 200 ms for this burst.
         pair.burst(pair.leader ^ usize::from(is_forwarded), 6000);
@@ -207,9 +207,9 @@ fn fast_link_ramps_up_to_full_messages() {
 
 #[test]
 fn adapts_to_decreasing_bandwidth() {
-    let mut pair = LinkedPair::new(4 * SLOW, RaftOptions::default());
+    let mut pair = LinkedPair::new(4 * SLOW_RATE, RaftOptions::default());
     pair.burst(pair.leader, 500);
-    for rate in [2 * SLOW, SLOW, SLOW / 2] {
+    for rate in [2 * SLOW_RATE, SLOW_RATE, SLOW_RATE / 2] {
         pair.rate = rate;
         pair.burst(pair.leader, 150);
     }

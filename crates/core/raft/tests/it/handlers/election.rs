@@ -30,11 +30,17 @@ fn persists_vote_before_replying() {
         sent_messages(&outputs),
         [(2, MessageBody::VoteResponse { granted: true }, Some(ticket))],
     );
-    let other = node.receive(3, 2, vote.clone());
-    assert_eq!(sent_messages(&other)[0].1, MessageBody::VoteResponse { granted: false });
+    let second_candidate_outputs = node.receive(3, 2, vote.clone());
+    assert_eq!(
+        sent_messages(&second_candidate_outputs)[0].1,
+        MessageBody::VoteResponse { granted: false }
+    );
     node.step(RaftInput::Durable { ticket });
-    let again = node.receive(2, 2, vote);
-    assert_eq!(sent_messages(&again), [(2, MessageBody::VoteResponse { granted: true }, None)]);
+    let retry_outputs = node.receive(2, 2, vote);
+    assert_eq!(
+        sent_messages(&retry_outputs),
+        [(2, MessageBody::VoteResponse { granted: true }, None)]
+    );
 }
 
 #[test]

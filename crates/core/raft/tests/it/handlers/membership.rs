@@ -103,13 +103,13 @@ fn change_requires_commit_in_current_term() {
 fn new_leader_finishes_joint_change() {
     let mut node = RaftFixture::new(3, &[]);
     let joint = {
-        let mut one = RaftFixture::new(1, &[]);
-        let initial_outputs = one.initial_outputs.clone();
-        one.complete_persist(&initial_outputs);
+        let mut sole_voter = RaftFixture::new(1, &[]);
+        let initial_outputs = sole_voter.initial_outputs.clone();
+        sole_voter.complete_persist(&initial_outputs);
         let voters = vec![member(1), member(2), member(3)];
         let change = MembershipChange::Replace { voters };
-        one.step(RaftInput::ChangeMembership { token: RaftToken::new(1), change });
-        one.raft.membership().clone()
+        sole_voter.step(RaftInput::ChangeMembership { token: RaftToken::new(1), change });
+        sole_voter.raft.membership().clone()
     };
     let entry = LogEntry { position: pos(1, 1), payload: EntryPayload::Membership(joint) };
     let outputs = node.receive_append(1, LogPosition::ZERO, vec![entry], 0);

@@ -282,7 +282,7 @@ fn window_after(chunks: u64, time_per_chunk: Duration) -> u64 {
     let options = RaftOptions { in_flight_bytes_max: 320, ..options };
     let (mut node, snapshot, mut outputs) = leader_sending_snapshot(options, 10 * (chunks + 100));
     let mut in_flight = std::collections::VecDeque::new();
-    let mut link_free = node.now;
+    let mut link_free_at = node.now;
     for acked in 1..=chunks {
         while let Some(offset) = outputs.iter().find_map(|output| match output {
             RaftOutput::ReadSnapshot { offset, .. } => Some(*offset),
@@ -291,8 +291,8 @@ fn window_after(chunks: u64, time_per_chunk: Duration) -> u64 {
             let bytes = Some(Bytes::from(vec![0; 10]));
             let (to, snapshot) = (member(3), snapshot.position);
             outputs = node.step(RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
-            link_free = link_free.max(node.now) + time_per_chunk;
-            in_flight.push_back(link_free + Duration::from_millis(100));
+            link_free_at = link_free_at.max(node.now) + time_per_chunk;
+            in_flight.push_back(link_free_at + Duration::from_millis(100));
         }
         node.now = in_flight.pop_front().expect("a chunk is in flight").max(node.now);
         let (snapshot, next) = (snapshot.position, 10 * acked);

@@ -34,9 +34,9 @@ pub(crate) struct TraceCluster {
 struct TraceMember {
     raft: Option<Raft>,
     disk: TraceDisk,
-    pending: Vec<PersistRequest>,
+    pending_writes: Vec<PersistRequest>,
     /// Messages that wait for a ticket.
-    held: Vec<(Ticket, MemberId, RaftMessage)>,
+    held_messages: Vec<(Ticket, MemberId, RaftMessage)>,
     applied: LogIndex,
 }
 
@@ -70,48 +70,48 @@ impl TraceCluster {
     /// - `status`: prints every member's state.
     pub(crate) fn run(&mut self, command: &str) -> TraceResult<String> {
         let words: Vec<&str> = command.split_whitespace().collect();
-        let (verb, rest) = words.split_first().ok_or("an empty command")?;
+        let (verb, args) = words.split_first().ok_or("an empty command")?;
         match *verb {
-            "members" => self.add_voters(rest)?,
-            "log" => self.set_log(rest)?,
-            "unknown" => self.node(rest, 0)?.disk.lost_up_to = parse_position(word(rest, 1)?)?,
-            "new" => self.add_node(parse_member(word(rest, 0)?)?, Membership::default()),
-            "open" => self.open(rest)?,
+            "members" => self.add_voters(args)?,
+            "log" => self.set_log(args)?,
+            "unknown" => self.node(args, 0)?.disk.lost_up_to = parse_position(word(args, 1)?)?,
+            "new" => self.add_node(parse_member(word(args, 0)?)?, Membership::default()),
+            "open" => self.open(args)?,
             "crash" => {
-                let node = self.node(rest, 0)?;
+                let node = self.node(args, 0)?;
                 node.raft = None;
-                node.pending.clear();
-                node.held.clear();
+                node.pending_writes.clear();
+                node.held_messages.clear();
             }
             "timeout" => {
-                let id = parse_member(word(rest, 0)?)?;
+                let id = parse_member(word(args, 0)?)?;
                 let due = self.raft(id)?.next_timeout().ok_or("no timer is set")?;
                 self.now = self.now.max(due);
                 self.step(id, RaftInput::Timeout)?;
             }
             "sleep" => {
-                let millis = word(rest, 0)?.strip_suffix("ms").ok_or("expected milliseconds")?;
+                let millis = word(args, 0)?.strip_suffix("ms").ok_or("expected milliseconds")?;
                 self.now = self.now + Duration::from_millis(parse_number(millis)?);
             }
             "sync" => {
-                self.sync(parse_member(word(rest, 0)?)?)?;
+                self.sync(parse_member(word(args, 0)?)?)?;
             }
             "deliver" => {
-                let messages = self.take_messages(rest)?;
+                let messages = self.take_messages(args)?;
                 for (from, to, message) in messages {
                     self.deliver(from, to, message)?;
                 }
             }
             "drop" => {
-                for (from, to, message) in self.take_messages(rest)? {
-                    let (from, to) = (print::name(from), print::name(to));
+                for (from, to, message) in self.take_messages(args)? {
+                    let (from, to) = (print::member_name(from), print::member_name(to));
                     self.print_line(&format!("lost {from} -> {to} {}", print::message(&message)));
                 }
             }
             "settle" => self.settle()?,
             "propose" => {
-                let id = parse_member(word(rest, 0)?)?;
-                let commands = &rest[1..];
+                let id = parse_member(word(args, 0)?)?;
+                let commands = &args[1..];
                 let now = self.now;
                 let tokens: Vec<RaftToken> = commands.iter().map(|_| self.token()).collect();
                 let raft = self.raft(id)?;
@@ -123,22 +123,22 @@ impl TraceCluster {
             }
             "read" => {
                 let token = self.token();
-                self.step(parse_member(word(rest, 0)?)?, RaftInput::Read { token })?;
+                self.step(parse_member(word(args, 0)?)?, RaftInput::Read { token })?;
             }
             "transfer" => {
                 let token = self.token();
-                let to = rest.get(1).map(|to| parse_member(to)).transpose()?;
+                let to = args.get(1).map(|to| parse_member(to)).transpose()?;
                 self.step(
-                    parse_member(word(rest, 0)?)?,
+                    parse_member(word(args, 0)?)?,
                     RaftInput::TransferLeadership { token, to },
                 )?;
             }
-            "cut" => self.create_snapshot(parse_member(word(rest, 0)?)?)?,
+            "cut" => self.create_snapshot(parse_member(word(args, 0)?)?)?,
             "change" => {
                 let token = self.token();
-                let change = parse_change(&rest[1..])?;
+                let change = parse_change(&args[1..])?;
                 self.step(
-                    parse_member(word(rest, 0)?)?,
+                    parse_member(word(args, 0)?)?,
                     RaftInput::ChangeMembership { token, change },
                 )?;
             }
@@ -170,8 +170,8 @@ impl TraceCluster {
         let node = TraceMember {
             raft: None,
             disk,
-            pending: vec![],
-            held: vec![],
+            pending_writes: vec![],
+            held_messages: vec![],
             applied: LogIndex::ZERO,
         };
         self.nodes.insert(id, node);
@@ -262,16 +262,16 @@ impl TraceCluster {
 
     fn sync(&mut self, id: MemberId) -> TraceResult<bool> {
         let node = self.nodes.get_mut(&id).ok_or("no such member")?;
-        let Some(ticket) = node.pending.last().map(|persist| persist.ticket) else {
+        let Some(ticket) = node.pending_writes.last().map(|persist| persist.ticket) else {
             return Ok(false);
         };
-        for persist in node.pending.drain(..) {
+        for persist in node.pending_writes.drain(..) {
             node.disk.apply(persist);
         }
-        let (released, held) = std::mem::take(&mut node.held)
+        let (released, held) = std::mem::take(&mut node.held_messages)
             .into_iter()
             .partition::<Vec<_>, _>(|(after, ..)| *after <= ticket);
-        node.held = held;
+        node.held_messages = held;
         self.messages.extend(released.into_iter().map(|(_, to, message)| (id, to, message)));
         self.step(id, RaftInput::Durable { ticket })?;
         Ok(true)
@@ -308,7 +308,7 @@ impl TraceCluster {
 
     fn execute(&mut self, id: MemberId, outputs: Vec<RaftOutput>) -> TraceResult<()> {
         for output in outputs {
-            self.print_line(&format!("{} {}", print::name(id), print::output(&output)));
+            self.print_line(&format!("{} {}", print::member_name(id), print::output(&output)));
             let node = self.nodes.get_mut(&id).expect("member exists");
             match output {
                 RaftOutput::Apply { entries } => {
@@ -320,7 +320,7 @@ impl TraceCluster {
                     node.applied = snapshot.position.index;
                     node.disk.snapshot = Some(snapshot);
                 }
-                RaftOutput::Persist(persist) => node.pending.push(persist),
+                RaftOutput::Persist(persist) => node.pending_writes.push(persist),
                 RaftOutput::ReadSnapshot { to, snapshot, offset, len } => {
                     let content = snapshot_bytes(snapshot);
                     let start = usize::try_from(offset).expect("fits in usize").min(content.len());
@@ -329,8 +329,10 @@ impl TraceCluster {
                     self.step(id, RaftInput::SnapshotChunk { to, snapshot, offset, bytes })?;
                 }
                 RaftOutput::Send { to, message, after } => match after {
-                    Some(after) if node.pending.iter().any(|persist| persist.ticket <= after) => {
-                        node.held.push((after, to, message));
+                    Some(after)
+                        if node.pending_writes.iter().any(|persist| persist.ticket <= after) =>
+                    {
+                        node.held_messages.push((after, to, message));
                     }
                     _ => self.messages.push((id, to, message)),
                 },
@@ -353,16 +355,17 @@ impl TraceCluster {
     fn print_status(&mut self) {
         let mut lines = String::new();
         for (id, node) in &self.nodes {
-            let name = print::name(*id);
+            let name = print::member_name(*id);
             let Some(raft) = &node.raft else {
                 writeln!(lines, "{name} down").expect("write to String");
                 continue;
             };
             let status = raft.status();
             let role = format!("{:?}", status.role).to_lowercase();
-            let vote = status.vote.map(|vote| format!(" vote {}", print::name(vote)));
+            let vote = status.vote.map(|vote| format!(" vote {}", print::member_name(vote)));
             let vote = vote.unwrap_or_default();
-            let leader = status.leader.map(|leader| format!(" leader {}", print::name(leader)));
+            let leader =
+                status.leader.map(|leader| format!(" leader {}", print::member_name(leader)));
             let leader = leader.unwrap_or_default();
             let terms: Vec<String> = (status.first_retained.get()..=status.last.index.get())
                 .filter_map(|index| raft.position_of(LogIndex::new(index)))
@@ -392,9 +395,9 @@ impl TraceCluster {
         let mut wanted = Vec::new();
         for word in words {
             let (from, to) = word.split_once("->").ok_or("expected n1->n2")?;
-            let any =
+            let parse_endpoint =
                 |name: &str| if name == "*" { Ok(None) } else { parse_member(name).map(Some) };
-            wanted.push((any(from)?, any(to)?));
+            wanted.push((parse_endpoint(from)?, parse_endpoint(to)?));
         }
         let is_wanted = |from: MemberId, to: MemberId| {
             wanted.is_empty()
@@ -403,21 +406,21 @@ impl TraceCluster {
                         && wanted_to.is_none_or(|wanted| wanted == to)
                 })
         };
-        let (taken, left) = std::mem::take(&mut self.messages)
+        let (taken, remaining) = std::mem::take(&mut self.messages)
             .into_iter()
             .partition(|(from, to, _)| is_wanted(*from, *to));
-        self.messages = left;
+        self.messages = remaining;
         Ok(taken)
     }
 
     fn node(&mut self, words: &[&str], index: usize) -> TraceResult<&mut TraceMember> {
         let id = parse_member(word(words, index)?)?;
-        self.nodes.get_mut(&id).ok_or_else(|| format!("there is no {}", print::name(id)))
+        self.nodes.get_mut(&id).ok_or_else(|| format!("there is no {}", print::member_name(id)))
     }
 
     fn raft(&mut self, id: MemberId) -> TraceResult<&mut Raft> {
         let node = self.nodes.get_mut(&id).ok_or("no such member")?;
-        node.raft.as_mut().ok_or_else(|| format!("{} is down", print::name(id)))
+        node.raft.as_mut().ok_or_else(|| format!("{} is down", print::member_name(id)))
     }
 
     fn token(&mut self) -> RaftToken {
@@ -438,9 +441,9 @@ impl TraceDisk {
         }
         if let Some(last) = persist.truncate_to {
             let is_in_log = self.entries.iter().any(|entry| entry.position == last);
-            let keeps = is_in_log
+            let keeps_prefix = is_in_log
                 || self.snapshot.as_ref().is_some_and(|snapshot| snapshot.position == last);
-            self.entries.retain(|entry| keeps && entry.index() <= last.index);
+            self.entries.retain(|entry| keeps_prefix && entry.index() <= last.index);
         }
         if persist.is_repaired {
             self.lost_up_to = LogPosition::ZERO;

@@ -8,7 +8,7 @@ use synod_raft::{
     RaftOutput,
 };
 
-pub(crate) fn name(member: MemberId) -> String {
+pub(crate) fn member_name(member: MemberId) -> String {
     format!("n{}", member.get())
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn entries(entries: &[LogEntry]) -> String {
 
 pub(crate) fn membership(membership: &Membership) -> String {
     let list = |members: &[MemberId]| {
-        members.iter().map(|member| name(*member)).collect::<Vec<_>>().join(",")
+        members.iter().map(|member| member_name(*member)).collect::<Vec<_>>().join(",")
     };
     let mut text = format!("voters({})", list(membership.voters()));
     if membership.is_joint() {
@@ -95,15 +95,15 @@ pub(crate) fn output(output: &RaftOutput) -> String {
         RaftOutput::Persist(persisted) => persist(persisted),
         RaftOutput::ReadReady { token, index } => format!("read ({}) at {index}", token.get()),
         RaftOutput::ReadSnapshot { to, snapshot, offset, .. } => {
-            format!("read-snapshot {snapshot} from {offset} for {}", name(*to))
+            format!("read-snapshot {snapshot} from {offset} for {}", member_name(*to))
         }
         RaftOutput::Rejected { token, error } => format!("refused ({}): {error}", token.get()),
         RaftOutput::Send { to, message: sent, after } => {
             let after = after.map(|ticket| format!(" after #{ticket}")).unwrap_or_default();
-            format!("-> {} {}{after}", name(*to), message(sent))
+            format!("-> {} {}{after}", member_name(*to), message(sent))
         }
         RaftOutput::Transferred { token, to } => {
-            format!("transferred ({}) to {}", token.get(), name(*to))
+            format!("transferred ({}) to {}", token.get(), member_name(*to))
         }
         RaftOutput::WriteSnapshot { snapshot, offset, bytes } => {
             let end = offset + bytes.len() as u64;
@@ -115,7 +115,8 @@ pub(crate) fn output(output: &RaftOutput) -> String {
 fn persist(persist: &PersistRequest) -> String {
     let mut text = format!("persist #{}", persist.ticket);
     if let Some(state) = persist.hard_state {
-        let vote = state.vote.map(|vote| format!(" vote {}", name(vote))).unwrap_or_default();
+        let vote =
+            state.vote.map(|vote| format!(" vote {}", member_name(vote))).unwrap_or_default();
         write!(text, " term {}{vote}", state.term).expect("write to String");
     }
     if let Some(last) = persist.truncate_to {
