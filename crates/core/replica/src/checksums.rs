@@ -12,7 +12,7 @@ use synod_base::{Digest, LogIndex};
 use synod_keyspace::Keyspaces;
 
 /// The number of consecutive entries that one recording covers. It bounds the cost under load.
-const WINDOW: usize = 1024;
+const WINDOW_ENTRIES: usize = 1024;
 
 /// The result of looking up the checksum at an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(crate) struct ChecksumRecorder {
 impl ChecksumRecorder {
     /// Starts a recording at the current state.
     pub(crate) fn start(state: &Keyspaces) -> Self {
-        let mut checksums = Self { recorded: BTreeMap::new(), window_left: WINDOW };
+        let mut checksums = Self { recorded: BTreeMap::new(), window_left: WINDOW_ENTRIES };
         checksums.on_applied(state);
         checksums
     }
@@ -86,7 +86,7 @@ mod tests {
         }
         assert!(idle.recorded.is_empty());
         for (index, digest) in model {
-            let is_known = index < WINDOW as u64 || [1500, 2000].contains(&index);
+            let is_known = index < WINDOW_ENTRIES as u64 || [1500, 2000].contains(&index);
             let expected =
                 if is_known { ChecksumLookup::Known(digest) } else { ChecksumLookup::Unavailable };
             assert_eq!(active.look_up(LogIndex::new(index), &state), expected, "{index}");

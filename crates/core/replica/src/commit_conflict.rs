@@ -11,7 +11,7 @@ use synod_raft::CommitConflict;
 /// Formats the message. It lists only the revisions of conflicting entries that `keyspaces` has
 /// applied.
 pub(crate) fn describe_conflict(conflict: CommitConflict, keyspaces: &Keyspaces) -> String {
-    let CommitConflict { leader, first, has_earlier_entries: has_earlier, last } = conflict;
+    let CommitConflict { leader, first, has_earlier_entries, last } = conflict;
     let spans = keyspaces.names().filter_map(|(keyspace, name)| {
         let (oldest, newest) = revisions_from(keyspaces, keyspace, first)?;
         Some(format!("revisions {oldest} to {newest} of keyspace {name}"))
@@ -19,7 +19,7 @@ pub(crate) fn describe_conflict(conflict: CommitConflict, keyspaces: &Keyspaces)
     let spans: Vec<String> = spans.collect();
     let revisions =
         if spans.is_empty() { String::new() } else { format!(" ({})", spans.join(", ")) };
-    let earlier = if has_earlier { "" } else { ", and perhaps earlier ones" };
+    let earlier = if has_earlier_entries { "" } else { ", and perhaps earlier ones" };
     format!(
         "the cluster has lost committed writes: its leader {leader} lacks log entries {first} to \
          {last}{revisions}{earlier}. This member keeps them. To recover them, stop all members \

@@ -34,7 +34,7 @@ impl PeerComparisons {
     /// Adds the results of one round, which omits unreachable peers. `voters` includes `own` unless it is a learner.
     pub fn decide(
         &mut self,
-        own: MemberId,
+        local_id: MemberId,
         voters: &[MemberId],
         round: &BTreeMap<MemberId, ChecksumComparison>,
     ) -> DivergenceDecision {
@@ -49,7 +49,7 @@ impl PeerComparisons {
             self.0.retain(|_, result| *result == ChecksumComparison::Mismatch);
         }
         self.0.extend(round);
-        self.0.insert(own, ChecksumComparison::Match);
+        self.0.insert(local_id, ChecksumComparison::Match);
         self.0.retain(|member, _| voters.contains(member));
 
         let majority = voters.len() / 2 + 1;
@@ -79,40 +79,46 @@ mod tests {
     use super::ChecksumComparison::{Match, Mismatch};
     use super::*;
 
-    const OWN: MemberId = MemberId::new(0);
+    const LOCAL_ID: MemberId = MemberId::new(0);
 
     /// In the model each peer is a bit: set in `differing` if it has another log, and in a round if it is reachable.
     fn check_against_model(peers: u64, is_voter: bool, differing: u32, rounds: [u32; 2]) {
         let voters: Vec<_> = (u64::from(!is_voter)..=peers).map(MemberId::new).collect();
-        let all = (1 << peers) - 1;
+        let all_peers = (1 << peers) - 1;
         let round = |differing: u32, reachable: u32| -> BTreeMap<_, _> {
             let result = |bit: u64| if (differing >> bit) & 1 == 1 { Mismatch } else { Match };
-            let reached = (0..peers).filter(|bit| (reachable >> bit) & 1 == 1);
-            reached.map(|bit| (MemberId::new(bit + 1), result(bit))).collect()
+            let reachable_bits = (0..peers).filter(|bit| (reachable >> bit) & 1 == 1);
+            reachable_bits.map(|bit| (MemberId::new(bit + 1), result(bit))).collect()
         };
         let is_majority = |count: u32| count as usize * 2 > voters.len();
         let is_confirmed_by =
             |peers: u32| is_majority((peers & !differing).count_ones() + u32::from(is_voter));
 
         let mut comparisons = PeerComparisons::default();
-        assert_eq!(comparisons.decide(OWN, &voters, &round(0, all)), DivergenceDecision::Serve);
+        assert_eq!(
+            comparisons.decide(LOCAL_ID, &voters, &round(0, all_peers)),
+            DivergenceDecision::Serve
+        );
         let mut has_seen_mismatch = false;
         for reachable in rounds {
-            let decision = comparisons.decide(OWN, &voters, &round(differing, reachable));
+            let decision = comparisons.decide(LOCAL_ID, &voters, &round(differing, reachable));
             has_seen_mismatch |= reachable & differing != 0;
             let case = (peers, is_voter, differing, rounds);
             let is_outvoted = is_majority((reachable & differing).count_ones());
             assert_eq!(decision == DivergenceDecision::Stop, is_outvoted, "{case:?}");
             if !has_seen_mismatch || is_confirmed_by(reachable) {
                 assert_eq!(decision, DivergenceDecision::Serve, "{case:?}");
-            } else if is_confirmed_by(all) {
+            } else if is_confirmed_by(all_peers) {
                 assert_ne!(decision, DivergenceDecision::Stop, "{case:?}");
             } else {
                 assert_ne!(decision, DivergenceDecision::Serve, "{case:?}");
             }
         }
         // A snapshot has replaced the state of one side.
-        assert_eq!(comparisons.decide(OWN, &voters, &round(0, all)), DivergenceDecision::Serve);
+        assert_eq!(
+            comparisons.decide(LOCAL_ID, &voters, &round(0, all_peers)),
+            DivergenceDecision::Serve
+        );
     }
 
     #[test]
@@ -132,7 +138,10 @@ mod tests {
     fn ignores_removed_voter() {
         let (peer, mut comparisons) = (MemberId::new(1), PeerComparisons::default());
         let round = BTreeMap::from([(peer, Mismatch)]);
-        assert_eq!(comparisons.decide(OWN, &[OWN, peer], &round), DivergenceDecision::Suspend);
-        assert_eq!(comparisons.decide(OWN, &[OWN], &round), DivergenceDecision::Serve);
+        assert_eq!(
+            comparisons.decide(LOCAL_ID, &[LOCAL_ID, peer], &round),
+            DivergenceDecision::Suspend
+        );
+        assert_eq!(comparisons.decide(LOCAL_ID, &[LOCAL_ID], &round), DivergenceDecision::Serve);
     }
 }

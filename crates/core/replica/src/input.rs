@@ -74,7 +74,7 @@ pub enum ReplicaInput {
     ReadRecords {
         token: RequestToken,
         keyspace: KeyspaceId,
-        pick: RecordSelector,
+        selector: RecordSelector,
         /// The approximate size limit. The response has at least one record, if any matches.
         bytes_max: usize,
         consistency: ReadConsistency,

@@ -33,7 +33,7 @@ pub struct ReplicaOptions {
     pub sessions: SessionBudget,
     /// Limits on the compacted history that this member retains for snapshots, slow watchers and
     /// long reads.
-    pub held: HoldLimits,
+    pub hold_limits: HoldLimits,
     /// Limits on the size of one watch batch.
     pub poll: PollBudget,
     pub raft: synod_raft::RaftOptions,
@@ -54,7 +54,7 @@ impl Default for ReplicaOptions {
             request_bytes_max: machine.request_bytes_max,
             history: machine.history,
             sessions: machine.sessions,
-            held: machine.hold_limits,
+            hold_limits: machine.hold_limits,
             poll: machine.poll,
             raft: synod_raft::RaftOptions::default(),
         }
@@ -75,7 +75,7 @@ impl From<&ReplicaOptions> for synod_machine::MachineOptions {
             request_bytes_max: options.request_bytes_max,
             history: options.history,
             sessions: options.sessions,
-            hold_limits: options.held,
+            hold_limits: options.hold_limits,
             poll: options.poll,
         }
     }

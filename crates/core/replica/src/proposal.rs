@@ -32,11 +32,11 @@ pub(crate) struct PendingProposals {
     /// The total encoded size.
     bytes: usize,
     /// The latest timestamp assigned to an entry.
-    time: Time,
+    last_timestamp: Time,
     /// A reusable encoding buffer, which avoids growing a new vector for each request.
     scratch: Vec<u8>,
     /// The last log index recovered at startup.
-    recovered: LogIndex,
+    last_recovered: LogIndex,
 }
 
 #[derive(Debug)]
@@ -50,15 +50,15 @@ pub(crate) struct PendingProposal {
 impl PendingProposals {
     /// Starts at a random token. Tokens are written to the log, so they must be unique across
     /// members and restarts.
-    pub(crate) fn new(seed: u64, recovered: LogIndex) -> Self {
-        let first = 1 << 63 | Xoshiro256::new(!seed).next_u64() >> 2;
+    pub(crate) fn new(seed: u64, last_recovered: LogIndex) -> Self {
+        let first_token = 1 << 63 | Xoshiro256::new(!seed).next_u64() >> 2;
         Self {
             pending: VecDeque::new(),
-            first_token: first,
+            first_token,
             bytes: 0,
-            time: Time::ZERO,
+            last_timestamp: Time::ZERO,
             scratch: Vec::new(),
-            recovered,
+            last_recovered,
         }
     }
 
@@ -107,7 +107,7 @@ impl ProposalHandler<'_> {
         let result = match self.machine.keyspaces().check(&request.command) {
             // After startup, the entry that raised the level may not be applied yet.
             Err(KeyspaceError::FeatureLevelTooLow { .. })
-                if self.machine.applied().index < self.proposals.recovered =>
+                if self.machine.applied().index < self.proposals.last_recovered =>
             {
                 Err(Error::Busy)
             }
@@ -155,8 +155,9 @@ impl ProposalHandler<'_> {
 
     /// Encodes a request after raising its timestamp to at least the latest known one.
     fn encode(&mut self, request: &mut CommandRequest) -> Bytes {
-        request.time = request.time.max(self.proposals.time).max(self.machine.keyspaces().clock());
-        self.proposals.time = request.time;
+        request.time =
+            request.time.max(self.proposals.last_timestamp).max(self.machine.keyspaces().clock());
+        self.proposals.last_timestamp = request.time;
         let scratch = &mut self.proposals.scratch;
         request.encode(scratch);
         let bytes = Bytes::from(&scratch[..]);

@@ -20,7 +20,7 @@ pub(crate) fn apply_committed(
     if !loader.is_replay_due(entries.iter().map(|entry| entry.payload.len() as u64).sum()) {
         return Ok(());
     }
-    let (before, committed) = (loader.applied(), recovery.committed());
+    let (applied_before, committed) = (loader.applied(), recovery.committed());
     for entry in entries {
         let LogEntry { position, payload } = decode_entry(entry)?;
         let is_sole_voter = loader.membership().is_only_voter(member);
@@ -31,7 +31,7 @@ pub(crate) fn apply_committed(
         apply_entry(loader, LogEntry { position, payload }, entry.payload.len())?;
     }
     loader.end_batch()?;
-    if loader.applied() > before {
+    if loader.applied() > applied_before {
         recovery.advance_base(loader.applied());
     }
     Ok(())

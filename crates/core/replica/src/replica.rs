@@ -64,7 +64,7 @@ impl Replica {
     ) -> Result<(Self, ReplicaOutputs), MachineOpenError> {
         let (machine, restored, report) = recover(now, &options, bootstrap, image)?;
         let applied = machine.applied();
-        let recovered = restored.entries.last().map_or(applied.index, LogEntry::index);
+        let last_recovered = restored.entries.last().map_or(applied.index, LogEntry::index);
         let (mut raft, outputs) = Raft::open_at(now, options.raft, seed, restored, applied);
         raft.restore_commit(report.committed);
         let mut replica = Self {
@@ -74,7 +74,7 @@ impl Replica {
             apply_throttle: ApplyThrottle::new(options.raft.apply_bytes_max),
             was_leader: false,
             requests: PendingRaftRequests::default(),
-            proposals: PendingProposals::new(seed, recovered),
+            proposals: PendingProposals::new(seed, last_recovered),
             waiting_reads: WaitingReads::default(),
             leases: LeaseTimers::default(),
             checksums: ChecksumRecorder::default(),
@@ -249,7 +249,7 @@ impl Replica {
             }
             // A failed fsync may have dropped the data, and a retry would not reveal that. Only a
             // restart can determine what is on the disk.
-            ReplicaInput::DiskFailed { reason: failure } => self.halt(&failure),
+            ReplicaInput::DiskFailed { reason } => self.halt(&reason),
             ReplicaInput::DiskRead { ticket, bytes } => {
                 self.machine.on_disk_read(now, ticket, bytes);
             }
@@ -273,11 +273,11 @@ impl Replica {
             ReplicaInput::Read { token, request, consistency } => {
                 self.query(now, token, MachineQuery::Range(request), consistency);
             }
-            ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency } => {
+            ReplicaInput::ReadRecords { token, keyspace, selector, bytes_max, consistency } => {
                 self.query(
                     now,
                     token,
-                    MachineQuery::Records { keyspace, selector: pick, bytes_max },
+                    MachineQuery::Records { keyspace, selector, bytes_max },
                     consistency,
                 );
             }
@@ -285,8 +285,8 @@ impl Replica {
             ReplicaInput::Snapshot { token } => {
                 self.machine.request_snapshot(token, self.is_up_to_date());
             }
-            ReplicaInput::SnapshotFailed { ticket, failure } => {
-                self.machine.on_job_failed(now, ticket, failure, LOG_COVERED_BY_SNAPSHOT);
+            ReplicaInput::SnapshotFailed { ticket, failure: reason } => {
+                self.machine.on_job_failed(now, ticket, reason, LOG_COVERED_BY_SNAPSHOT);
             }
             ReplicaInput::Timeout => self.on_timeout(now),
             ReplicaInput::TransferLeadership { token, to } => {
@@ -439,8 +439,8 @@ impl Replica {
         // meanwhile.
         self.machine.drop_received_snapshot();
         self.update_leadership(now);
-        let Self { machine, leases, raft, waiting_reads: waiting, .. } = self;
-        ReadServer { machine, leases, raft }.serve_ready(now, waiting);
+        let Self { machine, leases, raft, waiting_reads, .. } = self;
+        ReadServer { machine, leases, raft }.serve_ready(now, waiting_reads);
     }
 
     fn execute_raft_outputs(&mut self, now: Time, outputs: synod_raft::RaftOutputs) {

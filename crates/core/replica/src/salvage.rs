@@ -36,7 +36,7 @@ pub struct SalvageReport {
     /// The latest entry timestamp, since the Unix epoch, or zero if there is none.
     pub time: Time,
     /// The number of trailing entries that are not known to be committed.
-    pub uncertain: u64,
+    pub uncertain_entries: u64,
     pub log_corruption: Option<RecoverError>,
     /// The position up to which the member has lost entries, or zero.
     pub lost_up_to: LogPosition,
@@ -50,7 +50,7 @@ pub enum SalvageError {
     /// A record file is corrupt. Offsets refer to the concatenation of all record files, in record
     /// order.
     #[error("the stream record files are corrupt")]
-    Backup(#[from] BackupError),
+    CorruptRecords(#[from] BackupError),
     /// The directory has no data, or its member never received any.
     #[error("the directory has no intact snapshot and no log that starts at the first entry")]
     Empty,
@@ -59,7 +59,7 @@ pub enum SalvageError {
     Open(#[from] MachineOpenError),
     /// The snapshot needs a record file that is corrupt or missing.
     #[error("{0} is corrupt or missing; only another member or a backup has its records")]
-    Records(FileName),
+    RecordFileLost(FileName),
 }
 
 /// Applies a directory's whole log to its latest intact snapshot. A corrupt log is applied up to
@@ -73,14 +73,14 @@ pub fn salvage(
     image: impl DirectoryImage + 'static,
 ) -> Result<SalvagedBackup, SalvageError> {
     let identity = StoreIdentity::read(&image)?.ok_or(SalvageError::Empty)?;
-    let unused = BootstrapConfig { identity, membership: Membership::default() };
-    let directory = StoreDirectory::read(options.into(), unused, &image)?;
+    let unused_bootstrap = BootstrapConfig { identity, membership: Membership::default() };
+    let directory = StoreDirectory::read(options.into(), unused_bootstrap, &image)?;
     let open_log = |base: LogPosition, _: &Membership| {
         WalRecovery::new(directory.log_config(), base, directory.files(), DamagePolicy::Repair)
     };
     let (mut loader, recovery) = MachineLoader::new(Time::ZERO, &directory, &image, open_log)?;
     if let Some(file) = loader.corrupt_record_file() {
-        return Err(SalvageError::Records(file));
+        return Err(SalvageError::RecordFileLost(file));
     }
     let report = apply_log(&mut loader, recovery, identity)?;
     if report.last.index == LogIndex::ZERO {
@@ -114,7 +114,7 @@ fn apply_log(
         identity,
         last,
         time: loader.keyspaces().clock(),
-        uncertain: last.index.get().saturating_sub(committed.get()),
+        uncertain_entries: last.index.get().saturating_sub(committed.get()),
         log_corruption: corruption,
         lost_up_to,
         corrupt_snapshots: loader.corrupt_snapshots().to_vec(),

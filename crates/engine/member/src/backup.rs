@@ -118,7 +118,7 @@ fn stream_salvaged_state(
     tracing::warn!(
         term = %report.last.term,
         index = %report.last.index,
-        uncertain = report.uncertain,
+        uncertain = report.uncertain_entries,
         damage = ?report.log_corruption,
         "no quorum: backing up this member's whole log; later writes may be missing"
     );

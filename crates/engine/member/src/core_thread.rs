@@ -253,7 +253,13 @@ impl CoreThread {
                 let consistency = self.replica.consistency(consistency);
                 let token = self.waiters.add(PendingResponse::Records(responder), permit);
                 let RecordsRequest { keyspace, selector: pick, bytes_max, wait: _ } = request;
-                ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency }
+                ReplicaInput::ReadRecords {
+                    token,
+                    keyspace,
+                    selector: pick,
+                    bytes_max,
+                    consistency,
+                }
             }
             CoreMessage::Read(request, consistency, responder, permit) => {
                 let consistency = self.replica.consistency(consistency);

@@ -45,7 +45,7 @@ pub fn replay_recording(recording: &FlightRecording) -> FlightReplay {
         let reason = format!(
             "not replayed: {} earlier steps are missing, or the disk was too large to be recorded \
              with them",
-            recording.dropped()
+            recording.dropped_steps()
         );
         return FlightReplay {
             verdict,

@@ -373,7 +373,7 @@ impl StoreNode {
                 ReplicaInput::ReadRecords {
                     token: self.issue_token(requester),
                     keyspace: KEYSPACE,
-                    pick,
+                    selector: pick,
                     bytes_max,
                     consistency: consistency(is_linearizable),
                 }

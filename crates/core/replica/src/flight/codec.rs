@@ -107,11 +107,11 @@ pub(crate) fn encode_input(input: &ReplicaInput, out: &mut Vec<u8>) {
             token.get().encode(out);
         }
         ReplicaInput::LogFull => out.push(18),
-        ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency } => {
+        ReplicaInput::ReadRecords { token, keyspace, selector, bytes_max, consistency } => {
             out.push(19);
             token.get().encode(out);
             keyspace.encode(out);
-            match pick {
+            match selector {
                 RecordSelector::After(position) => (0_u8, *position).encode(out),
                 RecordSelector::BackwardFrom(position) => (1_u8, *position).encode(out),
                 RecordSelector::Last(stream) => (2_u8, stream.clone()).encode(out),
@@ -206,7 +206,7 @@ pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<ReplicaInput, Decod
         19 => ReplicaInput::ReadRecords {
             token: decode_token(input)?,
             keyspace: KeyspaceId::decode(input)?,
-            pick: match u8::decode(input)? {
+            selector: match u8::decode(input)? {
                 0 => RecordSelector::After(Position::decode(input)?),
                 1 => RecordSelector::BackwardFrom(Position::decode(input)?),
                 2 => RecordSelector::Last(Bytes::decode(input)?),
@@ -235,9 +235,9 @@ fn decode_token(input: &mut Reader<'_>) -> Result<RequestToken, DecodeError> {
 fn decode_file_name(input: &mut Reader<'_>) -> Result<Option<FileName>, DecodeError> {
     let start = input.clone();
     let name = Option::<String>::decode(input)?;
-    let read =
+    let parse =
         |name: String| FileName::parse(&name).ok_or_else(|| start.error("the name of a file"));
-    name.map(read).transpose()
+    name.map(parse).transpose()
 }
 
 fn decode_watch_id(input: &mut Reader<'_>) -> Result<WatchId, DecodeError> {
@@ -319,7 +319,7 @@ pub(crate) fn encode_options(options: &ReplicaOptions, out: &mut Vec<u8>) {
         request_bytes_max,
         history,
         sessions,
-        held,
+        hold_limits,
         poll,
         raft,
     } = options;
@@ -336,8 +336,8 @@ pub(crate) fn encode_options(options: &ReplicaOptions, out: &mut Vec<u8>) {
     encode_duration(sessions.idle, out);
     (sessions.sessions_max as u64).encode(out);
     sessions.response_bytes_max.encode(out);
-    held.bytes_max.encode(out);
-    (held.entries_max as u64).encode(out);
+    hold_limits.bytes_max.encode(out);
+    (hold_limits.entries_max as u64).encode(out);
     (poll.events_max as u64).encode(out);
     poll.bytes_max.encode(out);
     encode_duration(raft.election_timeout, out);
@@ -379,7 +379,10 @@ pub(crate) fn decode_options(input: &mut Reader<'_>) -> Result<ReplicaOptions, D
             sessions_max: decode_usize(input)?,
             response_bytes_max: u64::decode(input)?,
         },
-        held: HoldLimits { bytes_max: u64::decode(input)?, entries_max: decode_usize(input)? },
+        hold_limits: HoldLimits {
+            bytes_max: u64::decode(input)?,
+            entries_max: decode_usize(input)?,
+        },
         poll: PollBudget { events_max: decode_usize(input)?, bytes_max: u64::decode(input)? },
         raft: synod_raft::RaftOptions {
             election_timeout: decode_duration(input)?,

@@ -32,7 +32,7 @@ pub struct FlightRecorder {
     steps: VecDeque<Vec<u8>>,
     bytes: usize,
     /// The number of steps evicted to stay within the limit.
-    dropped: u64,
+    dropped_steps: u64,
     /// The encoded inputs of the current step.
     inputs: Vec<u8>,
     input_count: u32,
@@ -61,7 +61,7 @@ impl FlightRecorder {
             unsynced: Vec::new(),
             steps: VecDeque::new(),
             bytes: 0,
-            dropped: 0,
+            dropped_steps: 0,
             inputs: Vec::new(),
             input_count: 0,
         }
@@ -104,7 +104,7 @@ impl FlightRecorder {
             && let Some(oldest) = self.steps.pop_front()
         {
             self.bytes -= oldest.len() + STEP_OVERHEAD;
-            self.dropped += 1;
+            self.dropped_steps += 1;
         }
         // Free a buffer that a burst has enlarged.
         if self.inputs.capacity() > 64 << 10 {
@@ -120,7 +120,7 @@ impl FlightRecorder {
         VERSION.encode(&mut out);
         self.open_args.encode(&mut out);
         self.unsynced.encode(&mut out);
-        self.dropped.encode(&mut out);
+        self.dropped_steps.encode(&mut out);
         let count = u32::try_from(self.steps.len()).expect("step count fits in u32");
         count.encode(&mut out);
         for step in &self.steps {

@@ -44,7 +44,7 @@ pub struct RecordedStep {
 #[derive(Clone, Debug)]
 pub struct FlightRecording {
     open_args: OpenArguments,
-    dropped: u64,
+    dropped_steps: u64,
     steps: Vec<RecordedStep>,
 }
 
@@ -89,7 +89,7 @@ impl FlightRecording {
             steps.push(RecordedStep::decode(&mut input)?);
         }
         input.finish()?;
-        Ok(Self { open_args, dropped, steps })
+        Ok(Self { open_args, dropped_steps: dropped, steps })
     }
 
     /// Returns whether `bytes` starts with the magic number of a recording.
@@ -101,13 +101,13 @@ impl FlightRecording {
     /// Returns whether the recording has every step since startup and the initial disk content.
     #[must_use]
     pub fn is_replayable(&self) -> bool {
-        self.dropped == 0 && self.open_args.image.is_some()
+        self.dropped_steps == 0 && self.open_args.image.is_some()
     }
 
     /// Returns the number of steps evicted before the first recorded one.
     #[must_use]
-    pub fn dropped(&self) -> u64 {
-        self.dropped
+    pub fn dropped_steps(&self) -> u64 {
+        self.dropped_steps
     }
 
     /// Returns the steps, oldest first.

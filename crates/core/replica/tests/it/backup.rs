@@ -95,11 +95,11 @@ fn restores_cluster_from_backup() {
 /// Returns the positions in one page of records, and the cursor for the next page.
 fn page_after(cluster: &mut ReplicaCluster, position: u64) -> (Vec<u64>, u64) {
     let (token, keyspace, consistency) = (cluster.token(), SYNOD, ReadConsistency::Linearizable);
-    let pick = RecordSelector::After(Position::new(position));
+    let selector = RecordSelector::After(Position::new(position));
     let bytes_max = 1 << 20;
     cluster.enqueue(
         member(7),
-        ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency },
+        ReplicaInput::ReadRecords { token, keyspace, selector, bytes_max, consistency },
     );
     match cluster.wait_for_response(token) {
         Ok(MachineResponse::Records { records, next, .. }) => {

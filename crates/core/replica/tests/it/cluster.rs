@@ -51,7 +51,7 @@ pub(crate) struct ReplicaNode {
     pub(crate) disk: ModelDisk,
     jobs: VecDeque<DiskJob>,
     /// Messages that wait for the disk.
-    held: Vec<(Ticket, MemberId, RaftMessage)>,
+    held_messages: Vec<(Ticket, MemberId, RaftMessage)>,
     inputs: Vec<ReplicaInput>,
     pub(crate) halted: Option<String>,
     pub(crate) warnings: Vec<MachineWarning>,
@@ -67,7 +67,7 @@ pub(crate) struct ReplicaCluster {
     /// Members that can neither send nor receive messages.
     isolated: BTreeSet<MemberId>,
     /// Members whose disks execute no jobs.
-    pub(crate) stalled: BTreeSet<MemberId>,
+    pub(crate) stalled_disks: BTreeSet<MemberId>,
     /// Members whose disks execute only log jobs.
     pub(crate) stalled_snapshots: BTreeSet<MemberId>,
     /// Members that are frozen without noticing. Their inputs are queued.
@@ -88,7 +88,7 @@ impl ReplicaCluster {
             options,
             nodes: BTreeMap::new(),
             isolated: BTreeSet::new(),
-            stalled: BTreeSet::new(),
+            stalled_disks: BTreeSet::new(),
             stalled_snapshots: BTreeSet::new(),
             paused: BTreeSet::new(),
             replies: BTreeMap::new(),
@@ -117,7 +117,7 @@ impl ReplicaCluster {
             replica: None,
             disk,
             jobs: VecDeque::new(),
-            held: Vec::new(),
+            held_messages: Vec::new(),
             inputs: Vec::new(),
             halted: None,
             warnings: Vec::new(),
@@ -154,7 +154,7 @@ impl ReplicaCluster {
         let node = self.nodes.get_mut(&id).expect("member exists");
         node.replica = None;
         node.jobs.clear();
-        node.held.clear();
+        node.held_messages.clear();
         node.inputs.clear();
         node.disk.crash(survives);
     }
@@ -264,7 +264,7 @@ impl ReplicaCluster {
         self.read_value(id, key, ReadConsistency::Linearizable).expect("served")
     }
 
-    pub(crate) fn change(
+    pub(crate) fn change_membership(
         &mut self,
         id: MemberId,
         change: MembershipChange,
@@ -287,12 +287,13 @@ impl ReplicaCluster {
     /// Runs until every reachable member has applied the leader's whole log and has no disk jobs.
     pub(crate) fn converge(&mut self) {
         self.run_until(|cluster| {
-            let up = cluster.live_members();
-            let reachable: Vec<_> = up.iter().filter(|id| !cluster.isolated.contains(id)).collect();
+            let live = cluster.live_members();
+            let reachable: Vec<_> =
+                live.iter().filter(|id| !cluster.isolated.contains(id)).collect();
             let Some(leader) = cluster.leader() else { return false };
-            let goal = cluster.replica(leader).status().last.index;
+            let leader_last = cluster.replica(leader).status().last.index;
             let busy = |id: &&MemberId| !cluster.nodes[*id].jobs.is_empty();
-            reachable.iter().all(|id| cluster.replica(**id).applied() == goal)
+            reachable.iter().all(|id| cluster.replica(**id).applied() == leader_last)
                 && !reachable.iter().any(busy)
         });
         let states: BTreeSet<String> = self
@@ -326,12 +327,12 @@ impl ReplicaCluster {
     /// Runs one disk job and all queued inputs on each member. If there were none, advances time
     /// toward the next timer.
     pub(crate) fn round(&mut self) {
-        let awake: Vec<MemberId> = self.unpaused_members().collect();
+        let unpaused: Vec<MemberId> = self.unpaused_members().collect();
         let mut is_idle = true;
-        for id in &awake {
+        for id in &unpaused {
             is_idle &= !self.disk_step(*id);
         }
-        for id in &awake {
+        for id in &unpaused {
             is_idle &= !self.handle_inputs(*id);
         }
         if is_idle {
@@ -340,11 +341,11 @@ impl ReplicaCluster {
     }
 
     fn advance_time(&mut self) {
-        let awake: Vec<MemberId> = self.unpaused_members().collect();
-        let due = awake.iter().filter_map(|id| self.replica(*id).next_timeout()).min();
+        let unpaused: Vec<MemberId> = self.unpaused_members().collect();
+        let due = unpaused.iter().filter_map(|id| self.replica(*id).next_timeout()).min();
         let step = self.now + Duration::from_millis(100);
         self.now = due.map_or(step, |due| due.clamp(self.now, step));
-        for id in awake {
+        for id in unpaused {
             if self.replica(id).next_timeout().is_some_and(|due| due <= self.now) {
                 self.enqueue(id, ReplicaInput::Timeout);
             }
@@ -377,7 +378,7 @@ impl ReplicaCluster {
 
     /// Executes a member's next disk job. Returns whether there was one.
     pub(crate) fn disk_step(&mut self, id: MemberId) -> bool {
-        if self.stalled.contains(&id) {
+        if self.stalled_disks.contains(&id) {
             return false;
         }
         let is_for_log_only = self.stalled_snapshots.contains(&id);
@@ -393,9 +394,9 @@ impl ReplicaCluster {
         }
         node.inputs.push(ReplicaInput::DiskDone { lane, ticket });
         if lane == DiskLane::Log {
-            let held = std::mem::take(&mut node.held);
+            let held = std::mem::take(&mut node.held_messages);
             let (released, held) = held.into_iter().partition(|(after, _, _)| *after <= ticket);
-            node.held = held;
+            node.held_messages = held;
             let released: Vec<(Ticket, MemberId, RaftMessage)> = released;
             for (_, to, message) in released {
                 self.deliver(id, to, &message);
@@ -420,7 +421,7 @@ impl ReplicaCluster {
                     assert!(earlier.is_none(), "{token:?} got two responses");
                 }
                 ReplicaOutput::Send { to, message, after: Some(ticket) } => {
-                    self.node(id).held.push((ticket, to, message));
+                    self.node(id).held_messages.push((ticket, to, message));
                 }
                 ReplicaOutput::Send { to, message, after: None } => self.deliver(id, to, &message),
                 ReplicaOutput::Warn(warning) => self.node(id).warnings.push(warning),

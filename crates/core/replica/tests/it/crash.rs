@@ -53,13 +53,13 @@ fn collect_responses(node: &mut ReplicaFixture, acknowledged: &mut AcknowledgedR
 /// Checks that a reopened replica, once its disk jobs finish, is consistent with all acknowledged
 /// responses.
 fn check_recovery(node: &ReplicaFixture, acknowledged: &AcknowledgedResponses) {
-    let opened = node.replica.recovery_report().clone();
+    let recovery_report = node.replica.recovery_report().clone();
     let node = &node.fork(node.disk.clone()).expect("reopen replica");
     let applied = node.replica.applied();
     let (model, responses) = node.replay(applied);
     assert_eq!(model.applied_index(), applied, "the replica has entries that were never proposed");
     assert_eq!(node.replica.keyspaces().digest(), model.digest(), "at entry {applied}");
-    let report = &opened;
+    let report = &recovery_report;
     assert!(report.corrupt_snapshots.is_empty(), "a crash left a broken snapshot: {report:?}");
     assert_eq!(report.missing_snapshot, None, "a snapshot that was durable is gone");
     for (token, expected) in acknowledged {
@@ -76,8 +76,8 @@ fn check_recovery(node: &ReplicaFixture, acknowledged: &AcknowledgedResponses) {
     appended.sort_by_key(|record| record.position);
     assert_eq!(stored_records(&node.disk), appended, "the files have each record once");
     let leases: Vec<LeaseId> = model.leases().map(|lease| lease.id).collect();
-    let timers = node.replica.keyspaces().leases().map(|lease| lease.id);
-    assert!(timers.eq(leases.iter().copied()));
+    let recovered_leases = node.replica.keyspaces().leases().map(|lease| lease.id);
+    assert!(recovered_leases.eq(leases.iter().copied()));
     assert!(node.replica.next_timeout().is_some() || leases.is_empty());
 }
 
@@ -186,11 +186,11 @@ proptest! {
 
 /// Runs a short mixed workload for at most `stop` disk operations. The flag reports whether it
 /// completed.
-fn short_run(stop: usize) -> (ReplicaFixture, AcknowledgedResponses, bool) {
+fn short_run(ops_max: usize) -> (ReplicaFixture, AcknowledgedResponses, bool) {
     let mut node = ReplicaFixture::new(without_snapshots());
     let mut acknowledged = AcknowledgedResponses::new();
-    let mut remaining = stop;
-    let mut disk = |node: &mut ReplicaFixture, acknowledged: &mut AcknowledgedResponses| {
+    let mut remaining = ops_max;
+    let mut run_disk = |node: &mut ReplicaFixture, acknowledged: &mut AcknowledgedResponses| {
         while node.has_work(DiskLane::Log) || node.has_work(DiskLane::Snapshot) {
             for lane in [DiskLane::Log, DiskLane::Snapshot] {
                 if node.has_work(lane) {
@@ -212,7 +212,7 @@ fn short_run(stop: usize) -> (ReplicaFixture, AcknowledgedResponses, bool) {
         if round % 2 == 1 {
             node.snapshot();
         }
-        if !disk(&mut node, &mut acknowledged) {
+        if !run_disk(&mut node, &mut acknowledged) {
             return (node, acknowledged, false);
         }
     }
@@ -221,21 +221,21 @@ fn short_run(stop: usize) -> (ReplicaFixture, AcknowledgedResponses, bool) {
 
 #[test]
 fn survives_crash_after_every_disk_operation() {
-    let (mut crashes, mut longest) = (0, 0);
-    for stop in 0.. {
-        let (node, acknowledged, is_complete) = short_run(stop);
+    let (mut crashes, mut max_pending) = (0, 0);
+    for ops_max in 0.. {
+        let (node, acknowledged, is_complete) = short_run(ops_max);
         let mut pending = 0;
         node.disk.clone().crash(|| {
             pending += 1;
             true
         });
-        longest = longest.max(pending);
+        max_pending = max_pending.max(pending);
         // With up to 7 unsynced changes, try every subset. With more, try every prefix and 128
         // random subsets.
         let subsets = 1_u64 << pending.min(7);
         let prefixes = if pending <= 7 { 0 } else { pending + 1 };
         for choice in 0..subsets + prefixes {
-            let mut rng = Lcg64(choice ^ stop as u64);
+            let mut rng = Lcg64(choice ^ ops_max as u64);
             let mut disk = node.disk.clone();
             let mut count = 0;
             disk.crash(|| {
@@ -248,7 +248,7 @@ fn survives_crash_after_every_disk_operation() {
                     rng.coin()
                 }
             });
-            let (mut restarted, _, _) = short_run(stop);
+            let (mut restarted, _, _) = short_run(ops_max);
             restarted.disk = disk;
             let restarted = restarted.reopen().expect("a crash must not corrupt data");
             check_recovery(&restarted, &acknowledged);
@@ -258,7 +258,10 @@ fn survives_crash_after_every_disk_operation() {
             break;
         }
     }
-    assert!(crashes > 300 && longest > 3, "{crashes} crashes, up to {longest} unsynced changes");
+    assert!(
+        crashes > 300 && max_pending > 3,
+        "{crashes} crashes, up to {max_pending} unsynced changes"
+    );
 }
 
 #[test]

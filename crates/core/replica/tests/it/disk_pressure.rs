@@ -60,14 +60,13 @@ fn retries_snapshot_with_backoff_on_full_disk() {
     write(&mut node, 50, 2);
     assert_eq!(node.warnings.len(), attempts, "writes do not trigger a retry");
     for backoff in [10, 20, 40] {
-        let Some(MachineWarning::SnapshotWriteFailed { retry_after: again_after, .. }) =
-            node.warnings.last()
+        let Some(MachineWarning::SnapshotWriteFailed { retry_after, .. }) = node.warnings.last()
         else {
             panic!()
         };
-        assert_eq!(*again_after, Duration::from_secs(backoff));
-        let until = node.now + *again_after;
-        while node.now < until {
+        assert_eq!(*retry_after, Duration::from_secs(backoff));
+        let retry_at = node.now + *retry_after;
+        while node.now < retry_at {
             node.run_timeout();
             node.finish_jobs();
         }
@@ -138,22 +137,22 @@ fn job_micros(ops: &[DiskOp]) -> u64 {
 
 /// Writes as fast as a slow disk allows until `snapshot_count` snapshots were stored. Returns the
 /// peak size of the log files.
-fn write_until(node: &mut ReplicaFixture, snapshot_count: u64) -> usize {
+fn write_until_snapshots(node: &mut ReplicaFixture, snapshot_count: u64) -> usize {
     let (mut time, mut free_at) = (0, [0, 0]);
     let (mut n, mut peak_log_bytes) = (0, 0);
     let mut token = node.put("key-00000", "first");
     let mut newest = None;
-    let mut found = 0;
-    while found < snapshot_count {
+    let mut snapshots_seen = 0;
+    while snapshots_seen < snapshot_count {
         let snapshot = node.disk.files().into_iter().rfind(|f| matches!(f, FileName::Snapshot(_)));
-        found += u64::from(snapshot != newest);
+        snapshots_seen += u64::from(snapshot != newest);
         newest = snapshot;
         if node.replies.remove(&token).is_some() {
             n += 1;
             token = node.put(&format!("key-{:05}", n % 400), &format!("{n:0300}"));
             assert!(
                 n < 20_000,
-                "{found} snapshots after {n} writes, {peak_log_bytes} bytes of log"
+                "{snapshots_seen} snapshots after {n} writes, {peak_log_bytes} bytes of log"
             );
         }
         // Both lanes share one device, so each job starts when the previous one finishes.
@@ -175,11 +174,11 @@ fn write_until(node: &mut ReplicaFixture, snapshot_count: u64) -> usize {
 #[test]
 fn snapshots_finish_and_bound_log_on_slow_disk() {
     let history = HistoryBudget { bytes: 1, revisions_min: 1, ..HistoryBudget::default() };
-    let held = HoldLimits { bytes_max: 40_000, ..HoldLimits::default() };
+    let hold_limits = HoldLimits { bytes_max: 40_000, ..HoldLimits::default() };
     let snapshot_after_bytes = 20_000;
     let options = ReplicaOptions {
         history,
-        held,
+        hold_limits,
         snapshot_after_bytes,
         pending_bytes_max: 16 << 10,
         ..small_options()
@@ -188,7 +187,7 @@ fn snapshots_finish_and_bound_log_on_slow_disk() {
     for n in 0..400 {
         node.apply(put(&format!("key-{n:05}"), &format!("{n:0300}"))).expect("served");
     }
-    let peak_log_bytes = write_until(&mut node, 5);
+    let peak_log_bytes = write_until_snapshots(&mut node, 5);
     // Each of the two 140 KB snapshots is followed by twice its size in log, plus the writes during
     // the next snapshot.
     assert!(peak_log_bytes < 1_200_000, "{peak_log_bytes} bytes of log");

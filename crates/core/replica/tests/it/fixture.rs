@@ -240,12 +240,12 @@ impl ReplicaFixture {
     /// Reads one page of records, completing any disk reads.
     pub(crate) fn records(
         &mut self,
-        pick: RecordSelector,
+        selector: RecordSelector,
         bytes_max: usize,
     ) -> (Vec<StoredRecord>, Position) {
         let (token, consistency) = (self.token(), ReadConsistency::Linearizable);
         let keyspace = SYNOD;
-        self.step(ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency });
+        self.step(ReplicaInput::ReadRecords { token, keyspace, selector, bytes_max, consistency });
         self.finish_reads();
         match self.replies.remove(&token) {
             Some(Ok(MachineResponse::Records { records, next, .. })) => {
@@ -392,10 +392,10 @@ impl ReplicaFixture {
         let DiskOp::Write { file: FileName::Segment { sequence, .. }, offset, bytes } = op else {
             return;
         };
-        let stream = FrameCodec::segment(IDENTITY.cluster, *sequence);
+        let codec = FrameCodec::segment(IDENTITY.cluster, *sequence);
         let mut cursor = 0;
         while cursor < bytes.len()
-            && let Ok(frame) = stream.decode(&bytes[cursor..], offset + cursor as u64)
+            && let Ok(frame) = codec.decode(&bytes[cursor..], offset + cursor as u64)
         {
             cursor += frame.end;
             if frame.head.kind == FrameKind::Entry {
@@ -430,10 +430,10 @@ pub(crate) fn stored_records(disk: &ModelDisk) -> Vec<StoredRecord> {
     let mut stored = Vec::new();
     for file in disk.files() {
         let FileName::Records { keyspace, first } = file else { continue };
-        let (stream, bytes) = (FrameCodec::records(keyspace, first), disk.content(file));
+        let (codec, bytes) = (FrameCodec::records(keyspace, first), disk.content(file));
         let (bytes, mut cursor) = (bytes.expect("read record file"), 0);
         while cursor < bytes.len() {
-            let frame = stream.decode(&bytes[cursor..], cursor as u64).expect("decode frame");
+            let frame = codec.decode(&bytes[cursor..], cursor as u64).expect("decode frame");
             cursor += frame.end;
             if frame.head.kind != FrameKind::Record {
                 continue;

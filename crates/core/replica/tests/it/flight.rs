@@ -89,9 +89,9 @@ impl RecordedReplica {
         for _ in 0..40 {
             txn = Txn::new(vec![Op::Txn(txn)]);
         }
-        let unreadable = self.propose(Command::Txn(txn));
+        let too_deeply_nested = self.propose(Command::Txn(txn));
         let token = self.token();
-        self.step(vec![unreadable, ReplicaInput::Snapshot { token }]);
+        self.step(vec![too_deeply_nested, ReplicaInput::Snapshot { token }]);
         self.now = self.now + Duration::from_secs(3);
         self.step(vec![ReplicaInput::Timeout]);
         assert_eq!(self.replica.keyspaces().leases().count(), 0);
@@ -172,7 +172,7 @@ fn full_recorder_drops_oldest_steps() {
     let bytes = node.recorder.recording();
     assert!(bytes.len() < 11_000, "{} bytes", bytes.len());
     let recording = FlightRecording::read(&bytes).expect("decode recording");
-    assert!(!recording.is_replayable() && recording.dropped() > 0);
+    assert!(!recording.is_replayable() && recording.dropped_steps() > 0);
     let (_, last) =
         recording.steps().iter().rev().find_map(|step| step.inputs.last()).expect("one");
     assert!(matches!(last, ReplicaInput::DiskDone { .. } | ReplicaInput::Timeout), "{last:?}");
@@ -245,21 +245,21 @@ fn sample_inputs() -> Vec<ReplicaInput> {
         ReplicaInput::ReadRecords {
             token,
             keyspace: SYNOD,
-            pick: RecordSelector::After(Position::new(18)),
+            selector: RecordSelector::After(Position::new(18)),
             bytes_max: 19,
             consistency: ReadConsistency::Linearizable,
         },
         ReplicaInput::ReadRecords {
             token,
             keyspace: SYNOD,
-            pick: RecordSelector::BackwardFrom(Position::new(20)),
+            selector: RecordSelector::BackwardFrom(Position::new(20)),
             bytes_max: 21,
             consistency: ReadConsistency::Serializable,
         },
         ReplicaInput::ReadRecords {
             token,
             keyspace: SYNOD,
-            pick: RecordSelector::Last("stream".into()),
+            selector: RecordSelector::Last("stream".into()),
             bytes_max: 22,
             consistency: ReadConsistency::Serializable,
         },

@@ -61,8 +61,9 @@ fn compare_checksums(cluster: &mut ReplicaCluster, reported: &mut BTreeMap<LogIn
 
 fn run(seed: u64) {
     let mut rng = Xoshiro256::new(seed);
-    let after = [1500, 4000, u64::MAX][usize::try_from(rng.below(3)).expect("fits in usize")];
-    let options = ReplicaOptions { snapshot_after_bytes: after, ..cluster_options() };
+    let snapshot_after_bytes =
+        [1500, 4000, u64::MAX][usize::try_from(rng.below(3)).expect("fits in usize")];
+    let options = ReplicaOptions { snapshot_after_bytes, ..cluster_options() };
     let mut cluster = ReplicaCluster::new(3, options);
     let mut writes = WriteOutcomes::default();
     let mut serial = 0;
@@ -72,19 +73,19 @@ fn run(seed: u64) {
         let is_up = cluster.live_members().contains(&id);
         match rng.below(40) {
             0 if is_up => {
-                let keep = rng.below(3);
-                let mut choices = rng.fork(1);
-                cluster.crash_keeping(id, || match keep {
+                let survival_mode = rng.below(3);
+                let mut crash_rng = rng.fork(1);
+                cluster.crash_keeping(id, || match survival_mode {
                     0 => false,
-                    1 => choices.chance(500_000),
-                    _ => choices.chance(900_000),
+                    1 => crash_rng.chance(500_000),
+                    _ => crash_rng.chance(900_000),
                 });
             }
             1 | 2 if !is_up => cluster.start(id).expect("a crash must not corrupt data"),
             3 => cluster.isolate(id),
             4 | 5 => cluster.heal(),
-            6 => drop(cluster.stalled.insert(id)),
-            7 | 8 => cluster.stalled.clear(),
+            6 => drop(cluster.stalled_disks.insert(id)),
+            7 | 8 => cluster.stalled_disks.clear(),
             9 if is_up => {
                 let token = cluster.token();
                 cluster.enqueue(id, ReplicaInput::Snapshot { token });
@@ -105,7 +106,7 @@ fn run(seed: u64) {
         writes.collect(&mut cluster);
         compare_checksums(&mut cluster, &mut checksums);
     }
-    cluster.stalled.clear();
+    cluster.stalled_disks.clear();
     cluster.heal();
     for number in 1..=3 {
         if !cluster.live_members().contains(&member(number)) {

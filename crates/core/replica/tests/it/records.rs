@@ -15,26 +15,28 @@ use crate::fixture::{
     ReplicaFixture, SYNOD, append, put, small_options, stored_records, without_snapshots,
 };
 
-const LEVEL: u32 = 4;
+const STREAMS_FEATURE_LEVEL: u32 = 4;
 
 /// Builds a three-member cluster with 60 records, a snapshot and one more record. One follower is
 /// isolated from record `isolated_at` on. Returns the cluster, the leader and that follower.
 fn cluster_with_lagging_follower(isolated_at: usize) -> (ReplicaCluster, MemberId, MemberId) {
-    let mut cluster =
-        ReplicaCluster::new(3, ReplicaOptions { feature_level: LEVEL, ..cluster_options() });
-    cluster.apply(Command::RaiseFeatures { level: LEVEL });
+    let mut cluster = ReplicaCluster::new(
+        3,
+        ReplicaOptions { feature_level: STREAMS_FEATURE_LEVEL, ..cluster_options() },
+    );
+    cluster.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL });
     let leader = cluster.elect();
     let lagging = cluster
         .live_members()
         .into_iter()
         .find(|id| *id != leader)
         .expect("cluster has a follower");
-    for nth in 0..60 {
-        if nth == isolated_at {
+    for number in 0..60 {
+        if number == isolated_at {
             cluster.converge();
             cluster.isolate(lagging);
         }
-        cluster.apply(append(&format!("stream-{}", nth % 7), &format!("{nth:0100}")));
+        cluster.apply(append(&format!("stream-{}", number % 7), &format!("{number:0100}")));
     }
     cluster.snapshot(leader);
     cluster.apply(append("after", "the snapshot"));
@@ -75,13 +77,14 @@ fn receives_files_when_chunks_arrive_in_bursts() {
     for isolated_at in [0, 5, 30] {
         let (mut cluster, leader, lagging) = cluster_with_lagging_follower(isolated_at);
         cluster.heal();
-        for nth in 1..3_000 {
+        for number in 1..3_000 {
             // Chunks are still in flight when the follower finds that it already has their data.
-            cluster.paused = if nth % 10 == 0 { [].into() } else { [lagging].into() };
+            cluster.paused = if number % 10 == 0 { [].into() } else { [lagging].into() };
             cluster.round();
         }
-        let [ahead, behind] = [leader, lagging].map(|id| cluster.replica(id).applied());
-        assert_eq!(behind, ahead, "isolated at record {isolated_at}");
+        let [leader_applied, follower_applied] =
+            [leader, lagging].map(|id| cluster.replica(id).applied());
+        assert_eq!(follower_applied, leader_applied, "isolated at record {isolated_at}");
     }
 }
 
@@ -100,11 +103,11 @@ fn repairs_corrupt_records_from_peer() {
         for is_last in [false, true] {
             let mut cluster = ReplicaCluster::new(
                 3,
-                ReplicaOptions { feature_level: LEVEL, ..cluster_options() },
+                ReplicaOptions { feature_level: STREAMS_FEATURE_LEVEL, ..cluster_options() },
             );
-            cluster.apply(Command::RaiseFeatures { level: LEVEL });
-            for nth in 0..40 {
-                cluster.apply(append(&format!("stream-{}", nth % 7), &format!("{nth:0100}")));
+            cluster.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL });
+            for number in 0..40 {
+                cluster.apply(append(&format!("stream-{}", number % 7), &format!("{number:0100}")));
             }
             let leader = cluster.elect();
             let victim =
@@ -121,8 +124,9 @@ fn repairs_corrupt_records_from_peer() {
             cluster.run_until(|cluster| cluster.replica(victim).has_all_records());
             cluster.converge();
             for file in record_files(&cluster, leader) {
-                let [theirs, ours] = [leader, victim].map(|id| cluster.node(id).disk.content(file));
-                assert!(theirs.is_some() && theirs == ours, "{file}");
+                let [leader_bytes, victim_bytes] =
+                    [leader, victim].map(|id| cluster.node(id).disk.content(file));
+                assert!(leader_bytes.is_some() && leader_bytes == victim_bytes, "{file}");
             }
         }
     }
@@ -130,11 +134,14 @@ fn repairs_corrupt_records_from_peer() {
 
 #[test]
 fn sole_member_reports_lost_records_and_continues() {
-    let mut node =
-        ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..without_snapshots() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
-    for nth in 0..60 {
-        node.apply(append("stream", &format!("{nth:0300}"))).expect("served");
+    let mut node = ReplicaFixture::new(ReplicaOptions {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        ..without_snapshots()
+    });
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL })
+        .expect("raise feature level");
+    for number in 0..60 {
+        node.apply(append("stream", &format!("{number:0300}"))).expect("served");
     }
     node.snapshot();
     node.finish_jobs();
@@ -159,10 +166,14 @@ fn sole_member_reports_lost_records_and_continues() {
 
 #[test]
 fn snapshot_without_its_records_is_corrupt() {
-    let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..small_options() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
-    for nth in 0..60 {
-        node.apply(append("stream", &format!("{nth:0300}"))).expect("served");
+    let mut node = ReplicaFixture::new(ReplicaOptions {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        ..small_options()
+    });
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL })
+        .expect("raise feature level");
+    for number in 0..60 {
+        node.apply(append("stream", &format!("{number:0300}"))).expect("served");
     }
     node.snapshot();
     node.finish_jobs();
@@ -187,18 +198,18 @@ fn snapshot_without_its_records_is_corrupt() {
 /// Reads all pages of records that `pick` selects.
 pub(crate) fn read_all(
     node: &mut ReplicaFixture,
-    mut pick: RecordSelector,
+    mut selector: RecordSelector,
     bytes_max: usize,
 ) -> Vec<StoredRecord> {
     let mut all = Vec::new();
     loop {
-        let (records, next) = node.records(pick.clone(), bytes_max);
+        let (records, next) = node.records(selector.clone(), bytes_max);
         let is_end = records.is_empty() || next == Position::ZERO;
         all.extend(records);
         if is_end {
             return all;
         }
-        pick = match pick {
+        selector = match selector {
             RecordSelector::After(_) => RecordSelector::After(next),
             RecordSelector::BackwardFrom(_) | RecordSelector::Last(_) => {
                 RecordSelector::BackwardFrom(next)
@@ -213,14 +224,18 @@ pub(crate) fn read_all(
 
 #[test]
 fn reads_records_from_memory_and_files() {
-    let options =
-        ReplicaOptions { feature_level: LEVEL, record_file_bytes: 400_000, ..small_options() };
+    let options = ReplicaOptions {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        record_file_bytes: 400_000,
+        ..small_options()
+    };
     let mut node = ReplicaFixture::new(ReplicaOptions { request_bytes_max: 1 << 20, ..options });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
-    for nth in 0..120 {
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL })
+        .expect("raise feature level");
+    for number in 0..120 {
         // One record is larger than a single file read.
-        let len = if nth == 70 { 300_000 } else { 9_000 };
-        node.apply(append(["a", "b", "c"][nth % 3], &"x".repeat(len))).expect("served");
+        let len = if number == 70 { 300_000 } else { 9_000 };
+        node.apply(append(["a", "b", "c"][number % 3], &"x".repeat(len))).expect("served");
     }
     let all = stored_records(&node.disk);
     let stream_b: Vec<_> =
@@ -250,30 +265,39 @@ fn reads_records_from_memory_and_files() {
 
 #[test]
 fn notifies_only_keyspace_with_new_records() {
-    let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..small_options() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
+    let mut node = ReplicaFixture::new(ReplicaOptions {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        ..small_options()
+    });
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL })
+        .expect("raise feature level");
     let create = |name: &str| Command::CreateKeyspace { name: name.into(), quota_bytes: 0 };
     node.apply(create("app")).expect("create keyspace");
     node.apply(put("key", "value")).expect("served");
     assert_eq!(node.record_notifications, []);
     node.apply(append("stream", "one")).expect("served");
     node.apply(append("stream", "two")).expect("served");
-    let extended = std::mem::take(&mut node.record_notifications);
+    let notifications = std::mem::take(&mut node.record_notifications);
     let notification = |last| (SYNOD, Position::new(last));
-    assert_eq!(extended, [notification(1), notification(2)]);
+    assert_eq!(notifications, [notification(1), notification(2)]);
 }
 
 #[test]
 fn seeks_in_long_stream_without_scanning_others() {
     const LEN: u64 = 200;
-    let options =
-        ReplicaOptions { feature_level: LEVEL, record_file_bytes: 30_000, ..small_options() };
+    let options = ReplicaOptions {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        record_file_bytes: 30_000,
+        ..small_options()
+    };
     let mut node =
         ReplicaFixture::new(ReplicaOptions { snapshot_after_bytes: u64::MAX, ..options });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
-    for nth in 0..LEN * 10 {
-        let stream = if nth % 10 == 7 { "long".into() } else { format!("stream-{}", nth / 3) };
-        node.apply(append(&stream, &format!("{nth:0300}"))).expect("served");
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL })
+        .expect("raise feature level");
+    for number in 0..LEN * 10 {
+        let stream =
+            if number % 10 == 7 { "long".into() } else { format!("stream-{}", number / 3) };
+        node.apply(append(&stream, &format!("{number:0300}"))).expect("served");
     }
     node.snapshot();
     node.finish_jobs();
@@ -300,41 +324,46 @@ fn seeks_in_long_stream_without_scanning_others() {
 
 #[test]
 fn retention_respects_lowest_hold() {
-    let mut node =
-        ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..without_snapshots() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("accepted");
+    let mut node = ReplicaFixture::new(ReplicaOptions {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        ..without_snapshots()
+    });
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL }).expect("accepted");
     node.apply(put("retention-holds/a", "40")).expect("accepted");
     node.apply(put("retention-holds/b", "0")).expect("accepted");
     let retention = Some(RecordRetention { records: 1, ..RecordRetention::default() });
     let set = Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention };
     node.apply(set).expect("accepted");
-    for nth in 0..80 {
-        node.apply(append("stream", &format!("{nth:0100}"))).expect("accepted");
+    for number in 0..80 {
+        node.apply(append("stream", &format!("{number:0100}"))).expect("accepted");
     }
     let oldest =
         |node: &ReplicaFixture| node.replica.keyspaces().oldest_record(SYNOD).expect("known");
-    for (hold, needed) in [("20", 21), ("80", 41)] {
+    for (hold, first_needed) in [("20", 21), ("80", 41)] {
         let before = oldest(&node);
         node.apply(put("retention-holds/b", hold)).expect("accepted");
         while oldest(&node) == before {
             node.run_timeout();
             node.finish_jobs();
         }
-        assert!(oldest(&node).get() <= needed, "{}", oldest(&node));
+        assert!(oldest(&node).get() <= first_needed, "{}", oldest(&node));
     }
 }
 
 #[test]
 fn removes_old_record_files_once_no_snapshot_needs_them() {
-    let mut node =
-        ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..without_snapshots() });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
+    let mut node = ReplicaFixture::new(ReplicaOptions {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        ..without_snapshots()
+    });
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL })
+        .expect("raise feature level");
     let retention = Some(RecordRetention { records: 20, ..RecordRetention::default() });
     let set = Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention };
     node.apply(set).expect("set retention");
-    for nth in 0..60 {
-        let stream = if nth < 3 { "ended".into() } else { format!("stream-{}", nth % 7) };
-        node.apply(append(&stream, &format!("{nth:0100}"))).expect("ok");
+    for number in 0..60 {
+        let stream = if number < 3 { "ended".into() } else { format!("stream-{}", number % 7) };
+        node.apply(append(&stream, &format!("{number:0100}"))).expect("ok");
     }
     node.snapshot();
     node.finish_jobs();
@@ -366,13 +395,13 @@ fn removes_old_record_files_once_no_snapshot_needs_them() {
         assert!(records.iter().eq(back.iter().rev()) && records[0].revision > Revision::new(1));
         let ended_after =
             |after| RecordSelector::Stream { stream: "ended".into(), after: Revision::new(after) };
-        for pick in [RecordSelector::Last("ended".into()), ended_after(0), ended_after(3)] {
+        for selector in [RecordSelector::Last("ended".into()), ended_after(0), ended_after(3)] {
             let (token, keyspace, consistency) =
                 (node.token(), SYNOD, ReadConsistency::Linearizable);
             node.step(ReplicaInput::ReadRecords {
                 token,
                 keyspace,
-                pick,
+                selector,
                 bytes_max: 1,
                 consistency,
             });
@@ -387,13 +416,13 @@ fn removes_old_record_files_once_no_snapshot_needs_them() {
             RecordSelector::Stream { stream: "stream-3".into(), after: Revision::new(1) },
             ended_after(2),
         ];
-        for pick in dropped {
+        for selector in dropped {
             let (token, keyspace, consistency) =
                 (node.token(), SYNOD, ReadConsistency::Linearizable);
             node.step(ReplicaInput::ReadRecords {
                 token,
                 keyspace,
-                pick,
+                selector,
                 bytes_max: 1,
                 consistency,
             });
@@ -407,13 +436,18 @@ fn removes_old_record_files_once_no_snapshot_needs_them() {
 #[test]
 fn buffers_records_while_disk_is_full() {
     // The log's segment is preallocated, so only the record files run out of space.
-    let options =
-        ReplicaOptions { feature_level: LEVEL, segment_bytes: 1 << 20, ..without_snapshots() };
+    let options = ReplicaOptions {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        segment_bytes: 1 << 20,
+        ..without_snapshots()
+    };
     let mut node = ReplicaFixture::new(options);
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL })
+        .expect("raise feature level");
     let write = |node: &mut ReplicaFixture, count| {
-        for nth in 0..count {
-            node.apply(append(&format!("stream-{}", nth % 7), &"x".repeat(100))).expect("served");
+        for number in 0..count {
+            node.apply(append(&format!("stream-{}", number % 7), &"x".repeat(100)))
+                .expect("served");
         }
     };
     write(&mut node, 20);
@@ -458,8 +492,8 @@ fn leader_enforces_retention_from_snapshot() {
         cluster.wait_for_response(token),
         Ok(MachineResponse::LeadershipTransferred { to: lagging })
     );
-    for nth in 0..60 {
-        cluster.apply(append("later", &format!("{nth:0100}")));
+    for number in 0..60 {
+        cluster.apply(append("later", &format!("{number:0100}")));
     }
     let oldest =
         |cluster: &ReplicaCluster| cluster.replica(lagging).keyspaces().oldest_record(SYNOD);

@@ -130,8 +130,8 @@ fn does_not_vote_for_candidate_missing_lost_entries() {
     let (mut cluster, leader) = cluster_with_writes(10);
     let others: Vec<MemberId> =
         cluster.live_members().into_iter().filter(|id| *id != leader).collect();
-    let [behind, victim] = others[..] else { panic!("expected two followers") };
-    cluster.isolate(behind);
+    let [lagging, victim] = others[..] else { panic!("expected two followers") };
+    cluster.isolate(lagging);
     for n in 0..20 {
         cluster.apply(put("k", &n.to_string()));
     }
@@ -226,27 +226,30 @@ fn open_fails_on_unrepairable_log_or_missing_format() {
     cluster.node(leader).disk.lose_file(FileName::Format);
     let error = cluster.start(leader).expect_err("the directory has no identity");
     assert!(matches!(error, MachineOpenError::MissingFormat { .. }), "{error}");
-    let left = cluster.node(leader).disk.files();
-    assert!(files.iter().all(|file| *file == FileName::Format || left.contains(file)));
+    let remaining_files = cluster.node(leader).disk.files();
+    assert!(files.iter().all(|file| *file == FileName::Format || remaining_files.contains(file)));
 }
 
 #[test]
 fn rejects_snapshot_from_unknown_term() {
-    let (mut cluster, old) = cluster_with_writes(3);
-    let behind =
-        cluster.live_members().into_iter().find(|id| *id != old).expect("cluster has a follower");
-    cluster.crash(behind);
-    cluster.crash(old);
-    cluster.start(old).expect("intact");
+    let (mut cluster, old_leader) = cluster_with_writes(3);
+    let lagging = cluster
+        .live_members()
+        .into_iter()
+        .find(|id| *id != old_leader)
+        .expect("cluster has a follower");
+    cluster.crash(lagging);
+    cluster.crash(old_leader);
+    cluster.start(old_leader).expect("intact");
     cluster.apply(put("k", "in a newer term"));
     let leader = cluster.elect();
     cluster.snapshot(leader);
     let file = cluster.snapshots(leader)[0];
     let bytes = cluster.node(leader).disk.content(file).expect("listed");
-    let disk = &mut cluster.node(behind).disk;
+    let disk = &mut cluster.node(lagging).disk;
     disk.execute(&DiskOp::Create { file, len: bytes.len() as u64 });
     disk.execute(&DiskOp::Write { file, offset: 0, bytes });
-    let error = cluster.start(behind).expect_err("the snapshot's term is ahead of the log");
+    let error = cluster.start(lagging).expect_err("the snapshot's term is ahead of the log");
     assert!(matches!(error, MachineOpenError::ForeignSnapshot { .. }), "{error}");
     assert!(error.to_string().starts_with(&file.to_string()), "{error}");
 }

@@ -10,14 +10,16 @@ use crate::fixture::{
 };
 use crate::records::read_all;
 
-const LEVEL: u32 = 4;
+const STREAMS_FEATURE_LEVEL: u32 = 4;
 
 /// Returns a replica with `count` records of `len` bytes in several files, and no snapshot.
 fn replica_with_records(count: usize, len: usize) -> ReplicaFixture {
     let record_file_bytes = (count * len / 5) as u64;
     let options = ReplicaOptions { replay_bytes_max: 0, record_file_bytes, ..without_snapshots() };
-    let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..options });
-    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("raise feature level");
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { feature_level: STREAMS_FEATURE_LEVEL, ..options });
+    node.apply(Command::RaiseFeatures { level: STREAMS_FEATURE_LEVEL })
+        .expect("raise feature level");
     for nth in 0..count {
         node.apply(append(&format!("stream-{}", nth % 7), &format!("{nth:0len$}"))).expect("ok");
     }
@@ -45,19 +47,19 @@ fn startup_record_ops(node: &ReplicaFixture, disk: &ModelDisk) -> Vec<DiskOp> {
 #[test]
 fn does_not_rewrite_or_cache_stored_records() {
     let node = replica_with_records(400, 15_000);
-    let mut full = record_files(&node.disk);
-    full.pop();
+    let mut full_files = record_files(&node.disk);
+    full_files.pop();
     let ops = startup_record_ops(&node, &node.disk);
-    let syncs: Vec<_> = full.into_iter().map(|file| DiskOp::Sync { file }).collect();
+    let syncs: Vec<_> = full_files.into_iter().map(|file| DiskOp::Sync { file }).collect();
     assert!(ops == syncs, "{} operations for {} full files", ops.len(), syncs.len());
     let all = stored_records(&node.disk);
     let mut node = node.reopen().expect("intact");
-    let (token, pick, consistency) =
+    let (token, selector, consistency) =
         (node.token(), RecordSelector::After(Position::ZERO), ReadConsistency::Serializable);
     node.step(ReplicaInput::ReadRecords {
         token,
         keyspace: SYNOD,
-        pick,
+        selector,
         bytes_max: 1,
         consistency,
     });

@@ -31,9 +31,9 @@ fn writes_survive_leader_crashes() {
         cluster.apply(put("k", &round.to_string()));
         let leader = cluster.elect();
         cluster.crash(leader);
-        let next = cluster.elect();
-        assert_ne!(next, leader);
-        assert_eq!(cluster.value(next, "k"), Some(round.to_string()));
+        let new_leader = cluster.elect();
+        assert_ne!(new_leader, leader);
+        assert_eq!(cluster.value(new_leader, "k"), Some(round.to_string()));
         cluster.start(leader).expect("intact");
         cluster.converge();
     }
@@ -280,19 +280,19 @@ fn new_leader_resets_lease_ttl() {
     };
     assert!(status.remaining <= Duration::from_secs(5), "{status:?}");
     cluster.crash(leader);
-    let next = cluster.elect();
+    let new_leader = cluster.elect();
     let token = cluster.token();
-    cluster.enqueue(next, ReplicaInput::LeaseStatus { token, lease });
+    cluster.enqueue(new_leader, ReplicaInput::LeaseStatus { token, lease });
     let Ok(MachineResponse::Lease(status)) = cluster.wait_for_response(token) else {
         panic!("expected a live lease")
     };
     assert!(status.remaining > Duration::from_secs(15), "{status:?}");
     let token = cluster.token();
-    cluster.enqueue(next, ReplicaInput::LeaseKeepAlive { token, lease });
+    cluster.enqueue(new_leader, ReplicaInput::LeaseKeepAlive { token, lease });
     assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Lease(_))));
     cluster.run_for(Duration::from_secs(21));
     cluster.converge();
-    assert_eq!(cluster.replica(next).keyspaces().lease(lease), None);
+    assert_eq!(cluster.replica(new_leader).keyspaces().lease(lease), None);
 }
 
 /// E14, etcd #15247 and #16822: a leader that had been paused expired leases by its own clock,
@@ -305,10 +305,10 @@ fn paused_leader_does_not_expire_renewed_lease() {
     let leader = cluster.elect();
     cluster.paused.insert(leader);
     cluster.isolate(leader);
-    let next = cluster.elect();
+    let new_leader = cluster.elect();
     cluster.run_for(Duration::from_secs(15));
     let token = cluster.token();
-    cluster.enqueue(next, ReplicaInput::LeaseKeepAlive { token, lease });
+    cluster.enqueue(new_leader, ReplicaInput::LeaseKeepAlive { token, lease });
     assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Lease(_))));
     cluster.run_for(Duration::from_secs(10));
     // The old leader's lease timer fires before it learns of the new leader.
@@ -349,33 +349,39 @@ fn adds_promotes_and_removes_members() {
         cluster.apply(put(&n.to_string(), "x"));
     }
     let leader = cluster.elect();
-    let new = member(4);
-    cluster.add(new, &Membership::default());
+    let new_member = member(4);
+    cluster.add(new_member, &Membership::default());
     let changed = Ok(MachineResponse::MembershipChanged);
-    assert_eq!(cluster.change(leader, MembershipChange::AddLearner(new)), changed);
+    assert_eq!(
+        cluster.change_membership(leader, MembershipChange::AddLearner(new_member)),
+        changed
+    );
     cluster.converge();
-    assert_eq!(cluster.value(new, "9").as_deref(), Some("x"));
-    assert_eq!(cluster.change(leader, MembershipChange::Promote(new)), changed);
+    assert_eq!(cluster.value(new_member, "9").as_deref(), Some("x"));
+    assert_eq!(cluster.change_membership(leader, MembershipChange::Promote(new_member)), changed);
     assert!(matches!(
-        cluster.change(leader, MembershipChange::Promote(new)),
+        cluster.change_membership(leader, MembershipChange::Promote(new_member)),
         Err(Error::ChangeRejected(_))
     ));
-    let old = cluster
+    let removed_member = cluster
         .live_members()
         .into_iter()
-        .find(|id| *id != leader && *id != new)
+        .find(|id| *id != leader && *id != new_member)
         .expect("cluster has another follower");
-    assert_eq!(cluster.change(leader, MembershipChange::Remove(old)), changed);
-    cluster.crash(old);
+    assert_eq!(
+        cluster.change_membership(leader, MembershipChange::Remove(removed_member)),
+        changed
+    );
+    cluster.crash(removed_member);
     let voters = cluster.replica(leader).raft().membership().voters().to_vec();
-    assert!(voters.contains(&new) && !voters.contains(&old), "{voters:?}");
+    assert!(voters.contains(&new_member) && !voters.contains(&removed_member), "{voters:?}");
     // With the leader down, the quorum needs the new member.
     cluster.crash(leader);
     cluster.apply(put("after", "x"));
-    cluster.crash(new);
-    cluster.start(new).expect("intact");
+    cluster.crash(new_member);
+    cluster.start(new_member).expect("intact");
     cluster.converge();
-    assert_eq!(cluster.replica(new).raft().membership().voters(), voters);
+    assert_eq!(cluster.replica(new_member).raft().membership().voters(), voters);
 }
 
 #[test]
@@ -468,7 +474,7 @@ fn syncs_recovered_log_before_sending() {
     );
     cluster.isolate(isolated);
     cluster.crash_keeping(restarted, || true);
-    cluster.stalled.insert(restarted);
+    cluster.stalled_disks.insert(restarted);
     cluster.start(restarted).expect("intact");
     // Heartbeats need no new write, but the only reachable follower must not reply before its first
     // sync.
@@ -478,7 +484,7 @@ fn syncs_recovered_log_before_sending() {
     cluster.enqueue(leader, ReplicaInput::Read { token, request, consistency });
     cluster.run_for(Duration::from_millis(500));
     assert!(!cluster.replies.contains_key(&token), "no follower can confirm the read yet");
-    cluster.stalled.clear();
+    cluster.stalled_disks.clear();
     cluster.run_for(Duration::from_millis(300));
     assert!(
         matches!(cluster.replies.get(&token), Some(Ok(MachineResponse::Range(_)))),

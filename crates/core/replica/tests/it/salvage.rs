@@ -74,7 +74,7 @@ fn applies_whole_log_and_reports_uncertain_tail() {
     let SalvagedBackup { backup, report } =
         salvage(&options(), OwnedDiskImage(isolated_leader_disk())).expect("directory is intact");
     assert_eq!((report.last, backup.membership().voters().len()), (backup.position(), 3));
-    assert!((2..=20).contains(&report.uncertain), "{report:?}");
+    assert!((2..=20).contains(&report.uncertain_entries), "{report:?}");
     assert_eq!((report.log_corruption, report.lost_up_to), (None, LogPosition::ZERO));
     assert_complete(backup);
 }

@@ -48,8 +48,8 @@ fn lagging_follower_catches_up_from_snapshot() {
     let file = cluster.snapshots(leader)[0];
     assert_eq!(content(&mut cluster, lagging, file), content(&mut cluster, leader, file));
     assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("value 47"));
-    let drafts: Vec<FileName> = cluster.node(lagging).disk.files();
-    assert!(drafts.iter().all(|file| !file.is_draft()), "{drafts:?}");
+    let files: Vec<FileName> = cluster.node(lagging).disk.files();
+    assert!(files.iter().all(|file| !file.is_draft()), "{files:?}");
 
     // The follower restarts from the received snapshot.
     cluster.crash(lagging);
@@ -62,22 +62,22 @@ fn lagging_follower_catches_up_from_snapshot() {
 fn new_member_catches_up_from_snapshot() {
     let (mut cluster, leader, _) = cluster_with_lagging_follower();
     cluster.heal();
-    let new = member(4);
-    cluster.add(new, &Membership::default());
-    let change = MembershipChange::AddLearner(new);
-    assert_eq!(cluster.change(leader, change), Ok(MachineResponse::MembershipChanged));
+    let new_member = member(4);
+    cluster.add(new_member, &Membership::default());
+    let change = MembershipChange::AddLearner(new_member);
+    assert_eq!(cluster.change_membership(leader, change), Ok(MachineResponse::MembershipChanged));
     cluster.converge();
-    assert_eq!(cluster.value(new, "key-7").as_deref(), Some("value 47"));
-    cluster.crash(new);
-    cluster.start(new).expect("intact");
+    assert_eq!(cluster.value(new_member, "key-7").as_deref(), Some("value 47"));
+    cluster.crash(new_member);
+    cluster.start(new_member).expect("intact");
     cluster.converge();
-    assert!(cluster.replica(new).raft().membership().learners().contains(&new));
+    assert!(cluster.replica(new_member).raft().membership().learners().contains(&new_member));
 }
 
 /// E4, etcd #20650: concurrent work during a snapshot install corrupted the data.
 #[test]
 fn survives_crash_after_any_disk_job() {
-    for stop in 0.. {
+    for jobs_before_crash in 0.. {
         let (mut cluster, _, lagging) = cluster_with_lagging_follower();
         cluster.heal();
         let mut jobs = 0;
@@ -86,22 +86,26 @@ fn survives_crash_after_any_disk_job() {
                 && cluster.replica(lagging).applied().get() > 60
                 && !cluster.has_jobs(lagging)
         };
-        cluster.stalled.insert(lagging);
-        while jobs < stop && !is_finished(&cluster) {
-            cluster.stalled.clear();
+        cluster.stalled_disks.insert(lagging);
+        while jobs < jobs_before_crash && !is_finished(&cluster) {
+            cluster.stalled_disks.clear();
             jobs += usize::from(cluster.disk_step(lagging));
-            cluster.stalled.insert(lagging);
+            cluster.stalled_disks.insert(lagging);
             cluster.round();
         }
         let is_complete = is_finished(&cluster);
-        cluster.stalled.clear();
+        cluster.stalled_disks.clear();
         cluster.crash(lagging);
         cluster.start(lagging).expect("a crash must not corrupt data");
-        cluster.apply(put("again", &stop.to_string()));
+        cluster.apply(put("again", &jobs_before_crash.to_string()));
         cluster.converge();
-        assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("value 47"), "{stop} jobs");
+        assert_eq!(
+            cluster.value(lagging, "key-7").as_deref(),
+            Some("value 47"),
+            "{jobs_before_crash} jobs"
+        );
         if is_complete {
-            assert!(stop > 5, "{stop} jobs");
+            assert!(jobs_before_crash > 5, "{jobs_before_crash} jobs");
             return;
         }
     }
@@ -159,11 +163,11 @@ fn watch_resumes_after_snapshot_unless_compacted() {
         cluster.apply(put("key-0", "last"));
         cluster.converge();
         if compacted {
-            let ended = cluster.watch_errors.get(&watch);
+            let watch_error = cluster.watch_errors.get(&watch);
             let is_compacted = |error: &Error| {
                 matches!(error, Error::Rejected(synod_keyspace::Error::Compacted { .. }))
             };
-            assert!(ended.is_some_and(is_compacted), "{ended:?}");
+            assert!(watch_error.is_some_and(is_compacted), "{watch_error:?}");
             assert_eq!(cluster.watch_revisions.get(&watch), None);
         } else {
             let all: Vec<u64> = (start.get()..=last + 1).collect();
@@ -218,24 +222,28 @@ fn idle_watch_resumes_at_last_applied_revision() {
 /// was treated as a leftover, and the member crashed.
 #[test]
 fn second_snapshot_supersedes_one_being_written() {
-    for stop in 0.. {
+    for jobs_before_crash in 0.. {
         let (mut cluster, lagging) = cluster_with_two_unwritten_snapshots();
         // Run `stop` more disk jobs, then cut the power.
-        cluster.stalled.insert(lagging);
-        for _ in 0..stop {
-            cluster.stalled.clear();
+        cluster.stalled_disks.insert(lagging);
+        for _ in 0..jobs_before_crash {
+            cluster.stalled_disks.clear();
             cluster.disk_step(lagging);
-            cluster.stalled.insert(lagging);
+            cluster.stalled_disks.insert(lagging);
             cluster.round();
         }
         let is_complete = !cluster.has_jobs(lagging);
-        cluster.stalled.clear();
+        cluster.stalled_disks.clear();
         cluster.crash(lagging);
         cluster.start(lagging).expect("a crash must not corrupt data");
         cluster.converge();
-        assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("later"), "{stop} jobs");
+        assert_eq!(
+            cluster.value(lagging, "key-7").as_deref(),
+            Some("later"),
+            "{jobs_before_crash} jobs"
+        );
         if is_complete {
-            assert!(stop > 5, "{stop} jobs");
+            assert!(jobs_before_crash > 5, "{jobs_before_crash} jobs");
             return;
         }
     }
@@ -247,16 +255,16 @@ fn cluster_with_two_unwritten_snapshots() -> (ReplicaCluster, MemberId) {
     let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
     let mut others =
         cluster.live_members().into_iter().filter(|id| ![leader, lagging].contains(id));
-    let next = others.next().expect("cluster has a third member");
-    cluster.snapshot(next);
+    let new_leader = others.next().expect("cluster has a third member");
+    cluster.snapshot(new_leader);
     cluster.stalled_snapshots.insert(lagging);
     cluster.heal();
     cluster.run_for(Duration::from_secs(2));
     let token = cluster.token();
-    cluster.enqueue(leader, ReplicaInput::TransferLeadership { token, to: Some(next) });
+    cluster.enqueue(leader, ReplicaInput::TransferLeadership { token, to: Some(new_leader) });
     assert_eq!(
         cluster.wait_for_response(token),
-        Ok(MachineResponse::LeadershipTransferred { to: next })
+        Ok(MachineResponse::LeadershipTransferred { to: new_leader })
     );
     cluster.run_for(Duration::from_secs(2));
     cluster.apply(put("key-7", "later"));
@@ -275,8 +283,8 @@ fn proposal_superseded_by_snapshot_has_unknown_outcome() {
     for n in 0..60 {
         cluster.apply(put(&format!("key-{}", n % 20), &format!("value {n}")));
     }
-    let next = cluster.elect();
-    cluster.snapshot(next);
+    let new_leader = cluster.elect();
+    cluster.snapshot(new_leader);
     cluster.apply(put("k", "1"));
     cluster.heal();
     cluster.converge();

@@ -55,8 +55,9 @@ fn writes_continue_during_snapshot() {
 #[test]
 fn throttles_writes_after_aborted_snapshot() {
     let history = HistoryBudget { bytes: 1, revisions_min: 1, ..HistoryBudget::default() };
-    let held = HoldLimits { bytes_max: 1500, ..HoldLimits::default() };
-    let mut node = ReplicaFixture::new(ReplicaOptions { history, held, ..without_snapshots() });
+    let hold_limits = HoldLimits { bytes_max: 1500, ..HoldLimits::default() };
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { history, hold_limits, ..without_snapshots() });
     fill(&mut node, 0..100);
     let aborted = node.snapshot();
     // Run only the log lane, so that the snapshot stalls.
@@ -91,9 +92,9 @@ fn throttles_writes_after_aborted_snapshot() {
 #[test]
 fn snapshot_of_streams_throttles_writes_evenly() {
     const STREAMS: usize = 4000;
-    let held = HoldLimits { entries_max: 40, ..HoldLimits::default() };
+    let hold_limits = HoldLimits { entries_max: 40, ..HoldLimits::default() };
     let options = ReplicaOptions {
-        held,
+        hold_limits,
         feature_level: 4,
         snapshot_chunk_bytes: 3000,
         ..without_snapshots()
@@ -122,9 +123,9 @@ fn snapshot_of_streams_throttles_writes_evenly() {
         matches!(node.replies[&token], Ok(MachineResponse::Snapshot { .. })),
         "the snapshot completes"
     );
-    let (longest, all) =
+    let (longest, total) =
         (waits.iter().max().expect("at least one write"), waits.iter().sum::<usize>());
-    assert!(4 * longest < all, "{waits:?}");
+    assert!(4 * longest < total, "{waits:?}");
 }
 
 #[test]

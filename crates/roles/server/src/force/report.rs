@@ -41,7 +41,7 @@ impl ForceReport {
     }
 
     fn uncertain(&self) -> String {
-        match self.salvage.uncertain {
+        match self.salvage.uncertain_entries {
             0 => "none: every entry is known to be committed".to_owned(),
             1 => "the last entry may never have been acknowledged; it was applied".to_owned(),
             count => format!(

@@ -40,7 +40,7 @@ pub(super) fn restore(disk: &ModelDisk, script: &Script) -> Option<Result<Succes
 pub(super) fn force(disk: ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
     match salvage(&options(script), ModelDirectory(disk)) {
         Ok(SalvagedBackup { backup, report }) => {
-            Some(start_successor(backup, Some(report.uncertain), script))
+            Some(start_successor(backup, Some(report.uncertain_entries), script))
         }
         Err(SalvageError::Empty) => None,
         Err(error) => Some(Err(error.to_string())),
