@@ -4,9 +4,9 @@ use crate::BadRequestError;
 use crate::head::{is_field_byte, split_field};
 
 /// Maximum total size of a body's chunk extensions, in bytes. The proxy drops extensions.
-const EXTENSIONS_MAX: usize = 4 * 1024;
+const EXTENSION_BYTES_MAX: usize = 4 * 1024;
 /// Maximum total size of a body's trailer lines, in bytes.
-const TRAILERS_MAX: usize = 16 * 1024;
+const TRAILER_BYTES_MAX: usize = 16 * 1024;
 
 /// Scans a chunked body incrementally, across reads of any size.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl ChunkedScanner {
             (ChunkState::Size { size, digits: 1.. }, b';') => ChunkState::Extension { size },
             (ChunkState::Extension { size }, b'\r') => ChunkState::SizeLf { size },
             (ChunkState::Extension { size }, _)
-                if is_field_byte(byte) && self.extension_bytes < EXTENSIONS_MAX =>
+                if is_field_byte(byte) && self.extension_bytes < EXTENSION_BYTES_MAX =>
             {
                 self.extension_bytes += 1;
                 ChunkState::Extension { size }
@@ -90,7 +90,7 @@ impl ChunkedScanner {
             (ChunkState::DataCr, b'\r') => ChunkState::DataLf,
             (ChunkState::DataLf, b'\n') => ChunkState::Size { size: 0, digits: 0 },
             (ChunkState::Trailer, b'\r') => ChunkState::TrailerLf,
-            (ChunkState::Trailer, _) if byte != b'\n' && self.trailer_bytes < TRAILERS_MAX => {
+            (ChunkState::Trailer, _) if byte != b'\n' && self.trailer_bytes < TRAILER_BYTES_MAX => {
                 self.trailer_bytes += 1;
                 self.trailer_line.push(byte);
                 ChunkState::Trailer
@@ -159,9 +159,9 @@ mod tests {
 
     #[test]
     fn rejects_oversized_extensions_and_trailers() {
-        let extension = format!("2;{}\r\n", "a".repeat(EXTENSIONS_MAX + 1));
+        let extension = format!("2;{}\r\n", "a".repeat(EXTENSION_BYTES_MAX + 1));
         assert!(ChunkedScanner::new().advance(extension.as_bytes()).is_err());
-        let trailers = format!("0\r\n{}", "X: y\r\n".repeat(TRAILERS_MAX / 4 + 1));
+        let trailers = format!("0\r\n{}", "X: y\r\n".repeat(TRAILER_BYTES_MAX / 4 + 1));
         assert!(ChunkedScanner::new().advance(trailers.as_bytes()).is_err());
     }
 }
