@@ -1,7 +1,7 @@
 //! The durable state of a saga, from which any driver can resume it.
 
 /// The number of consecutive failures after which a step is reported as stuck. Retries continue.
-pub const STUCK_AFTER: u32 = 10;
+pub const STUCK_AFTER_FAILURES: u32 = 10;
 
 /// The durable state of a saga. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,9 +35,9 @@ pub struct StepEntry {
     /// Consecutive failures in the current stage.
     pub failures: u32,
     /// The earliest time of the next attempt.
-    pub next_ms: u64,
+    pub next_attempt_ms: u64,
     /// The time at which the step entered its current stage.
-    pub since_ms: u64,
+    pub stage_entered_ms: u64,
     /// Whether the step's service has been unavailable for several attempts.
     pub is_unavailable: bool,
     /// Whether the step waits for an operator's decision.
@@ -73,13 +73,16 @@ pub enum StepStage {
 
 impl StepEntry {
     pub(crate) fn new(stage: StepStage, now_ms: u64) -> Self {
-        Self { stage, since_ms: now_ms, ..Self::default() }
+        Self { stage, stage_entered_ms: now_ms, ..Self::default() }
     }
 
     /// Whether the step needs an operator, or needs its service to recover.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
-        self.is_held || self.is_unavailable || self.is_overdue || self.failures >= STUCK_AFTER
+        self.is_held
+            || self.is_unavailable
+            || self.is_overdue
+            || self.failures >= STUCK_AFTER_FAILURES
     }
 }
 

@@ -16,7 +16,7 @@ mod machine;
 mod plan;
 mod undo_order;
 
-pub use journal::{AbortReason, STUCK_AFTER, SagaJournal, StepEntry, StepStage};
+pub use journal::{AbortReason, STUCK_AFTER_FAILURES, SagaJournal, StepEntry, StepStage};
 pub use machine::{
     OperatorDecision, SagaInput, SagaMachine, SagaOutputs, SagaState, StepDirection, StepOutcome,
     StepRequest,

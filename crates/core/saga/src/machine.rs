@@ -6,7 +6,7 @@ mod restore;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::journal::STUCK_AFTER;
+use crate::journal::STUCK_AFTER_FAILURES;
 use crate::plan::millis;
 use crate::undo_order::ready_to_undo;
 use crate::{AbortReason, PlanStep, SagaJournal, SagaPlan, StepEntry, StepKind, StepStage};
@@ -106,7 +106,7 @@ struct CallState {
     /// Whether this driver made all attempts of the current stage, and none was delivered.
     is_undelivered: bool,
     /// Whether this driver made all attempts to do the step, and none had an unknown outcome.
-    is_certain: bool,
+    all_outcomes_known: bool,
     /// Consecutive attempts that found the service unavailable.
     failed_polls: u32,
     next_poll_ms: u64,
@@ -290,7 +290,7 @@ impl SagaMachine {
     /// Whether a request that has not been sent yet is still needed. If not, the driver reports
     /// [`StepOutcome::Unavailable`].
     #[must_use]
-    pub fn needs(&self, request: StepRequest) -> bool {
+    pub fn needs_request(&self, request: StepRequest) -> bool {
         let stage = self.journal.steps[request.step].stage;
         match request.direction {
             StepDirection::Do => stage == StepStage::Running && self.journal.abort_reason.is_none(),
@@ -315,14 +315,16 @@ impl SagaMachine {
     fn adjust_for_clock_rewind(&mut self, now_ms: u64) {
         let ahead_ms = self.last_progress_ms().saturating_sub(now_ms);
         if ahead_ms > 0 {
-            self.shift(0i64.saturating_sub_unsigned(ahead_ms));
+            self.shift_times(0i64.saturating_sub_unsigned(ahead_ms));
         }
     }
 
     /// Shifts all times after the wall clock jumped by `by_ms`.
-    pub fn shift(&mut self, by_ms: i64) {
+    pub fn shift_times(&mut self, by_ms: i64) {
         let SagaJournal { started_ms, resumed_ms, steps, .. } = &mut self.journal;
-        let times = steps.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.next_ms]);
+        let times = steps
+            .iter_mut()
+            .flat_map(|entry| [&mut entry.stage_entered_ms, &mut entry.next_attempt_ms]);
         let polls = self.calls.iter_mut().map(|call| &mut call.next_poll_ms);
         // Zero means that no time is set.
         for time_ms in
@@ -340,7 +342,7 @@ impl SagaMachine {
 
     /// Returns the time at which a step's sleep ends or its wait becomes overdue.
     fn wake_at_ms(&self, step: usize) -> Option<u64> {
-        let StepEntry { stage, since_ms, is_held, .. } = self.journal.steps[step];
+        let StepEntry { stage, stage_entered_ms: since_ms, is_held, .. } = self.journal.steps[step];
         match self.plan.steps[step].kind {
             _ if stage != StepStage::Running || is_held => None,
             StepKind::Expect(limit) => {
@@ -362,7 +364,7 @@ impl SagaMachine {
         let call = &mut self.calls[step];
         call.in_flight.take_if(|sent| *sent == direction);
         let is_final = outcome == StepOutcome::RefusedFinally;
-        call.is_certain |= is_final && self.plan.steps[step].is_pivot;
+        call.all_outcomes_known |= is_final && self.plan.steps[step].is_pivot;
         let outcome = if is_final { StepOutcome::Refused } else { outcome };
         if outcome != StepOutcome::Unavailable {
             (call.is_undelivered, call.failed_polls) = (false, 0);
@@ -371,7 +373,7 @@ impl SagaMachine {
         let is_forward = self.journal.abort_reason.is_none();
         match (self.journal.steps[step].stage, direction, outcome) {
             (StepStage::Running, StepDirection::Do, StepOutcome::Done) => {
-                self.enter(now_ms, step, StepStage::Done);
+                self.enter_stage(now_ms, step, StepStage::Done);
             }
             (StepStage::Running, StepDirection::Do, StepOutcome::Refused) if is_forward => {
                 self.on_refused(now_ms, step);
@@ -380,7 +382,7 @@ impl SagaMachine {
                 self.refuse(now_ms, step);
             }
             (StepStage::Undoing, StepDirection::Undo, StepOutcome::Done) => {
-                self.enter(now_ms, step, StepStage::Undone);
+                self.enter_stage(now_ms, step, StepStage::Undone);
             }
             (StepStage::Undoing, StepDirection::Undo, StepOutcome::Refused) => {
                 self.journal.steps[step].is_held = true;
@@ -398,11 +400,11 @@ impl SagaMachine {
         let PlanStep { kind, is_pivot, .. } = self.plan.steps[step];
         if self.plan.pivot().is_some_and(|pivot| pivot < step) || self.is_pivot_in_doubt() {
             self.journal.steps[step].is_held = true;
-        } else if is_pivot && kind == StepKind::Call && !self.calls[step].is_certain {
+        } else if is_pivot && kind == StepKind::Call && !self.calls[step].all_outcomes_known {
             // The service may refuse because an earlier attempt is still running, or has succeeded.
             self.on_failure(now_ms, step, StepOutcome::Unknown { retry_after: None });
             let entry = &mut self.journal.steps[step];
-            entry.is_held = entry.failures >= STUCK_AFTER;
+            entry.is_held = entry.failures >= STUCK_AFTER_FAILURES;
         } else {
             self.refuse(now_ms, step);
             self.journal.abort_reason = Some(AbortReason::Refused(step));
@@ -412,7 +414,7 @@ impl SagaMachine {
     fn confirm_refusal(&mut self, now_ms: u64) {
         if let Some(pivot) = self.unconfirmed_refusal() {
             self.resume_restored(now_ms);
-            self.enter(now_ms, pivot, StepStage::Refused);
+            self.enter_stage(now_ms, pivot, StepStage::Refused);
             self.journal.abort_reason = Some(AbortReason::Refused(pivot));
         }
     }
@@ -420,13 +422,13 @@ impl SagaMachine {
     /// Handles a refused step. It needs an undo only if an earlier attempt may have taken effect.
     fn refuse(&mut self, now_ms: u64, step: usize) {
         let PlanStep { kind, can_undo, .. } = self.plan.steps[step];
-        let is_certain = kind != StepKind::Call || self.calls[step].is_certain;
+        let is_certain = kind != StepKind::Call || self.calls[step].all_outcomes_known;
         let stage = match (is_certain, can_undo) {
             (true, _) => StepStage::Refused,
             (false, true) => StepStage::Undoing,
             (false, false) => StepStage::Unknown,
         };
-        self.enter(now_ms, step, stage);
+        self.enter_stage(now_ms, step, stage);
     }
 
     fn on_failure(&mut self, now_ms: u64, step: usize, outcome: StepOutcome) {
@@ -445,13 +447,14 @@ impl SagaMachine {
                 }
             }
             StepOutcome::InProgress { retry_after } => {
-                entry.next_ms = now_ms + spec.retry_delay_ms(1, retry_after, seed);
+                entry.next_attempt_ms = now_ms + spec.retry_delay_ms(1, retry_after, seed);
                 self.check_progress(now_ms, step);
             }
             StepOutcome::Unknown { retry_after } => {
-                call.is_certain = false;
+                call.all_outcomes_known = false;
                 entry.failures += 1;
-                entry.next_ms = now_ms + spec.retry_delay_ms(entry.failures, retry_after, seed);
+                entry.next_attempt_ms =
+                    now_ms + spec.retry_delay_ms(entry.failures, retry_after, seed);
             }
             StepOutcome::Done | StepOutcome::Refused | StepOutcome::RefusedFinally => {
                 unreachable!("the outcome is not a failure")
@@ -464,7 +467,7 @@ impl SagaMachine {
         for step in 0..self.plan.steps.len() {
             match self.journal.steps[step].stage {
                 // No request was delivered.
-                StepStage::Ready => self.enter(now_ms, step, StepStage::Waiting),
+                StepStage::Ready => self.enter_stage(now_ms, step, StepStage::Waiting),
                 // Unlike an undo that an operator skipped, an interrupted undo is still
                 // outstanding.
                 StepStage::Running | StepStage::Undoing => {
@@ -485,12 +488,12 @@ impl SagaMachine {
     fn on_retry(&mut self, now_ms: u64, step: usize) {
         let entry = &mut self.journal.steps[step];
         if !entry.stage.is_settled() {
-            (entry.is_held, entry.failures, entry.next_ms) = (false, 0, 0);
+            (entry.is_held, entry.failures, entry.next_attempt_ms) = (false, 0, 0);
             self.calls[step].next_poll_ms = 0;
         }
         let was_overdue = std::mem::take(&mut entry.is_overdue);
         if was_overdue || matches!(self.plan.steps[step].kind, StepKind::Expect(_)) {
-            entry.since_ms = now_ms;
+            entry.stage_entered_ms = now_ms;
         }
     }
 
@@ -502,11 +505,11 @@ impl SagaMachine {
 
     fn skip(&mut self, now_ms: u64, step: usize) {
         let may_be_done = self.journal.steps[step].stage == StepStage::Running;
-        self.enter(now_ms, step, StepStage::Skipped);
+        self.enter_stage(now_ms, step, StepStage::Skipped);
         self.journal.steps[step].may_be_done = may_be_done;
     }
 
-    fn enter(&mut self, now_ms: u64, step: usize, stage: StepStage) {
+    fn enter_stage(&mut self, now_ms: u64, step: usize, stage: StepStage) {
         self.journal.steps[step] = StepEntry::new(stage, now_ms);
     }
 
@@ -526,13 +529,13 @@ impl SagaMachine {
                 dependencies.all(|dependency| self.journal.steps[*dependency].stage.is_finished());
             match self.journal.steps[step].stage {
                 StepStage::Waiting if is_unblocked => {
-                    self.enter(now_ms, step, StepStage::Running);
-                    (self.calls[step].is_undelivered, self.calls[step].is_certain) =
+                    self.enter_stage(now_ms, step, StepStage::Running);
+                    (self.calls[step].is_undelivered, self.calls[step].all_outcomes_known) =
                         (is_first_run, is_first_run);
                 }
                 StepStage::Ready if now_ms >= self.calls[step].next_poll_ms => {
                     self.journal.steps[step].stage = StepStage::Running;
-                    (self.calls[step].is_undelivered, self.calls[step].is_certain) =
+                    (self.calls[step].is_undelivered, self.calls[step].all_outcomes_known) =
                         (is_first_run, is_first_run);
                 }
                 _ => {}
@@ -541,7 +544,7 @@ impl SagaMachine {
                 match self.plan.steps[step].kind {
                     StepKind::Expect(_) => self.journal.steps[step].is_held = true,
                     StepKind::Wait => self.journal.steps[step].is_overdue = true,
-                    _ => self.enter(now_ms, step, StepStage::Done),
+                    _ => self.enter_stage(now_ms, step, StepStage::Done),
                 }
             }
         }
@@ -593,7 +596,7 @@ impl SagaMachine {
     }
 
     fn due_ms(&self, step: usize) -> u64 {
-        self.journal.steps[step].next_ms.max(self.calls[step].next_poll_ms)
+        self.journal.steps[step].next_attempt_ms.max(self.calls[step].next_poll_ms)
     }
 
     fn issue_due_requests(&mut self, now_ms: u64) -> Vec<StepRequest> {

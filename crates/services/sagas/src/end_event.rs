@@ -162,7 +162,15 @@ impl EndedSaga {
                     response,
                     ..StepDetails::default()
                 };
-                (StepEntry { stage, since_ms, may_be_done, ..StepEntry::default() }, details)
+                (
+                    StepEntry {
+                        stage,
+                        stage_entered_ms: since_ms,
+                        may_be_done,
+                        ..StepEntry::default()
+                    },
+                    details,
+                )
             })
             .unzip();
         let journal = SagaJournal {

@@ -180,7 +180,7 @@ impl SagaRecord {
         match self.timebase.and_then(|stored| timebase.jump_ms(stored)) {
             Some(0) => return false,
             Some(jump_ms) => {
-                self.saga.shift(jump_ms);
+                self.saga.shift_times(jump_ms);
                 for started_ms in
                     self.details.iter_mut().filter_map(|details| details.started_ms.as_mut())
                 {
@@ -215,7 +215,13 @@ impl SagaRecord {
         let SagaJournal { started_ms, abort_reason, is_restored, resumed_ms, steps } =
             self.saga.journal();
         let steps = steps.iter().zip(&self.details).map(|(entry, details)| {
-            let StepEntry { failures, next_ms, since_ms, is_overdue: overdue, .. } = *entry;
+            let StepEntry {
+                failures,
+                next_attempt_ms: next_ms,
+                stage_entered_ms: since_ms,
+                is_overdue: overdue,
+                ..
+            } = *entry;
             let (unavailable, held, may_be_done) =
                 (entry.is_unavailable, entry.is_held, entry.may_be_done);
             let (stage, details) = (StageRepr(entry.stage), details.clone());
@@ -272,8 +278,8 @@ impl SagaRecord {
             steps.push(StepEntry {
                 stage,
                 failures,
-                next_ms,
-                since_ms,
+                next_attempt_ms: next_ms,
+                stage_entered_ms: since_ms,
                 is_unavailable,
                 is_held,
                 is_overdue: entry.overdue,

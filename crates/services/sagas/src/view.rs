@@ -131,7 +131,9 @@ impl StepView {
     fn new(id: &str, record: &SagaRecord, index: usize) -> Self {
         let step = &record.definition.spec.steps[index];
         let (entry, details) = (&record.saga.journal().steps[index], &record.details[index]);
-        let StepEntry { stage, since_ms, next_ms, failures, .. } = *entry;
+        let StepEntry {
+            stage, stage_entered_ms: since_ms, next_attempt_ms: next_ms, failures, ..
+        } = *entry;
         let StepDetails { started_ms, attempts, response, reason, .. } = details.clone();
         Self {
             name: step.name.clone(),

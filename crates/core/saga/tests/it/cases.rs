@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_saga::{
-    AbortReason, OperatorDecision, PlanStep, STUCK_AFTER, SagaInput, SagaMachine, SagaPlan,
-    SagaState, StepDirection, StepKind, StepOutcome, StepStage,
+    AbortReason, OperatorDecision, PlanStep, STUCK_AFTER_FAILURES, SagaInput, SagaMachine,
+    SagaPlan, SagaState, StepDirection, StepKind, StepOutcome, StepStage,
 };
 
 use crate::driver::{TestDriver, pivot, step};
@@ -83,7 +83,7 @@ fn s5_failing_undo_is_retried_and_reported_stuck() {
     let second = driver.sole_request();
     driver.respond(second, StepOutcome::Refused);
     let mut delays = Vec::new();
-    for failures in 1..=STUCK_AFTER {
+    for failures in 1..=STUCK_AFTER_FAILURES {
         assert_eq!(
             (driver.saga.state(), driver.sole_request().attempt),
             (SagaState::Running, failures)
@@ -93,7 +93,7 @@ fn s5_failing_undo_is_retried_and_reported_stuck() {
         let before = driver.now_ms;
         // The failure count survives a restart.
         driver.crash(None);
-        if failures < STUCK_AFTER {
+        if failures < STUCK_AFTER_FAILURES {
             driver.sleep();
             delays.push(driver.now_ms - before);
         }
@@ -147,18 +147,18 @@ fn s6_undoes_step_refused_after_unknown_outcome() {
         assert_eq!((driver.saga.state(), driver.is_atomic()), (SagaState::Undone, true));
         assert_eq!(driver.saga.journal().abort_reason, Some(AbortReason::Refused(1)));
     };
-    let lost = || {
+    let with_lost_response = || {
         let mut driver = linear_saga();
         driver.serve();
         driver.services[1].handle(StepDirection::Do);
         driver
     };
-    let mut late = lost();
-    let first = late.sole_request();
-    late.respond(first, UNKNOWN);
-    late.sleep();
-    refuse_and_check(late);
-    let mut crashed = lost();
+    let mut timed_out = with_lost_response();
+    let first = timed_out.sole_request();
+    timed_out.respond(first, UNKNOWN);
+    timed_out.sleep();
+    refuse_and_check(timed_out);
+    let mut crashed = with_lost_response();
     crashed.crash(None);
     refuse_and_check(crashed);
 }
@@ -325,7 +325,7 @@ fn late_expected_event_is_reported_and_accepted() {
     let mut driver = TestDriver::new(vec![expects.clone(), expects]);
     driver.plan = Arc::new(SagaPlan { deadline: None, steps: driver.plan.steps.clone() });
     driver.saga = SagaMachine::new(Arc::clone(&driver.plan), 0);
-    driver.stored = driver.saga.journal().clone();
+    driver.stored_journal = driver.saga.journal().clone();
     driver.input(SagaInput::Timeout);
     driver.input(SagaInput::Response {
         step: 0,
@@ -368,10 +368,11 @@ fn finished_saga_can_be_undone() {
 fn external_undo_awaits_request_in_flight() {
     let mut driver = linear_saga();
     let in_flight = driver.sole_request();
-    let mut other = synod_saga::SagaMachine::resume(driver.plan.clone(), driver.stored.clone());
+    let mut other =
+        synod_saga::SagaMachine::resume(driver.plan.clone(), driver.stored_journal.clone());
     other.apply(driver.now_ms, SagaInput::Decision(OperatorDecision::Undo));
     driver.saga.replace_journal(other.journal().clone());
-    driver.stored = other.journal().clone();
+    driver.stored_journal = other.journal().clone();
     driver.input(SagaInput::Timeout);
     assert_eq!(driver.in_flight, [in_flight]);
     driver.services[0].handle(StepDirection::Do);
@@ -426,7 +427,7 @@ fn clock_rewind_does_not_extend_delays() {
     let mut driver = TestDriver::new(vec![sleeps, step(&[]), step(&[0])]);
     driver.now_ms = 2 * day_ms;
     driver.saga = SagaMachine::new(Arc::clone(&driver.plan), driver.now_ms);
-    driver.stored = driver.saga.journal().clone();
+    driver.stored_journal = driver.saga.journal().clone();
     driver.in_flight.clear();
     driver.input(SagaInput::Timeout);
     let failed = driver.sole_request();
@@ -446,7 +447,7 @@ fn clock_rewind_does_not_extend_delays() {
 fn stays_running_until_steps_are_undone() {
     let mut driver = linear_saga();
     driver.serve();
-    let mut saga = SagaMachine::resume(Arc::clone(&driver.plan), driver.stored.clone());
+    let mut saga = SagaMachine::resume(Arc::clone(&driver.plan), driver.stored_journal.clone());
     saga.apply(driver.now_ms, SagaInput::Decision(OperatorDecision::Skip(1)));
     saga.apply(driver.now_ms, SagaInput::Decision(OperatorDecision::Undo));
     assert_eq!(saga.state(), SagaState::Running);

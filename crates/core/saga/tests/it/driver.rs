@@ -56,7 +56,7 @@ impl FakeStepService {
 pub(crate) struct TestDriver {
     pub(crate) now_ms: u64,
     pub(crate) plan: Arc<SagaPlan>,
-    pub(crate) stored: SagaJournal,
+    pub(crate) stored_journal: SagaJournal,
     pub(crate) saga: SagaMachine,
     /// The requests sent since the last crash that have no response yet.
     pub(crate) in_flight: Vec<StepRequest>,
@@ -69,7 +69,8 @@ impl TestDriver {
         let saga = SagaMachine::new(Arc::clone(&plan), 0);
         let services = vec![FakeStepService::default(); plan.steps.len()];
         let stored = saga.journal().clone();
-        let mut this = Self { now_ms: 0, plan, stored, saga, in_flight: Vec::new(), services };
+        let mut this =
+            Self { now_ms: 0, plan, stored_journal: stored, saga, in_flight: Vec::new(), services };
         this.input(SagaInput::Timeout);
         this
     }
@@ -79,10 +80,10 @@ impl TestDriver {
         let SagaOutputs { is_changed, requests } = self.saga.step(self.now_ms, input);
         assert_eq!(
             is_changed,
-            self.stored != *self.saga.journal(),
+            self.stored_journal != *self.saga.journal(),
             "`is_changed` must match the journal"
         );
-        self.stored = self.saga.journal().clone();
+        self.stored_journal = self.saga.journal().clone();
         self.in_flight.extend(requests);
     }
 
@@ -93,7 +94,7 @@ impl TestDriver {
             let _ = self.saga.step(self.now_ms, input);
         }
         self.in_flight.clear();
-        self.saga = SagaMachine::resume(Arc::clone(&self.plan), self.stored.clone());
+        self.saga = SagaMachine::resume(Arc::clone(&self.plan), self.stored_journal.clone());
         self.input(SagaInput::Timeout);
     }
 

@@ -47,8 +47,8 @@ fn run(seed: u64) {
     let mut rng = SplitMix64(seed);
     let mut driver = TestDriver::new(random_steps(&mut rng));
     // Requests that the driver no longer waits for. They may arrive at any time.
-    let mut late: Vec<StepRequest> = Vec::new();
-    let mut refuses = rng.below(3) == 0;
+    let mut late_requests: Vec<StepRequest> = Vec::new();
+    let mut may_refuse = rng.below(3) == 0;
     for round in 0..2000 {
         let faults_stopped = round > 200;
         if matches!(driver.saga.state(), SagaState::Done | SagaState::Undone) {
@@ -56,7 +56,7 @@ fn run(seed: u64) {
         }
         match rng.below(10) {
             0 if !faults_stopped => {
-                late.append(&mut driver.in_flight.clone());
+                late_requests.append(&mut driver.in_flight.clone());
                 let input = driver.in_flight.first().map(|request| {
                     let StepRequest { step, direction, .. } = *request;
                     let outcome = driver.services[step].handle(direction);
@@ -64,13 +64,14 @@ fn run(seed: u64) {
                 });
                 driver.crash(input.filter(|_| rng.below(2) == 0));
             }
-            1 if !late.is_empty() => {
-                let StepRequest { step, direction, .. } = late.swap_remove(rng.index(late.len()));
+            1 if !late_requests.is_empty() => {
+                let StepRequest { step, direction, .. } =
+                    late_requests.swap_remove(rng.index(late_requests.len()));
                 serve(&mut driver, step, direction);
             }
             2 if !faults_stopped && !driver.in_flight.is_empty() => {
                 let request = driver.in_flight[rng.index(driver.in_flight.len())];
-                late.push(request);
+                late_requests.push(request);
                 driver.respond(request, StepOutcome::Unknown { retry_after: None });
             }
             3 if !faults_stopped && !driver.in_flight.is_empty() => {
@@ -85,15 +86,15 @@ fn run(seed: u64) {
             _ => {
                 let StepRequest { step, direction, .. } =
                     driver.in_flight[rng.index(driver.in_flight.len())];
-                let is_past = driver.plan.pivot().is_some_and(|pivot| pivot < step);
+                let is_after_pivot = driver.plan.pivot().is_some_and(|pivot| pivot < step);
                 let is_fresh = driver.services[step] == Default::default();
-                if refuses
+                if may_refuse
                     && direction == StepDirection::Do
                     && is_fresh
-                    && !is_past
+                    && !is_after_pivot
                     && rng.below(4) == 0
                 {
-                    refuses = false;
+                    may_refuse = false;
                     let refused =
                         driver.in_flight.iter().copied().find(|request| request.step == step);
                     driver.services[step].is_undone = true;
@@ -110,7 +111,7 @@ fn run(seed: u64) {
             }
         }
     }
-    for StepRequest { step, direction, .. } in late {
+    for StepRequest { step, direction, .. } in late_requests {
         serve(&mut driver, step, direction);
     }
     let state = driver.saga.state();

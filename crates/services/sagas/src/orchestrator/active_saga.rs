@@ -201,7 +201,9 @@ impl ActiveSaga {
         let unsent = [&mut self.queued, &mut self.requests, &mut self.next_requests];
         let mut obsolete = Vec::new();
         for requests in unsent {
-            obsolete.extend(requests.extract_if(.., |request| !self.record.saga.needs(*request)));
+            obsolete.extend(
+                requests.extract_if(.., |request| !self.record.saga.needs_request(*request)),
+            );
         }
         for StepRequest { step, direction, .. } in obsolete {
             self.step(

@@ -327,7 +327,7 @@ fn reject_duplicate(
         record.details.iter().enumerate().filter(|(_, details)| details.unnamed)
     {
         let entry = &record.saga.journal().steps[earlier];
-        if now_ms.saturating_sub(entry.since_ms) > DUPLICATE_WINDOW_MS {
+        if now_ms.saturating_sub(entry.stage_entered_ms) > DUPLICATE_WINDOW_MS {
             continue;
         }
         let decided = match (decision, entry.stage) {

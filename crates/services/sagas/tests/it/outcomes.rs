@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use serde_json::value::RawValue;
-use synod_saga::STUCK_AFTER;
+use synod_saga::STUCK_AFTER_FAILURES;
 use synod_sagas::{DecisionRequest, DefinitionSource, SagaError, StartRequest};
 use tokio::time::{Instant, sleep};
 
@@ -41,7 +41,7 @@ async fn final_refusal_of_the_pivot_needs_no_operator() {
 #[tokio::test(start_paused = true)]
 async fn operator_confirms_a_lasting_refusal_of_the_pivot() {
     let mut app = interrupted_pivot().await;
-    for _ in 0..STUCK_AFTER {
+    for _ in 0..STUCK_AFTER_FAILURES {
         let request = app.expect_request("/parcels").await;
         app.decide("checkout.7", DecisionRequest::Undo).await.unwrap_err();
         request.respond(422, "no such address");
