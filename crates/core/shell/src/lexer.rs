@@ -54,7 +54,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Reads up to the next separator. Returns `None` if no word precedes it.
-    fn word(&mut self) -> Option<ShellToken> {
+    fn read_word(&mut self) -> Option<ShellToken> {
         let Dialect { is_separator, has_comments, has_substitutions, .. } = self.dialect;
         let (mut text, mut is_quoted) = (String::new(), false);
         while let Some(next) = self.rest.next_if(|next| !is_separator(*next)) {
@@ -72,16 +72,16 @@ impl<'a> Lexer<'a> {
                 }
                 '\'' | '"' | '`' if next != '`' || has_substitutions => {
                     is_quoted = true;
-                    self.quoted(next, &mut text);
+                    self.read_quoted(next, &mut text);
                 }
-                '$' if has_substitutions && self.is_at('(') => self.substitution(&mut text),
+                '$' if has_substitutions && self.is_at('(') => self.read_substitution(&mut text),
                 other => text.push(other),
             }
         }
         (is_quoted || !text.is_empty()).then_some(ShellToken::Word { text, is_quoted })
     }
 
-    fn quoted(&mut self, quote: char, text: &mut String) {
+    fn read_quoted(&mut self, quote: char, text: &mut String) {
         let is_escapable = self.dialect.is_escapable_in_quotes;
         while let Some(next) = self.rest.next() {
             if next == quote {
@@ -99,7 +99,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Copies `$(...)` verbatim, because its output is unknown.
-    fn substitution(&mut self, text: &mut String) {
+    fn read_substitution(&mut self, text: &mut String) {
         let mut depth = 0;
         text.push('$');
         for next in self.rest.by_ref() {
@@ -120,6 +120,6 @@ impl Iterator for Lexer<'_> {
     type Item = ShellToken;
 
     fn next(&mut self) -> Option<ShellToken> {
-        self.word().or_else(|| self.rest.next().map(ShellToken::Separator))
+        self.read_word().or_else(|| self.rest.next().map(ShellToken::Separator))
     }
 }

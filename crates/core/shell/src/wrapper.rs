@@ -55,9 +55,9 @@ const WRAPPERS: [CommandWrapper; 22] = [
 
 /// Returns the commands that an argument list runs, in order, without shells and wrappers.
 pub fn unwrap_commands(words: Vec<String>) -> Vec<SimpleCommand> {
-    let mut found = Vec::new();
-    unwrap_into(SimpleCommand { words, is_background: false }, &mut found);
-    found
+    let mut commands = Vec::new();
+    unwrap_into(SimpleCommand { words, is_background: false }, &mut commands);
+    commands
 }
 
 pub fn has_shell(words: &[String]) -> bool {
@@ -65,32 +65,32 @@ pub fn has_shell(words: &[String]) -> bool {
 }
 
 /// Strips shells and wrappers from `command`, and appends the remaining commands to `found`.
-fn unwrap_into(mut command: SimpleCommand, found: &mut Vec<SimpleCommand>) {
+fn unwrap_into(mut command: SimpleCommand, commands: &mut Vec<SimpleCommand>) {
     loop {
         let first = command.words.iter().position(|word| !is_assignment(word));
         command.words.drain(..first.unwrap_or(command.words.len()));
         let Some(program) = command.words.first().map(|word| basename(word).to_owned()) else {
             return;
         };
-        let known = WRAPPERS.iter().find(|wrapper| wrapper.name == program);
+        let matching_wrapper = WRAPPERS.iter().find(|wrapper| wrapper.name == program);
         if SHELLS.contains(&program.as_str()) || ["runuser", "su"].contains(&program.as_str()) {
-            let is_script = |word: &String| {
+            let is_script_flag = |word: &String| {
                 word.starts_with('-') && !word.starts_with("--") && word.ends_with('c')
             };
-            if let Some(index) = command.words.iter().position(is_script) {
+            if let Some(index) = command.words.iter().position(is_script_flag) {
                 let script = command.words.get(index + 1).map(|script| split_script(script));
-                let before = found.len();
-                script.into_iter().flatten().for_each(|part| unwrap_into(part, found));
-                if let Some(last) = found[before..].last_mut() {
+                let before = commands.len();
+                script.into_iter().flatten().for_each(|part| unwrap_into(part, commands));
+                if let Some(last) = commands[before..].last_mut() {
                     last.is_background |= command.is_background;
                 }
                 return;
             }
         }
-        let prefix_len = match known {
+        let prefix_len = match matching_wrapper {
             Some(wrapper) => wrapper.prefix_len(&command.words),
             None if KEYWORDS.contains(&program.as_str()) => 1,
-            None => return found.push(command),
+            None => return commands.push(command),
         };
         command.words.drain(..prefix_len);
     }
