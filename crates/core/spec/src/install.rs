@@ -86,14 +86,14 @@ impl Build {
             let matches_pattern = |pattern: &&str| {
                 if pattern.starts_with('.') { name.ends_with(*pattern) } else { name == **pattern }
             };
-            let is_named = |word: &String| {
+            let is_path_of_file = |word: &String| {
                 // As in `--requirement=../list.txt`.
                 let path = word.rsplit('=').next().unwrap_or(word);
                 let path = path.trim_start_matches("../").trim_start_matches("./");
                 !path.is_empty() && file.ends_with(path)
             };
             managers.iter().any(|manager| manager.dependency_files.iter().any(&matches_pattern))
-                || words.iter().any(is_named)
+                || words.iter().any(is_path_of_file)
         })
     }
 
@@ -187,12 +187,18 @@ mod tests {
 
     #[test]
     fn install_depends_only_on_dependency_files() {
-        let check = |command: &str, list: &str| {
-            let is_list = Build::dependency_file_filter(command).expect(command);
+        let check = |command: &str, dependency_file: &str| {
+            let is_dependency_file = Build::dependency_file_filter(command).expect(command);
             for source in ["main.py", "server.js", "main.go", "app.rb", "templates/index.html"] {
-                assert!(!is_list(&Path::new("/app").join(source)), "{command}: {source}");
+                assert!(
+                    !is_dependency_file(&Path::new("/app").join(source)),
+                    "{command}: {source}"
+                );
             }
-            assert!(is_list(&Path::new("/app").join(list)), "{command}: {list}");
+            assert!(
+                is_dependency_file(&Path::new("/app").join(dependency_file)),
+                "{command}: {dependency_file}"
+            );
         };
         for command in [
             "pip install -r requirements.txt",

@@ -30,7 +30,7 @@ impl Probe {
     /// rarely and tolerantly, because a failure restarts the instance. Both slow down while the
     /// instance is healthy.
     pub fn with_defaults(role: ProbeRole, action: ProbeAction) -> Self {
-        let (timeout, fails, grace) = match role {
+        let (timeout, failure_threshold, grace) = match role {
             ProbeRole::Live => (Duration::from_secs(2), 3, Duration::from_secs(10)),
             ProbeRole::Ready => (Duration::from_secs(1), 1, Duration::from_secs(0)),
             ProbeRole::Start => (Duration::from_secs(1), 1, Duration::from_secs(60)),
@@ -40,7 +40,7 @@ impl Probe {
             interval: default_interval(role),
             interval_is_explicit: false,
             timeout,
-            failure_threshold: fails,
+            failure_threshold,
             grace,
         }
     }

@@ -28,11 +28,11 @@ impl Service {
     /// create siblings with the suffix `.<number>`.
     #[must_use]
     pub fn numbered_data_dir(&self, slot: u32, number: u32) -> Option<PathBuf> {
-        let named = self.data_dir(slot)?;
+        let base_dir = self.data_dir(slot)?;
         if number == 0 {
-            return Some(named);
+            return Some(base_dir);
         }
-        let mut path = named.into_os_string();
+        let mut path = base_dir.into_os_string();
         path.push(format!(".{number}"));
         Some(path.into())
     }
