@@ -12,13 +12,13 @@ fn suggest<'c>(word: &str, candidates: &mut dyn Iterator<Item = &'c str>) -> Str
     if word.len() > WORD_MAX {
         return String::new();
     }
-    let near = |candidate: &'c str| {
+    let distance_if_close = |candidate: &'c str| {
         let distance = strsim::osa_distance(word, candidate);
-        let allowed = (word.len().max(candidate.len()) + 1) / 3;
-        (distance <= allowed).then_some((distance, candidate))
+        let max_distance = (word.len().max(candidate.len()) + 1) / 3;
+        (distance <= max_distance).then_some((distance, candidate))
     };
     let candidates = candidates.take(CANDIDATES_MAX);
-    match candidates.filter_map(near).min() {
+    match candidates.filter_map(distance_if_close).min() {
         Some((_, nearest)) => format!(", did you mean {nearest:?}?"),
         None => String::new(),
     }
