@@ -28,7 +28,7 @@ pub struct TomlProblem {
 impl fmt::Display for TomlProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.file)?;
-        self.write_after_file(f)
+        self.write_position_and_message(f)
     }
 }
 
@@ -39,14 +39,14 @@ impl fmt::Display for TomlProblem {
 pub fn render(problem: &TomlProblem, text: &str, display_path: &str) -> String {
     let mut out = format!("{display_path}:");
     // Writing to a string cannot fail.
-    let _ = problem.write_after_file(&mut out);
+    let _ = problem.write_position_and_message(&mut out);
     let number = problem.line.to_string();
     let margin = " ".repeat(number.len());
     if let Some(line) = text.lines().nth(problem.line - 1) {
-        let lead: String = line.chars().take(problem.column - 1).map(padding_for).collect();
-        let marks = "^".repeat(problem.marked_characters(text, line));
+        let padding: String = line.chars().take(problem.column - 1).map(padding_for).collect();
+        let carets = "^".repeat(problem.caret_count(text, line));
         let line: String = line.chars().map(sanitize).collect();
-        out.push_str(&format!("\n{margin} |\n{number} | {line}\n{margin} | {lead}{marks}"));
+        out.push_str(&format!("\n{margin} |\n{number} | {line}\n{margin} | {padding}{carets}"));
     }
     if let Some(help) = &problem.help {
         out.push_str(&format!("\n{margin} = help: {help}"));
@@ -55,7 +55,7 @@ pub fn render(problem: &TomlProblem, text: &str, display_path: &str) -> String {
 }
 
 impl TomlProblem {
-    fn write_after_file(&self, out: &mut impl fmt::Write) -> fmt::Result {
+    fn write_position_and_message(&self, out: &mut impl fmt::Write) -> fmt::Result {
         write!(out, "{}:{}: ", self.line, self.column)?;
         if !self.key.is_empty() {
             write!(out, "{}: ", self.key)?;
@@ -64,7 +64,7 @@ impl TomlProblem {
     }
 
     /// Returns the number of carets: the span's length, limited to its first line.
-    fn marked_characters(&self, text: &str, line: &str) -> usize {
+    fn caret_count(&self, text: &str, line: &str) -> usize {
         let spanned = text.get(self.span.clone()).unwrap_or_default();
         let on_first_line = spanned.lines().next().unwrap_or_default().chars().count();
         let left_on_line = line.chars().count().saturating_sub(self.column - 1);
