@@ -40,7 +40,7 @@ impl SnapshotHeader {
         payload: &[u8],
     ) -> (u64, Vec<u8>) {
         let LogPosition { term, index } = self.position;
-        let head = FrameHeader { kind, group: self.group, batch: 0, index, term };
+        let head = FrameHeader { kind, group: self.group, batch_start: 0, index, term };
         let mut bytes = Vec::with_capacity(payload.len() + 64);
         let offset = frames.len();
         FrameCodec::snapshot(self.cluster, index)

@@ -172,7 +172,7 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         let RecoveredLog {
             mut wal,
             entries,
-            marker,
+            snapshot_marker: marker,
             damage,
             maybe_lost: lost_up_to,
             committed,

@@ -164,10 +164,10 @@ mod tests {
         ] {
             assert_eq!(FileName::parse(&name.to_string()), Some(name));
         }
-        for foreign in
+        for invalid_name in
             ["lock", "wal.ring.draft", "wal-7-ab.log", "snapshot-00000000000000AB.snap", "wal-", ""]
         {
-            assert_eq!(FileName::parse(foreign), None, "{foreign}");
+            assert_eq!(FileName::parse(invalid_name), None, "{invalid_name}");
         }
     }
 }

@@ -102,7 +102,7 @@ pub struct FrameHeader {
     pub kind: FrameKind,
     pub group: GroupId,
     /// The file offset at which the frame's batch starts.
-    pub batch: u32,
+    pub batch_start: u32,
     pub index: LogIndex,
     pub term: Term,
 }
@@ -119,7 +119,7 @@ pub(crate) struct ChainState {
     /// The previous frame's checksum, or zero if there is none.
     pub(crate) chain: u64,
     /// The number of hard states in the segment so far.
-    pub(crate) states: u16,
+    pub(crate) hard_state_count: u16,
 }
 
 /// A decoded frame.
@@ -130,7 +130,7 @@ pub struct DiskFrame<'a> {
     pub chain: u64,
     pub checksum: u64,
     /// The number of hard states in the segment, including this frame.
-    pub states: u16,
+    pub hard_state_count: u16,
     /// The payload, without padding.
     pub payload: &'a [u8],
     /// The offset of the next frame.
@@ -152,31 +152,35 @@ pub enum FrameDecodeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameCodec {
     cluster: ClusterId,
-    class: u8,
-    file: u64,
+    file_kind: u8,
+    file_number: u64,
 }
 
 impl FrameCodec {
     #[must_use]
     pub const fn segment(cluster: ClusterId, sequence: u64) -> Self {
-        Self { cluster, class: 1, file: sequence }
+        Self { cluster, file_kind: 1, file_number: sequence }
     }
 
     #[must_use]
     pub fn snapshot(cluster: ClusterId, index: LogIndex) -> Self {
-        Self { cluster, class: 2, file: index.get() }
+        Self { cluster, file_kind: 2, file_number: index.get() }
     }
 
     /// Returns the codec of a records file. The file is identical on all members and in clusters
     /// restored from a backup, so the seed uses only the keyspace and first record.
     #[must_use]
     pub fn records(keyspace: KeyspaceId, first: Position) -> Self {
-        Self { cluster: ClusterId::new(keyspace.get().into()), class: 4, file: first.get() }
+        Self {
+            cluster: ClusterId::new(keyspace.get().into()),
+            file_kind: 4,
+            file_number: first.get(),
+        }
     }
 
     #[must_use]
     pub(crate) fn ring(cluster: ClusterId) -> Self {
-        Self { cluster, class: 3, file: 0 }
+        Self { cluster, file_kind: 3, file_number: 0 }
     }
 
     /// Appends a frame without a chain to `out`, to be written at `offset` of the file.
@@ -214,9 +218,9 @@ impl FrameCodec {
         frame[12] = head.kind as u8;
         frame[13] = VERSION;
         let is_state = u16::from(head.kind == FrameKind::HardState);
-        frame[14..16].copy_from_slice(&(previous.states + is_state).to_le_bytes());
+        frame[14..16].copy_from_slice(&(previous.hard_state_count + is_state).to_le_bytes());
         frame[16..20].copy_from_slice(&head.group.get().to_le_bytes());
-        frame[20..24].copy_from_slice(&head.batch.to_le_bytes());
+        frame[20..24].copy_from_slice(&head.batch_start.to_le_bytes());
         frame[24..32].copy_from_slice(&head.index.get().to_le_bytes());
         frame[32..40].copy_from_slice(&head.term.get().to_le_bytes());
         frame[40..48].copy_from_slice(&previous.chain.to_le_bytes());
@@ -261,13 +265,20 @@ impl FrameCodec {
         let head = FrameHeader {
             kind,
             group: GroupId::new(u32_at(header, 16)),
-            batch: u32_at(header, 20),
+            batch_start: u32_at(header, 20),
             index: LogIndex::new(u64_at(header, 24)),
             term: Term::new(u64_at(header, 32)),
         };
         let payload = &bytes[FRAME_HEADER_LEN..FRAME_HEADER_LEN + len];
-        let states = u16::from_le_bytes([header[14], header[15]]);
-        Ok(DiskFrame { head, chain: u64_at(header, 40), checksum: sum, states, payload, end })
+        let hard_state_count = u16::from_le_bytes([header[14], header[15]]);
+        Ok(DiskFrame {
+            head,
+            chain: u64_at(header, 40),
+            checksum: sum,
+            hard_state_count,
+            payload,
+            end,
+        })
     }
 
     /// Returns the total frame length according to `header`. The value is untrusted until
@@ -284,8 +295,8 @@ impl FrameCodec {
 
     fn seed(&self, offset: u64) -> u64 {
         let mut location = [0; 17];
-        location[0] = self.class;
-        location[1..9].copy_from_slice(&self.file.to_le_bytes());
+        location[0] = self.file_kind;
+        location[1..9].copy_from_slice(&self.file_number.to_le_bytes());
         location[9..].copy_from_slice(&offset.to_le_bytes());
         checksum(self.cluster.get(), &location)
     }

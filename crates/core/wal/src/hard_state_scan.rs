@@ -18,7 +18,7 @@ pub(crate) struct HardStateScan {
     /// Hard states by number; zero is the header's copy. `None` if two records conflict.
     states: BTreeMap<u16, Option<HardState>>,
     /// The highest number seen.
-    newest: u16,
+    newest_number: u16,
     /// The end offset and checksum of the previous frame.
     end: usize,
     checksum: u64,
@@ -35,8 +35,9 @@ impl HardStateScan {
             self.states.insert(number, None);
         }
         (self.end, self.checksum) = (frame.end, frame.checksum);
-        self.previous_number = (frame.head.kind == FrameKind::HardState).then_some(frame.states);
-        self.newest = self.newest.max(frame.states);
+        self.previous_number =
+            (frame.head.kind == FrameKind::HardState).then_some(frame.hard_state_count);
+        self.newest_number = self.newest_number.max(frame.hard_state_count);
         let state = match frame.head.kind {
             FrameKind::HardState => decode_all(frame.payload).ok().filter(|_| is_chained),
             FrameKind::SegmentHeader => {
@@ -44,7 +45,7 @@ impl HardStateScan {
             }
             _ => return,
         };
-        match self.states.entry(frame.states) {
+        match self.states.entry(frame.hard_state_count) {
             Entry::Vacant(entry) => {
                 entry.insert(state);
             }
@@ -57,13 +58,13 @@ impl HardStateScan {
 
     /// Records the ring's hard state, which is known to have been durable.
     pub(crate) fn record_acknowledged(&mut self, number: u16, state: HardState) {
-        self.newest = self.newest.max(number);
+        self.newest_number = self.newest_number.max(number);
         self.states.insert(number, Some(state));
     }
 
     /// Returns the newest hard state, if it is certain.
     pub(crate) fn newest_state(&self) -> Option<HardState> {
-        self.states.get(&self.newest).copied().flatten()
+        self.states.get(&self.newest_number).copied().flatten()
     }
 }
 
@@ -88,12 +89,12 @@ mod tests {
         let frame = |record: &Option<u64>| {
             let kind = record.map_or(FrameKind::Entry, |_| FrameKind::HardState);
             let (group, index, term) = (GroupId::new(1), LogIndex::new(1), Term::new(1));
-            let head = FrameHeader { kind, group, batch: 0, index, term };
+            let head = FrameHeader { kind, group, batch_start: 0, index, term };
             let mut bytes = Vec::new();
             let state = state(record.unwrap_or_default());
             let payload = payload_writer(&state);
             before.chain = CODEC.encode_chained(&mut bytes, offset, before, &head, payload);
-            before.states += u16::from(record.is_some());
+            before.hard_state_count += u16::from(record.is_some());
             offset += bytes.len() as u64;
             bytes
         };
@@ -102,16 +103,16 @@ mod tests {
 
     /// Returns the hard state recovered from only the frames listed in `intact`.
     fn recover_state(file: &[Vec<u8>], intact: &[usize]) -> Option<HardState> {
-        let (mut newest, mut offset) = (HardStateScan::default(), 0);
+        let (mut scan, mut offset) = (HardStateScan::default(), 0);
         for (index, bytes) in file.iter().enumerate() {
             if intact.contains(&index) {
                 let mut frame = CODEC.decode(bytes, offset as u64).expect("intact");
                 frame.end += offset;
-                newest.record_frame(offset, &frame);
+                scan.record_frame(offset, &frame);
             }
             offset += bytes.len();
         }
-        newest.newest_state()
+        scan.newest_state()
     }
 
     #[test]
@@ -136,14 +137,15 @@ mod tests {
     #[test]
     fn ring_replaces_corrupt_record() {
         let file = encode_frames(&[Some(1), Some(2), None]);
-        let (mut newest, mut late) = (HardStateScan::default(), HardStateScan::default());
+        let (mut newest, mut scan_with_lagging_ring) =
+            (HardStateScan::default(), HardStateScan::default());
         let frame = CODEC.decode(&file[2], (file[0].len() * 2) as u64).expect("intact");
-        for newest in [&mut newest, &mut late] {
+        for newest in [&mut newest, &mut scan_with_lagging_ring] {
             newest.record_frame(0, &frame);
         }
         newest.record_acknowledged(2, state(2));
         assert_eq!(newest.newest_state(), Some(state(2)));
-        late.record_acknowledged(1, state(1));
-        assert_eq!(late.newest_state(), None);
+        scan_with_lagging_ring.record_acknowledged(1, state(1));
+        assert_eq!(scan_with_lagging_ring.newest_state(), None);
     }
 }

@@ -219,8 +219,8 @@ impl ModelDisk {
 
     /// Returns whether a failed sync left bytes that exist only in the cache.
     #[must_use]
-    pub fn has_unwritten(&self) -> bool {
-        self.inodes.values().any(Inode::has_unwritten)
+    pub fn has_cache_only_writes(&self) -> bool {
+        self.inodes.values().any(Inode::has_cache_only_writes)
     }
 
     /// Makes the page at `offset` unreadable until it is fully overwritten.

@@ -27,7 +27,7 @@ pub struct RecoveredLog {
     /// The entries after the base, in order.
     pub entries: Vec<WalEntry>,
     /// The newest snapshot that the log marks as durable.
-    pub marker: Option<LogIndex>,
+    pub snapshot_marker: Option<LogIndex>,
     /// The member may have acknowledged and lost entries up to here. Zero if the log reaches that
     /// far.
     pub maybe_lost: LogPosition,
@@ -45,14 +45,14 @@ pub struct RecoveredLog {
 pub struct WalRecovery {
     config: WalConfig,
     base: LogPosition,
-    on_damage: DamagePolicy,
-    needs_ring: bool,
+    damage_policy: DamagePolicy,
+    is_ring_unread: bool,
     ring: Option<AckRing>,
     acknowledged: Option<AckRecord>,
     /// Older segments, needed only to be removed later.
-    skipped: VecDeque<SegmentId>,
-    unread: VecDeque<SegmentId>,
-    read: Vec<SegmentId>,
+    skipped_segments: VecDeque<SegmentId>,
+    unread_segments: VecDeque<SegmentId>,
+    read_segments: Vec<SegmentId>,
     replay: LogReplay,
     /// The last frame's checksum, or `None` if the next segment's chain cannot be checked.
     chain: Option<u64>,
@@ -72,7 +72,7 @@ impl WalRecovery {
         config: WalConfig,
         base: LogPosition,
         files: &[FileName],
-        on_damage: DamagePolicy,
+        damage_policy: DamagePolicy,
     ) -> Result<Self, RecoverError> {
         let mut segments: Vec<SegmentId> = Vec::new();
         let mut repairs = Vec::new();
@@ -86,34 +86,35 @@ impl WalRecovery {
             }
         }
         segments.sort_by_key(|segment| segment.sequence);
-        let needed = first_needed_segment(segments.iter(), base.index);
-        let oldest = segments.get(needed);
-        if let Some(late) = oldest.filter(|oldest| oldest.first > base.index.next())
-            && on_damage == DamagePolicy::Refuse
+        let first_needed = first_needed_segment(segments.iter(), base.index);
+        let oldest = segments.get(first_needed);
+        if let Some(after_gap) = oldest.filter(|oldest| oldest.first > base.index.next())
+            && damage_policy == DamagePolicy::Refuse
         {
             let index = base.index.next();
-            return Err(RecoverError::MissingSegment { index, before: late.file() });
+            return Err(RecoverError::MissingSegment { index, before: after_gap.file() });
         }
         // Removals persist in any order, so segments before a gap are leftovers of a compaction.
-        let suffix_start = contiguous_suffix_start(&segments[..segments.len().min(needed + 1)]);
+        let suffix_start =
+            contiguous_suffix_start(&segments[..segments.len().min(first_needed + 1)]);
         repairs
             .extend(segments[..suffix_start].iter().map(|old| DiskOp::Remove { file: old.file() }));
-        let needs_ring = files.contains(&FileName::Ring);
-        if !needs_ring && !segments.is_empty() {
+        let is_ring_unread = files.contains(&FileName::Ring);
+        if !is_ring_unread && !segments.is_empty() {
             repairs.extend(create_ring());
         }
-        let ring = (needs_ring || !segments.is_empty()).then(AckRing::default);
+        let ring = (is_ring_unread || !segments.is_empty()).then(AckRing::default);
         Ok(Self {
             config,
             base,
-            on_damage,
-            needs_ring,
+            damage_policy,
+            is_ring_unread,
             ring,
             acknowledged: None,
-            skipped: segments[suffix_start..needed].iter().copied().collect(),
-            unread: segments[needed..].iter().copied().collect(),
-            read: Vec::new(),
-            replay: LogReplay::new(base, on_damage),
+            skipped_segments: segments[suffix_start..first_needed].iter().copied().collect(),
+            unread_segments: segments[first_needed..].iter().copied().collect(),
+            read_segments: Vec::new(),
+            replay: LogReplay::new(base, damage_policy),
             chain: None,
             open: None,
             unverified: 0..0,
@@ -124,10 +125,10 @@ impl WalRecovery {
     /// Returns the next file to read: the ring or a segment.
     #[must_use]
     pub fn next_file(&self) -> Option<FileName> {
-        if self.needs_ring {
+        if self.is_ring_unread {
             return Some(FileName::Ring);
         }
-        self.unread.front().map(SegmentId::file)
+        self.unread_segments.front().map(SegmentId::file)
     }
 
     /// Processes the full content of [`next_file`](Self::next_file).
@@ -156,8 +157,8 @@ impl WalRecovery {
     }
 
     fn on_file(&mut self, bytes: &[u8], unreadable: Option<usize>) -> Result<(), RecoverError> {
-        if self.needs_ring {
-            self.needs_ring = false;
+        if self.is_ring_unread {
+            self.is_ring_unread = false;
             if unreadable.is_some() {
                 // Recreate the ring: writing a slot would make the kernel read the rest of its
                 // page.
@@ -167,22 +168,22 @@ impl WalRecovery {
             (self.ring, self.acknowledged) = (Some(ring), acknowledged);
             return Ok(());
         }
-        let segment = self.unread.pop_front().expect("an unread segment remains");
+        let segment = self.unread_segments.pop_front().expect("an unread segment remains");
         let content = SegmentBytes {
             file: segment.file(),
             codec: FrameCodec::segment(self.config.cluster, segment.sequence),
             bytes,
-            is_sealed: !self.unread.is_empty(),
+            is_sealed: !self.unread_segments.is_empty(),
             acknowledged: self.acknowledged_end(segment.sequence),
             unreadable,
         };
-        if let Some(previous) = self.read.last()
+        if let Some(previous) = self.read_segments.last()
             && previous.sequence + 1 != segment.sequence
         {
             let index = self.replay.last().index.next();
             self.replay.on_damage(RecoverError::MissingSegment { index, before: segment.file() });
         }
-        self.read.push(segment);
+        self.read_segments.push(segment);
         self.open = None;
         self.unverified = 0..0;
         match self.read_header(segment, &content)? {
@@ -206,7 +207,7 @@ impl WalRecovery {
     /// Panics if no segment was read.
     pub fn rewrite_segment(&mut self, bytes: &[u8]) {
         mark!(WalCacheNotBelieved);
-        let file = self.read.last().expect("a segment was read").file();
+        let file = self.read_segments.last().expect("a segment was read").file();
         // Keep the frames after damage, which show how much was acknowledged. Drop a torn tail.
         let keep_all = self.replay.is_damaged();
         let end = if keep_all { bytes.len() } else { self.unverified.end };
@@ -245,10 +246,10 @@ impl WalRecovery {
         assert!(self.next_file().is_none(), "every file was read");
         self.check_newest();
         self.check_gap_after_base();
-        let (damage, harmless) = self.replay.take_damage();
+        let (damage, harmless_damage) = self.replay.take_damage();
         match damage {
             Some(damage) => self.finish_damaged(damage),
-            None => self.finish_intact(harmless),
+            None => self.finish_intact(harmless_damage),
         }
     }
 
@@ -267,7 +268,7 @@ impl WalRecovery {
         self.replay.hard_state.get_or_insert_default();
         match self.replay.take_damage() {
             (Some(unresolved), _) => self.finish_damaged(unresolved),
-            (None, harmless) => self.finish_intact(harmless),
+            (None, harmless_damage) => self.finish_intact(harmless_damage),
         }
     }
 
@@ -333,7 +334,7 @@ impl WalRecovery {
             return Ok(());
         }
         let scan = content.scan(frame)?;
-        let never_verified = frame.head.batch != VERIFIED && !self.was_verified(content.file);
+        let never_verified = frame.head.batch_start != VERIFIED && !self.was_verified(content.file);
         self.unverified = unverified_range(content, never_verified, scan.end.offset());
         for (offset, frame) in &scan.frames {
             if let Err(damage) = self.replay.on_frame(file, *offset, frame) {
@@ -342,9 +343,9 @@ impl WalRecovery {
             }
         }
         self.chain = Some(scan.chain_state.chain);
-        let states = scan.chain_state.states;
+        let hard_state_count = scan.chain_state.hard_state_count;
         match scan.end {
-            SegmentEnd::Clean { offset } => self.resume_at(offset, header.len, states),
+            SegmentEnd::Clean { offset } => self.resume_at(offset, header.len, hard_state_count),
             SegmentEnd::Damaged { offset, reason } => {
                 let damage = RecoverError::Damaged { file, offset: offset as u64, reason };
                 self.on_damage(content, offset, damage);
@@ -364,7 +365,7 @@ impl WalRecovery {
                     content.bytes.len(),
                     &content.bytes[..offset],
                 ));
-                self.resume_at(offset, header.len, states);
+                self.resume_at(offset, header.len, hard_state_count);
             }
             SegmentEnd::Torn { offset, dirty_until } => {
                 mark!(WalTornTailCut);
@@ -372,15 +373,15 @@ impl WalRecovery {
                 // successor of a new record.
                 let zeros = vec![0; dirty_until - offset];
                 self.repairs.push(DiskOp::Write { file, offset: offset as u64, bytes: zeros });
-                self.resume_at(offset, header.len, states);
+                self.resume_at(offset, header.len, hard_state_count);
             }
         }
         Ok(())
     }
 
-    fn resume_at(&mut self, offset: usize, len: u32, states: u16) {
+    fn resume_at(&mut self, offset: usize, len: u32, hard_state_count: u16) {
         let offset = u32::try_from(offset).expect("a segment stays below 4 GiB");
-        self.open = Some(OpenSegment { offset, batch: offset, len, states });
+        self.open = Some(OpenSegment { offset, batch_start: offset, len, hard_state_count });
     }
 
     fn on_damage(&mut self, content: &SegmentBytes<'_>, offset: usize, damage: RecoverError) {
@@ -399,27 +400,27 @@ impl WalRecovery {
 
     /// Collects positions and the hard state from the intact frames of a damaged segment.
     fn scan_after_damage(&mut self, content: &SegmentBytes<'_>, from: usize) {
-        let mut newest = HardStateScan::default();
+        let mut scan = HardStateScan::default();
         let mut end = from;
         for (offset, frame) in content.intact_frames(0) {
-            newest.record_frame(offset, &frame);
+            scan.record_frame(offset, &frame);
             if offset >= from {
                 self.replay.on_frame_after_damage(&frame);
                 end = frame.end;
             }
         }
         if let Some(ring) = self.acknowledged.filter(|_| content.acknowledged.is_some()) {
-            newest.record_acknowledged(ring.states, ring.hard_state);
+            scan.record_acknowledged(ring.hard_state_count, ring.hard_state);
             end = end.max(ring.offset as usize);
         }
         // A corrupt frame at the very end could be a hard state: no later frame rules that out.
         let has_clean_tail = content.is_blank_from(end);
-        self.replay.hard_state = newest.newest_state().filter(|_| has_clean_tail);
+        self.replay.hard_state = scan.newest_state().filter(|_| has_clean_tail);
     }
 
     /// Checks that the segment recorded in the ring exists.
     fn check_newest(&mut self) {
-        let newest = self.read.last().map_or(0, |segment| segment.sequence);
+        let newest = self.read_segments.last().map_or(0, |segment| segment.sequence);
         if self.acknowledged.is_some_and(|ring| ring.segment > newest) {
             mark!(WalNewestSegmentMissing);
             let sequence = newest + 1;
@@ -430,7 +431,7 @@ impl WalRecovery {
 
     /// Checks that there is no gap between the snapshot and the log.
     fn check_gap_after_base(&mut self) {
-        if let Some(oldest) = self.read.first().map(SegmentId::file)
+        if let Some(oldest) = self.read_segments.first().map(SegmentId::file)
             && !self.replay.is_damaged()
             && self.replay.start().index > self.base.index
         {
@@ -447,7 +448,7 @@ impl WalRecovery {
             self.replay.observe(acknowledged.last);
             self.replay.observe(acknowledged.maybe_lost);
         }
-        if self.on_damage == DamagePolicy::Refuse {
+        if self.damage_policy == DamagePolicy::Refuse {
             return Err(damage);
         }
         let Some(hard_state) = self.replay.hard_state else {
@@ -460,54 +461,57 @@ impl WalRecovery {
         mark!(WalDamageRepaired);
         self.open = None;
         let committed = self.last_committed();
-        let first = if contains_base { self.first() } else { self.base.index.next() };
+        let first = if contains_base { self.first_index() } else { self.base.index.next() };
         let (mut wal, replay) = self.resume(first, last, hard_state, maybe_lost);
         wal.restart_chain();
-        let marker = replay.marker;
+        let snapshot_marker = replay.snapshot_marker;
         let entries = if contains_base { replay.into_entries() } else { Vec::new() };
         Ok(RecoveredLog {
             wal,
             hard_state,
             entries,
-            marker,
+            snapshot_marker,
             maybe_lost,
             committed,
             damage: Some(damage),
         })
     }
 
-    fn finish_intact(self, harmless: Option<RecoverError>) -> Result<RecoveredLog, RecoverError> {
+    fn finish_intact(
+        self,
+        harmless_damage: Option<RecoverError>,
+    ) -> Result<RecoveredLog, RecoverError> {
         let base = self.base;
         let last = self.replay.last();
-        if last.index < base.index && self.on_damage == DamagePolicy::Refuse {
+        if last.index < base.index && self.damage_policy == DamagePolicy::Refuse {
             return Err(RecoverError::EndsEarly { last: last.index, base: base.index });
         }
         // A snapshot was installed, and power failed before the log recorded it.
         let is_replaced = last.index < base.index || !self.replay.contains(base);
         let hard_state = self.replay.hard_state.expect("an intact log has a hard state");
-        let reached = if is_replaced { base } else { last };
+        let log_end = if is_replaced { base } else { last };
         let maybe_lost = self.replay.maybe_lost();
-        let (first, committed) = (self.first(), self.last_committed());
+        let (first, committed) = (self.first_index(), self.last_committed());
         let (mut wal, replay) = self.resume(first, last, hard_state, maybe_lost);
         if is_replaced {
             mark!(WalSnapshotWins);
             wal.append(WalRecord::Last(base));
         }
-        if maybe_lost <= reached && maybe_lost != LogPosition::ZERO {
+        if maybe_lost <= log_end && maybe_lost != LogPosition::ZERO {
             // Clear the position, or a later truncation would reactivate it.
             wal.append(WalRecord::MaybeLost(LogPosition::ZERO));
         }
-        let marker = replay.marker;
+        let snapshot_marker = replay.snapshot_marker;
         let entries = if is_replaced { Vec::new() } else { replay.into_entries() };
         let maybe_lost = wal.maybe_lost();
         Ok(RecoveredLog {
             wal,
             hard_state,
             entries,
-            marker,
+            snapshot_marker,
             maybe_lost,
             committed,
-            damage: harmless,
+            damage: harmless_damage,
         })
     }
 
@@ -517,10 +521,10 @@ impl WalRecovery {
     }
 
     /// Returns the index of the log's first entry.
-    fn first(&self) -> LogIndex {
+    fn first_index(&self) -> LogIndex {
         let start = self.replay.start().index.next();
-        let is_cut = self.read.first().is_none_or(|oldest| oldest.first != start);
-        match self.skipped.front() {
+        let is_cut = self.read_segments.first().is_none_or(|oldest| oldest.first != start);
+        match self.skipped_segments.front() {
             Some(skipped) if !is_cut => skipped.first.min(start),
             _ => start,
         }
@@ -533,8 +537,8 @@ impl WalRecovery {
         hard_state: HardState,
         maybe_lost: LogPosition,
     ) -> (Wal, LogReplay) {
-        let mut segments = self.skipped;
-        segments.extend(self.read);
+        let mut segments = self.skipped_segments;
+        segments.extend(self.read_segments);
         // A killed process leaves unsynced bytes and names in the page cache. Sync them before
         // serving state that depends on them.
         if let Some(newest) = segments.back() {

@@ -24,13 +24,13 @@ pub struct WalEntry {
 pub(crate) struct LogReplay {
     /// The snapshot's position. Entries up to it are kept without their bytes.
     base: LogPosition,
-    on_damage: DamagePolicy,
+    damage_policy: DamagePolicy,
     /// The position before the first entry; `None` before the first record.
     start: Option<LogPosition>,
     entries: Vec<WalEntry>,
     /// `None` when a newer one may be lost.
     pub(crate) hard_state: Option<HardState>,
-    pub(crate) marker: Option<LogIndex>,
+    pub(crate) snapshot_marker: Option<LogIndex>,
     maybe_lost: LogPosition,
     /// The highest committed position in a segment trailer.
     pub(crate) committed: LogPosition,
@@ -39,23 +39,23 @@ pub(crate) struct LogReplay {
     /// The first unresolved damage.
     damage: Option<RecoverError>,
     /// Damage that affected no entry.
-    harmless: Option<RecoverError>,
+    harmless_damage: Option<RecoverError>,
 }
 
 impl LogReplay {
-    pub(crate) fn new(base: LogPosition, on_damage: DamagePolicy) -> Self {
+    pub(crate) fn new(base: LogPosition, damage_policy: DamagePolicy) -> Self {
         Self {
             base,
-            on_damage,
+            damage_policy,
             start: None,
             entries: Vec::new(),
             hard_state: Some(HardState::default()),
-            marker: None,
+            snapshot_marker: None,
             maybe_lost: LogPosition::ZERO,
             committed: LogPosition::ZERO,
             max_seen: LogPosition::ZERO,
             damage: None,
-            harmless: None,
+            harmless_damage: None,
         }
     }
 
@@ -112,7 +112,7 @@ impl LogReplay {
 
     /// Returns the unresolved damage and the harmless damage, in that order.
     pub(crate) fn take_damage(&mut self) -> (Option<RecoverError>, Option<RecoverError>) {
-        (self.damage.take(), self.harmless.take())
+        (self.damage.take(), self.harmless_damage.take())
     }
 
     /// Returns the highest position that the member may have acknowledged.
@@ -145,17 +145,17 @@ impl LogReplay {
         self.hard_state = Some(header.hard_state);
         self.observe(header.last);
         self.observe(header.maybe_lost);
-        let is_known = self.contains(header.last);
+        let has_header_position = self.contains(header.last);
         if let Some(damage) = &self.damage
-            && is_known
+            && has_header_position
         {
             // A repair starts a new chain, and a truncation lowers the last entry. A segment that
             // does neither proves that the damage hit no entry.
             if chain != 0 && header.last == self.last() {
-                if self.on_damage == DamagePolicy::Refuse {
+                if self.damage_policy == DamagePolicy::Refuse {
                     return;
                 }
-                self.harmless.get_or_insert(damage.clone());
+                self.harmless_damage.get_or_insert(damage.clone());
             }
             mark!(WalDamageIsPast);
             self.damage = None;
@@ -193,7 +193,7 @@ impl LogReplay {
             FrameKind::Last => self.on_last(position),
             FrameKind::SnapshotMarker => {
                 let snapshot: LogPosition = decode_payload(file, offset, frame)?;
-                self.marker = self.marker.max(Some(snapshot.index));
+                self.snapshot_marker = self.snapshot_marker.max(Some(snapshot.index));
             }
             FrameKind::MaybeLost => self.maybe_lost = decode_payload(file, offset, frame)?,
             FrameKind::Acknowledged
@@ -221,7 +221,7 @@ impl LogReplay {
         match frame.head.kind {
             FrameKind::SnapshotMarker => {
                 if let Ok(snapshot) = decode_all::<LogPosition>(frame.payload) {
-                    self.marker = self.marker.max(Some(snapshot.index));
+                    self.snapshot_marker = self.snapshot_marker.max(Some(snapshot.index));
                 }
             }
             FrameKind::MaybeLost => {
@@ -237,8 +237,9 @@ impl LogReplay {
     fn on_last(&mut self, position: LogPosition) {
         match self.start {
             Some(start) if self.contains(position) => {
-                let kept = position.index.get() - start.index.get();
-                self.entries.truncate(usize::try_from(kept).expect("entry count fits in usize"));
+                let retained_count = position.index.get() - start.index.get();
+                self.entries
+                    .truncate(usize::try_from(retained_count).expect("entry count fits in usize"));
             }
             _ => {
                 self.entries.clear();

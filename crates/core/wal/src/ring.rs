@@ -47,7 +47,7 @@ pub(crate) struct AckRecord {
     /// The checksum of the frame that ends at the offset.
     pub(crate) chain: u64,
     /// The number of hard states in the segment. The newest is `hard_state`.
-    pub(crate) states: u16,
+    pub(crate) hard_state_count: u16,
     /// Whether the writing release [verifies](crate::verify) the log against the disk.
     pub(crate) is_verified: bool,
     /// The log's last entry.
@@ -60,7 +60,7 @@ pub(crate) struct AckRecord {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AckRing {
     /// Slots written so far.
-    pub(crate) written: u64,
+    pub(crate) slots_written: u64,
     /// The last entry known to be committed, which the next slot records.
     pub(crate) committed: LogPosition,
 }
@@ -73,14 +73,15 @@ impl AckRing {
         group: GroupId,
         acknowledged: AckRecord,
     ) -> DiskOp {
-        self.written += 1;
-        let offset = self.written % SLOTS * SLOT_BYTES as u64;
+        self.slots_written += 1;
+        let offset = self.slots_written % SLOTS * SLOT_BYTES as u64;
         let (index, term) = (acknowledged.last.index, acknowledged.last.term);
         let batch = if acknowledged.is_verified { VERIFIED } else { 0 };
-        let head = FrameHeader { kind: FrameKind::Acknowledged, group, batch, index, term };
-        let slot = RingSlot { sequence: self.written, acknowledged };
+        let head =
+            FrameHeader { kind: FrameKind::Acknowledged, group, batch_start: batch, index, term };
+        let slot = RingSlot { sequence: self.slots_written, acknowledged };
         let mut bytes = Vec::with_capacity(SLOT_BYTES);
-        let previous = ChainState { chain: 0, states: acknowledged.states };
+        let previous = ChainState { chain: 0, hard_state_count: acknowledged.hard_state_count };
         let codec = FrameCodec::ring(cluster);
         codec.encode_chained(&mut bytes, offset, previous, &head, payload_writer(&slot));
         if self.committed != LogPosition::ZERO {
@@ -112,13 +113,13 @@ impl AckRing {
                 && let Ok(mut slot) = decode_all::<RingSlot>(frame.payload)
                 && newest.is_none_or(|newest| newest.sequence < slot.sequence)
             {
-                slot.acknowledged.states = frame.states;
-                slot.acknowledged.is_verified = frame.head.batch == VERIFIED;
+                slot.acknowledged.hard_state_count = frame.hard_state_count;
+                slot.acknowledged.is_verified = frame.head.batch_start == VERIFIED;
                 newest = Some(slot);
             }
         }
-        let written = newest.map_or(0, |slot| slot.sequence);
-        let ring = Self { written, committed: read_committed(cluster, bytes) };
+        let slots_written = newest.map_or(0, |slot| slot.sequence);
+        let ring = Self { slots_written, committed: read_committed(cluster, bytes) };
         Ok((ring, newest.map(|slot| slot.acknowledged)))
     }
 }
@@ -169,7 +170,7 @@ impl Decode for RingSlot {
                 segment: u64::decode(input)?,
                 offset: u32::decode(input)?,
                 chain: u64::decode(input)?,
-                states: 0,
+                hard_state_count: 0,
                 is_verified: false,
                 last: LogPosition::decode(input)?,
                 hard_state: HardState::decode(input)?,
@@ -192,7 +193,7 @@ mod tests {
             segment: 3,
             offset,
             chain: 0xfeed,
-            states: 6,
+            hard_state_count: 6,
             is_verified: offset % 2 == 1,
             last: LogPosition::new(Term::new(4), LogIndex::new(9)),
             hard_state: HardState { term: Term::new(5), vote: Some(MemberId::new(7)) },
@@ -220,8 +221,11 @@ mod tests {
         for count in 1..20 {
             let (ring, mut file) = ring_with_slots(count);
             let (read, newest) = AckRing::read(CLUSTER, &file).expect("supported");
-            assert_eq!((read.written, newest), (ring.written, Some(acknowledged(count))));
-            let slot = usize::try_from(ring.written % SLOTS).expect("small") * SLOT_BYTES;
+            assert_eq!(
+                (read.slots_written, newest),
+                (ring.slots_written, Some(acknowledged(count)))
+            );
+            let slot = usize::try_from(ring.slots_written % SLOTS).expect("small") * SLOT_BYTES;
             file[slot + 60] ^= 1;
             let (_, older) = AckRing::read(CLUSTER, &file).expect("supported");
             assert_eq!(older, (count > 1).then(|| acknowledged(count - 1)));
@@ -232,7 +236,7 @@ mod tests {
     fn committed_position_keeps_first_frame_unchanged() {
         let committed = LogPosition::new(Term::new(4), LogIndex::new(8));
         let [without, with] = [LogPosition::ZERO, committed].map(|committed| {
-            let mut ring = AckRing { written: SLOTS - 1, committed };
+            let mut ring = AckRing { slots_written: SLOTS - 1, committed };
             let op = ring.write(CLUSTER, GroupId::new(1), acknowledged(1));
             let DiskOp::Write { offset: 0, bytes, .. } = op else {
                 panic!("expected a write: {op:?}")

@@ -149,7 +149,7 @@ impl<'a> SegmentBytes<'a> {
     pub(crate) fn scan(&self, header: &DiskFrame<'a>) -> Result<SegmentScan<'a>, RecoverError> {
         let mut frames = Vec::new();
         let (mut previous, mut offset, mut chain) = (0, header.end, header.checksum);
-        let mut states = header.states;
+        let mut hard_state_count = header.hard_state_count;
         let end = loop {
             if self.contradicts_ring(previous, offset, chain) {
                 frames.pop();
@@ -174,7 +174,7 @@ impl<'a> SegmentBytes<'a> {
                 Ok(frame) => {
                     frames.push((offset, frame));
                     (previous, offset, chain) = (offset, frame.end, frame.checksum);
-                    states = frame.states;
+                    hard_state_count = frame.hard_state_count;
                 }
                 Err(FrameDecodeError::Unsupported { kind, version }) => {
                     let (file, offset) = (self.file, offset as u64);
@@ -185,7 +185,7 @@ impl<'a> SegmentBytes<'a> {
                 }
             }
         };
-        Ok(SegmentScan { frames, end, chain_state: ChainState { chain, states } })
+        Ok(SegmentScan { frames, end, chain_state: ChainState { chain, hard_state_count } })
     }
 
     /// Returns all intact frames from `offset` on, skipping corrupt bytes.

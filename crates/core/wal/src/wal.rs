@@ -60,7 +60,7 @@ pub struct Wal {
     hard_state: HardState,
     maybe_lost: LogPosition,
     committed: LogPosition,
-    queued: Vec<DiskOp>,
+    queued_ops: Vec<DiskOp>,
     /// A record was appended since the last batch.
     needs_sync: bool,
     in_flight: Option<InFlightBatch>,
@@ -69,7 +69,7 @@ pub struct Wal {
     /// `None` until the ring file is known to exist.
     ring: Option<AckRing>,
     /// Durable state that is not yet recorded in the ring.
-    unrecorded: Option<AckRecord>,
+    pending_ack: Option<AckRecord>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -90,11 +90,11 @@ pub(crate) struct OpenSegment {
     /// The offset of the next record.
     pub(crate) offset: u32,
     /// The start offset of the next batch.
-    pub(crate) batch: u32,
+    pub(crate) batch_start: u32,
     /// Preallocated length.
     pub(crate) len: u32,
     /// The number of hard states in the segment.
-    pub(crate) states: u16,
+    pub(crate) hard_state_count: u16,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -160,12 +160,12 @@ impl Wal {
             hard_state: resume.hard_state,
             maybe_lost: resume.maybe_lost,
             committed: LogPosition::ZERO,
-            queued: resume.repairs,
+            queued_ops: resume.repairs,
             needs_sync: false,
             in_flight: None,
             next_ticket: Ticket::ZERO.next(),
             ring: resume.ring,
-            unrecorded: None,
+            pending_ack: None,
         }
     }
 
@@ -204,7 +204,7 @@ impl Wal {
     #[must_use]
     pub fn is_synced(&self) -> bool {
         let is_writing = self.in_flight.is_some_and(|batch| batch.durable.is_some());
-        !is_writing && self.queued.is_empty()
+        !is_writing && self.queued_ops.is_empty()
     }
 
     /// Sets the committed position for segment trailers, which lets recovery apply entries before
@@ -223,7 +223,7 @@ impl Wal {
 
     /// Queues operations to run before any record that is appended later.
     pub fn enqueue(&mut self, ops: Vec<DiskOp>) {
-        self.queued.extend(ops);
+        self.queued_ops.extend(ops);
     }
 
     /// Appends a record, which is durable when the ticket completes.
@@ -264,14 +264,14 @@ impl Wal {
             return None;
         }
         let mut ops = Vec::from_iter(self.record_acknowledged());
-        if ops.is_empty() && self.queued.is_empty() {
+        if ops.is_empty() && self.queued_ops.is_empty() {
             return None;
         }
-        let durable = (!self.queued.is_empty()).then(|| DurableEnd {
+        let durable = (!self.queued_ops.is_empty()).then(|| DurableEnd {
             segment: self.segments.back().map_or(0, |segment| segment.sequence),
             acknowledged: self.acknowledged_by_next_batch(),
         });
-        ops.append(&mut self.queued);
+        ops.append(&mut self.queued_ops);
         if mem::take(&mut self.needs_sync)
             && let Some(segment) = self.segments.back()
             && is_unsynced(&ops, segment.file())
@@ -282,7 +282,7 @@ impl Wal {
         self.next_ticket = ticket.next();
         self.in_flight = Some(InFlightBatch { ticket, durable });
         if let Some(open) = &mut self.open {
-            open.batch = open.offset;
+            open.batch_start = open.offset;
         }
         Some(WalBatch { ticket, ops })
     }
@@ -296,7 +296,7 @@ impl Wal {
         let batch = batch.unwrap_or_else(|| panic!("ticket {ticket} is not in flight"));
         if let Some(durable) = batch.durable {
             self.durable_segment = durable.segment;
-            self.unrecorded = durable.acknowledged;
+            self.pending_ack = durable.acknowledged;
         }
     }
 
@@ -306,9 +306,9 @@ impl Wal {
         // Keep the segment at which recovery would start. Consider only durable segments, since a
         // crash may lose the others.
         let is_durable = |segment: &&SegmentId| segment.sequence <= self.durable_segment;
-        let durable = self.segments.iter().filter(is_durable).count();
-        let needed = first_needed_segment(self.segments.range(..durable), index);
-        let removed = self.segments.drain(..needed);
+        let durable_count = self.segments.iter().filter(is_durable).count();
+        let first_needed = first_needed_segment(self.segments.range(..durable_count), index);
+        let removed = self.segments.drain(..first_needed);
         let mut ops: Vec<_> =
             removed.map(|segment| DiskOp::Remove { file: segment.file() }).collect();
         if !ops.is_empty() {
@@ -327,7 +327,7 @@ impl Wal {
 
     fn append_hard_state(&mut self, state: HardState) {
         self.reserve(SegmentHeader::max_framed_len());
-        if self.open.is_some_and(|open| open.states == u16::MAX) {
+        if self.open.is_some_and(|open| open.hard_state_count == u16::MAX) {
             self.seal();
             self.start_segment(SegmentHeader::max_framed_len());
         }
@@ -382,7 +382,7 @@ impl Wal {
             committed.into_iter().for_each(|committed| committed.encode(out));
         });
         let file = self.segments.back().expect("an open segment is the last").file();
-        self.queued.push(DiskOp::Sync { file });
+        self.queued_ops.push(DiskOp::Sync { file });
         self.open = None;
     }
 
@@ -405,16 +405,16 @@ impl Wal {
         let head = self.frame_header(FrameKind::SegmentHeader, VERIFIED);
         let mut bytes = Vec::new();
         let codec = FrameCodec::segment(self.config.cluster, sequence);
-        let previous = ChainState { chain: self.chain, states: 0 };
+        let previous = ChainState { chain: self.chain, hard_state_count: 0 };
         self.chain = codec.encode_chained(&mut bytes, 0, previous, &head, payload_writer(&header));
         let offset = u32::try_from(bytes.len()).expect("a header is small");
         if self.ring.is_none() {
-            self.queued.extend(create_ring());
+            self.queued_ops.extend(create_ring());
             self.ring = Some(AckRing::default());
         }
         let (from, to) =
             (FileName::SegmentDraft { sequence, first }, FileName::Segment { sequence, first });
-        self.queued.extend([
+        self.queued_ops.extend([
             DiskOp::Create { file: from, len: u64::from(len) },
             DiskOp::Write { file: from, offset: 0, bytes },
             DiskOp::Sync { file: from },
@@ -422,33 +422,33 @@ impl Wal {
             DiskOp::SyncDirectory,
         ]);
         self.segments.push_back(SegmentId { sequence, first });
-        self.open = Some(OpenSegment { offset, batch: offset, len, states: 0 });
+        self.open = Some(OpenSegment { offset, batch_start: offset, len, hard_state_count: 0 });
     }
 
     fn push_frame(&mut self, kind: FrameKind, payload: impl FnOnce(&mut Vec<u8>)) {
         let open = self.open.expect("space was reserved");
         let segment = *self.segments.back().expect("an open segment is the last");
-        let head = self.frame_header(kind, open.batch);
+        let head = self.frame_header(kind, open.batch_start);
         let codec = FrameCodec::segment(self.config.cluster, segment.sequence);
-        let bytes = tail_write(&mut self.queued, segment.file(), open.offset);
+        let bytes = tail_write(&mut self.queued_ops, segment.file(), open.offset);
         let len = bytes.len();
         let offset = u64::from(open.offset);
-        let previous = ChainState { chain: self.chain, states: open.states };
+        let previous = ChainState { chain: self.chain, hard_state_count: open.hard_state_count };
         self.chain = codec.encode_chained(bytes, offset, previous, &head, payload);
         let added = bytes.len() - len;
         let added = u32::try_from(added).expect("a record stays below 4 GiB");
-        let states = open.states + u16::from(kind == FrameKind::HardState);
-        self.open = Some(OpenSegment { offset: open.offset + added, states, ..open });
+        let hard_state_count = open.hard_state_count + u16::from(kind == FrameKind::HardState);
+        self.open = Some(OpenSegment { offset: open.offset + added, hard_state_count, ..open });
     }
 
     fn frame_header(&self, kind: FrameKind, batch: u32) -> FrameHeader {
         let LogPosition { term, index } = self.last;
-        FrameHeader { kind, group: self.config.group, batch, index, term }
+        FrameHeader { kind, group: self.config.group, batch_start: batch, index, term }
     }
 
     /// Returns the ring write that acknowledges the last durable batch.
     fn record_acknowledged(&mut self) -> Option<DiskOp> {
-        let acknowledged = self.unrecorded.take()?;
+        let acknowledged = self.pending_ack.take()?;
         let ring = self.ring.as_mut()?;
         Some(ring.write(self.config.cluster, self.config.group, acknowledged))
     }
@@ -459,7 +459,7 @@ impl Wal {
             segment: segment.sequence,
             offset: open.offset,
             chain: self.chain,
-            states: open.states,
+            hard_state_count: open.hard_state_count,
             is_verified: true,
             last: self.last,
             hard_state: self.hard_state,

@@ -263,7 +263,7 @@ impl SimDrive {
             // may still drop them.
             CrashRetention::All => {
                 // The kernel may evict pages that a failed sync marked as clean.
-                if self.model.has_unwritten() {
+                if self.model.has_cache_only_writes() {
                     let share = [0, 500_000, 1_000_000][usize::try_from(rng.below(3)).unwrap_or(0)];
                     self.model.evict(|| rng.chance(share));
                 }

@@ -262,7 +262,7 @@ fn frames(file: FileName, bytes: &[u8]) -> Vec<(usize, usize, usize, FrameKind)>
     let mut offset = 0;
     while let Ok(frame) = stream.decode(&bytes[offset..], offset as u64) {
         let end = offset + frame.end;
-        frames.push((offset, end, frame.head.batch as usize, frame.head.kind));
+        frames.push((offset, end, frame.head.batch_start as usize, frame.head.kind));
         offset = end;
     }
     frames

@@ -189,7 +189,8 @@ impl RecordStore {
     ) {
         for record in appended {
             let LogPosition { index, term } = position;
-            let frame = |kind| FrameHeader { kind, group: options.group, batch: 0, index, term };
+            let frame =
+                |kind| FrameHeader { kind, group: options.group, batch_start: 0, index, term };
             let key = self.file_for(record, options.record_file_bytes, &frame);
             let offset =
                 self.append_frame(key, &frame(FrameKind::Record), |out| record.encode(out));

@@ -8,7 +8,7 @@ fn entry(payload: &[u8]) -> Vec<u8> {
     let head = FrameHeader {
         kind: FrameKind::Entry,
         group: GroupId::new(1),
-        batch: 64,
+        batch_start: 64,
         index: LogIndex::new(9),
         term: Term::new(2),
     };
@@ -16,7 +16,7 @@ fn entry(payload: &[u8]) -> Vec<u8> {
     let sum = codec().encode_chained(
         &mut out,
         128,
-        ChainState { chain: 0xfeed, states: 5 },
+        ChainState { chain: 0xfeed, hard_state_count: 5 },
         &head,
         |out| {
             out.extend_from_slice(payload);
@@ -46,8 +46,8 @@ fn golden_bytes() {
 fn decodes_only_at_original_location() {
     let bytes = entry(b"abc");
     let frame = codec().decode(&bytes, 128).expect("intact");
-    assert_eq!((frame.payload, frame.end, frame.head.batch), (&b"abc"[..], 56, 64));
-    assert_eq!((frame.chain, frame.states), (0xfeed, 5));
+    assert_eq!((frame.payload, frame.end, frame.head.batch_start), (&b"abc"[..], 56, 64));
+    assert_eq!((frame.chain, frame.hard_state_count), (0xfeed, 5));
     assert_eq!(codec().decode(&bytes, 136), Err(FrameDecodeError::Corrupt), "another offset");
     let elsewhere = [
         FrameCodec::segment(ClusterId::new(0x51), 4),

@@ -18,7 +18,7 @@ pub(super) struct Inode {
     /// Changes since the last sync, in order.
     pending: Vec<PendingChange>,
     /// Writes that failed syncs left only in the cache.
-    unwritten: Vec<PendingChange>,
+    cache_only: Vec<PendingChange>,
     unreadable_pages: BTreeSet<usize>,
 }
 
@@ -82,7 +82,7 @@ impl Inode {
     }
 
     pub(super) fn is_on_disk(&self, offset: usize, len: usize) -> bool {
-        self.unwritten.iter().all(|unwritten| {
+        self.cache_only.iter().all(|unwritten| {
             let (start, unwritten_len) = unwritten.extent();
             start + unwritten_len <= offset || offset + len <= start
         })
@@ -93,7 +93,7 @@ impl Inode {
             self.durable.apply(&pending);
         }
         let Self { current, durable, .. } = self;
-        self.unwritten.retain(|change| {
+        self.cache_only.retain(|change| {
             let (offset, len) = change.extent();
             current.read(offset, len) != durable.read(offset, len)
         });
@@ -115,22 +115,22 @@ impl Inode {
         }
         match mode {
             SyncFailureMode::Dropped => self.revert(&lost),
-            SyncFailureMode::Kept => self.unwritten.append(&mut lost),
+            SyncFailureMode::Kept => self.cache_only.append(&mut lost),
         }
     }
 
     pub(super) fn evict(&mut self, should_evict: &mut impl FnMut() -> bool) {
-        let unwritten = core::mem::take(&mut self.unwritten);
+        let unwritten = core::mem::take(&mut self.cache_only);
         let (evicted, kept): (Vec<_>, Vec<_>) = unwritten.into_iter().partition(|_| should_evict());
-        self.unwritten = kept;
+        self.cache_only = kept;
         if !evicted.is_empty() {
             self.revert(&evicted);
             self.pending.iter().for_each(|pending| self.current.apply(pending));
         }
     }
 
-    pub(super) fn has_unwritten(&self) -> bool {
-        !self.unwritten.is_empty()
+    pub(super) fn has_cache_only_writes(&self) -> bool {
+        !self.cache_only.is_empty()
     }
 
     pub(super) fn crash(
@@ -144,7 +144,7 @@ impl Inode {
                 self.durable.apply(pending);
             }
         }
-        pending.append(&mut self.unwritten);
+        pending.append(&mut self.cache_only);
         self.revert(&pending);
     }
 
@@ -170,7 +170,7 @@ impl Inode {
         self.current = SparseContent { len: bytes.len(), written: bytes };
         self.durable = self.current.clone();
         self.pending.clear();
-        self.unwritten.clear();
+        self.cache_only.clear();
     }
 
     pub(super) fn flip_bits(&mut self, offset: usize, len: usize, mask: u8) {

@@ -19,18 +19,18 @@ fn write(disk: &mut ModelDisk, offset: u64, bytes: &[u8]) {
 
 #[test]
 fn crash_keeps_synced_and_selected_writes() {
-    let mut before = disk(2048);
-    write(&mut before, 0, &[1; 1024]);
-    before.execute(&DiskOp::Sync { file: FILE });
-    write(&mut before, 256, &[2; 512]);
+    let mut disk = disk(2048);
+    write(&mut disk, 0, &[1; 1024]);
+    disk.execute(&DiskOp::Sync { file: FILE });
+    write(&mut disk, 256, &[2; 512]);
     let mut changes = Vec::new();
-    before.crash_with(|unsynced| {
+    disk.crash_with(|unsynced| {
         changes.push(unsynced);
         changes.len() == 2
     });
     let sector = |offset, len| UnsyncedChange::Sector { file: FILE, offset, len };
     assert_eq!(changes, [sector(256, 256), sector(512, 256)]);
-    let content = before.content(FILE).expect("file exists");
+    let content = disk.content(FILE).expect("file exists");
     assert_eq!(content.len(), 2048);
     assert_eq!(content[..512], [1; 512], "lost");
     assert_eq!(content[512..768], [2; 256], "survived");
@@ -105,7 +105,7 @@ fn failed_sync_marks_dirty_pages_clean() {
     // Rewriting a sector makes it dirty again, even with identical bytes.
     write(&mut disk, 512, &[1; 512]);
     disk.execute(&DiskOp::Sync { file: FILE });
-    assert!(disk.has_unwritten());
+    assert!(disk.has_cache_only_writes());
     let sectors = |disk: &ModelDisk| -> Vec<u8> {
         disk.content(FILE).expect("file exists").chunks(512).map(|sector| sector[0]).collect()
     };
@@ -115,7 +115,7 @@ fn failed_sync_marks_dirty_pages_clean() {
     assert_eq!(sectors(&evicted), [1, 1, 0, 1]);
     disk.crash(|| true);
     assert_eq!(sectors(&disk), [1, 1, 0, 0]);
-    assert!(!disk.has_unwritten());
+    assert!(!disk.has_cache_only_writes());
 }
 
 #[test]

@@ -62,18 +62,18 @@ fn payload(position: usize, len: usize) -> Vec<u8> {
 }
 
 fn check(disk: &mut ModelDisk, acknowledged: &AcknowledgedState, written: &[usize]) {
-    let mut found = recover(disk, 0).expect("a crash is never damage");
-    assert!(found.entries.len() >= acknowledged.entries, "an acknowledged entry is gone");
-    assert!(found.hard_state.term.get() >= acknowledged.term, "a vote was lost");
-    for (position, (index, bytes)) in found.entries.iter().enumerate() {
+    let mut recovered = recover(disk, 0).expect("a crash is never damage");
+    assert!(recovered.entries.len() >= acknowledged.entries, "an acknowledged entry is gone");
+    assert!(recovered.hard_state.term.get() >= acknowledged.term, "a vote was lost");
+    for (position, (index, bytes)) in recovered.entries.iter().enumerate() {
         assert_eq!(*index as usize, position + 1);
         assert_eq!(*bytes, payload(position, written[position]));
     }
     // The recovered log accepts and keeps new entries.
-    append(&mut found.wal, b"after the crash");
-    sync(&mut found.wal, disk);
+    append(&mut recovered.wal, b"after the crash");
+    sync(&mut recovered.wal, disk);
     let again = recover(disk, 0).expect("intact after the repair");
-    assert_eq!(again.entries.len(), found.entries.len() + 1);
+    assert_eq!(again.entries.len(), recovered.entries.len() + 1);
     assert_eq!(again.entries.last().expect("one at least").1, b"after the crash");
 }
 
@@ -91,13 +91,16 @@ fn crash_recovers_durable_or_later_state() {
             for round in 0..12 {
                 let mut crashed = mixed_log(with_snapshot, stop);
                 let mut rng = Xoshiro256::new(stop as u64 * 12 + round);
-                let share = [0, 1_000_000, 500_000, 900_000][round as usize % 4];
-                crashed.disk.crash(|| rng.chance(share));
-                let states = &harness.states[harness.durable..];
-                let allowed: Vec<ModelLog> =
+                let survival_ppm = [0, 1_000_000, 500_000, 900_000][round as usize % 4];
+                crashed.disk.crash(|| rng.chance(survival_ppm));
+                let states = &harness.states[harness.durable_index..];
+                let valid_states: Vec<ModelLog> =
                     states.iter().map(|state| state.after(harness.base)).collect();
-                let found = crashed.recover().expect("a crash is never damage");
-                assert!(allowed.contains(&found), "stop {stop}: {found:?} is none of {allowed:?}");
+                let recovered = crashed.recover().expect("a crash is never damage");
+                assert!(
+                    valid_states.contains(&recovered),
+                    "stop {stop}: {recovered:?} is none of {valid_states:?}"
+                );
             }
         }
         assert!(stops > 100, "{stops} operations");

@@ -43,10 +43,12 @@ fn stale_record_is_damage() {
     for seals in [false, true] {
         let (mut wal, mut disk) = filled_log(4);
         let file = segments(&disk)[0];
-        let mut older = disk.clone();
-        let mut lost = recover(&older, 0).expect("intact").wal;
+        let mut stale_disk = disk.clone();
+        let mut stale_wal = recover(&stale_disk, 0).expect("intact").wal;
         let start = frames(&disk, file).last().expect("an entry").end;
-        for (wal, disk, payload) in [(&mut wal, &mut disk, 5), (&mut lost, &mut older, 0xaa)] {
+        for (wal, disk, payload) in
+            [(&mut wal, &mut disk, 5), (&mut stale_wal, &mut stale_disk, 0xaa)]
+        {
             append(wal, &[payload; 100]);
             if seals {
                 append(wal, &[6; 1600]);
@@ -56,8 +58,8 @@ fn stale_record_is_damage() {
         append(&mut wal, &[7; 100]);
         sync(&mut wal, &mut disk);
         assert_eq!(segments(&disk).len(), if seals { 2 } else { 1 });
-        let end = frames(&older, file).last().expect("an entry").end;
-        let stale = older.content(file).expect("listed");
+        let end = frames(&stale_disk, file).last().expect("an entry").end;
+        let stale = stale_disk.content(file).expect("listed");
         disk.damage(file, |bytes| bytes[start..end].copy_from_slice(&stale[start..end]));
         let error = recover(&disk, 0).expect_err("the newer record was acknowledged");
         assert!(matches!(error, RecoverError::Damaged { .. }), "{error}");
@@ -114,10 +116,10 @@ fn reports_missing_segment_unless_snapshotted() {
 
     let FileName::Segment { first, .. } = after else { panic!("{after} is not a segment") };
     let covered = first.get() - 1;
-    let mut found = recover(&damaged, covered).expect("the snapshot covers the hole");
-    assert_eq!(found.entries.first().map(|entry| entry.0), Some(first.get()));
-    assert_eq!(found.wal.last(), wal.last());
-    sync(&mut found.wal, &mut damaged);
+    let mut recovered = recover(&damaged, covered).expect("the snapshot covers the hole");
+    assert_eq!(recovered.entries.first().map(|entry| entry.0), Some(first.get()));
+    assert_eq!(recovered.wal.last(), wal.last());
+    sync(&mut recovered.wal, &mut damaged);
     assert_eq!(segments(&damaged).first(), Some(&after), "leftovers before the gap are removed");
 
     let mut without_first = disk.clone();
@@ -140,8 +142,8 @@ fn removes_snapshotted_segments() {
     }
     assert!(wal.first_index().get() <= keep + 1);
     assert!(segments(&disk).len() <= 2);
-    let found = recover(&disk, keep).expect("the tail is there");
-    assert_eq!(found.entries.len(), 5);
+    let recovered = recover(&disk, keep).expect("the tail is there");
+    assert_eq!(recovered.entries.len(), 5);
 }
 
 #[test]
@@ -157,15 +159,15 @@ fn zeroes_torn_tail_before_appending() {
     let start = offset_of(&torn.content(file).expect("listed"), 3);
     torn.damage(file, |bytes| bytes[start - 48..start + 104].fill(0));
 
-    let mut found = recover(&torn, 0).expect("a torn tail is not damage");
-    assert_eq!(found.entries.len(), 2);
-    append(&mut found.wal, &[5; 10]);
-    sync(&mut found.wal, &mut torn);
+    let mut recovered = recover(&torn, 0).expect("a torn tail is not damage");
+    assert_eq!(recovered.entries.len(), 2);
+    append(&mut recovered.wal, &[5; 10]);
+    sync(&mut recovered.wal, &mut torn);
     let end = frames(&torn, file).last().expect("entries").end;
     let tail = torn.content(file).expect("listed").split_off(end);
     assert!(tail.iter().all(|byte| *byte == 0), "the torn tail must be zeroed");
-    let found = recover(&torn, 0).expect("intact");
-    let payloads: Vec<u8> = found.entries.iter().map(|entry| entry.1[0]).collect();
+    let recovered = recover(&torn, 0).expect("intact");
+    let payloads: Vec<u8> = recovered.entries.iter().map(|entry| entry.1[0]).collect();
     assert_eq!(payloads, [1, 2, 5], "entry 4 must not reappear after entry 5");
 }
 
@@ -175,9 +177,9 @@ fn oversized_record_gets_own_segment() {
     append(&mut wal, &[9; 10_000]);
     append(&mut wal, &[7; 10]);
     sync(&mut wal, &mut disk);
-    let found = recover(&disk, 0).expect("intact");
-    assert_eq!(found.entries[2].1, [9; 10_000]);
-    assert_eq!(found.entries.len(), 4);
+    let recovered = recover(&disk, 0).expect("intact");
+    assert_eq!(recovered.entries[2].1, [9; 10_000]);
+    assert_eq!(recovered.entries.len(), 4);
 }
 
 #[test]
@@ -235,23 +237,23 @@ fn seals_segment_before_state_count_overflows() {
 proptest! {
     #[test]
     fn corruption_never_silently_drops_older_batches(
-        at in 0_usize..2048,
+        offset in 0_usize..2048,
         bytes in proptest::collection::vec(any::<u8>(), 1..64),
-        newest in any::<bool>(),
+        in_newest_segment in any::<bool>(),
     ) {
         let (_, mut disk) = filled_log(20);
         let files = segments(&disk);
-        let file = if newest { files[files.len() - 1] } else { files[0] };
+        let file = if in_newest_segment { files[files.len() - 1] } else { files[0] };
         let last = disk.content(file).map_or(0, |content| {
             content.windows(100).position(|window| window == [20; 100]).unwrap_or(content.len())
         });
-        let spares_the_last_batch = at + bytes.len() + synod_wal::FRAME_HEADER_LEN <= last;
+        let spares_the_last_batch = offset + bytes.len() + synod_wal::FRAME_HEADER_LEN <= last;
         disk.damage(file, |content| {
-            let end = content.len().min(at + bytes.len());
-            content[at..end].copy_from_slice(&bytes[..end - at]);
+            let end = content.len().min(offset + bytes.len());
+            content[offset..end].copy_from_slice(&bytes[..end - offset]);
         });
-        if let Ok(found) = recover(&disk, 0) {
-            let count = found.entries.len();
+        if let Ok(recovered) = recover(&disk, 0) {
+            let count = recovered.entries.len();
             prop_assert!(count == 20 || !spares_the_last_batch, "{count} of 20 entries");
         }
     }

@@ -38,10 +38,10 @@ fn segment_and_ring_match_golden_files() {
     check("segment.hex", &disk.content(files[0]).expect("listed"), SEGMENT);
     check("ring.hex", &disk.content(FileName::Ring).expect("listed"), RING);
 
-    let found = recover(&disk, 0).expect("an intact log");
-    assert_eq!(found.entries.len(), 3);
-    assert_eq!(found.hard_state, state);
-    assert_eq!(found.marker, Some(LogIndex::new(1)));
+    let recovered = recover(&disk, 0).expect("an intact log");
+    assert_eq!(recovered.entries.len(), 3);
+    assert_eq!(recovered.hard_state, state);
+    assert_eq!(recovered.marker, Some(LogIndex::new(1)));
 }
 
 /// The first release appended after a failed sync, so its bytes may exist only in the page cache.
@@ -60,15 +60,15 @@ fn verifies_first_release_segment_once() {
         disk.execute(&DiskOp::SyncDirectory);
         disk.execute(&DiskOp::Write { file, offset: 0, bytes });
         disk.fail_sync(file, SyncFailureMode::Kept, |_| false);
-        let mut found = recover(&disk, 0).expect("an intact log");
-        assert_eq!(found.entries, [(1, b"first".to_vec()), (2, b"second".to_vec())]);
-        assert_eq!(found.hard_state.term, Term::new(7));
-        append(&mut found.wal, b"third");
-        sync(&mut found.wal, &mut disk);
+        let mut recovered = recover(&disk, 0).expect("an intact log");
+        assert_eq!(recovered.entries, [(1, b"first".to_vec()), (2, b"second".to_vec())]);
+        assert_eq!(recovered.hard_state.term, Term::new(7));
+        append(&mut recovered.wal, b"third");
+        sync(&mut recovered.wal, &mut disk);
         assert_eq!(unverified_bytes(&disk), 0, "all is known to be on disk");
         disk.crash(|| false);
-        let found = recover(&disk, 0).expect("an intact log");
-        assert_eq!(found.entries.len(), 3);
+        let recovered = recover(&disk, 0).expect("an intact log");
+        assert_eq!(recovered.entries.len(), 3);
     }
 }
 

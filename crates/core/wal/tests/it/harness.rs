@@ -51,18 +51,21 @@ impl ModelLog {
         state
     }
 
-    pub(crate) fn from_recovered(base: LogPosition, found: &RecoveredLog) -> Self {
-        let entries: Vec<_> =
-            found.entries.iter().map(|entry| (entry.position, entry.payload.to_vec())).collect();
+    pub(crate) fn from_recovered(base: LogPosition, recovered: &RecoveredLog) -> Self {
+        let entries: Vec<_> = recovered
+            .entries
+            .iter()
+            .map(|entry| (entry.position, entry.payload.to_vec()))
+            .collect();
         let state = Self {
             start: base,
             entries,
-            hard_state: found.hard_state,
-            maybe_lost: found.maybe_lost,
+            hard_state: recovered.hard_state,
+            maybe_lost: recovered.maybe_lost,
         };
-        assert_eq!(found.wal.last(), state.last());
-        assert_eq!(found.wal.hard_state(), state.hard_state);
-        assert_eq!(found.wal.maybe_lost(), state.maybe_lost);
+        assert_eq!(recovered.wal.last(), state.last());
+        assert_eq!(recovered.wal.hard_state(), state.hard_state);
+        assert_eq!(recovered.wal.maybe_lost(), state.maybe_lost);
         state
     }
 }
@@ -77,11 +80,11 @@ pub(crate) struct WalHarness {
     /// The state after each record, oldest first.
     pub(crate) states: Vec<ModelLog>,
     /// The index of the newest durable state.
-    pub(crate) durable: usize,
+    pub(crate) durable_index: usize,
     /// The number of disk operations left before the run stops.
     budget: usize,
     /// A counter that makes payloads unique.
-    payloads: u64,
+    payload_counter: u64,
 }
 
 impl WalHarness {
@@ -96,9 +99,9 @@ impl WalHarness {
             disk: ModelDisk::new(),
             base: LogPosition::ZERO,
             states: vec![ModelLog::default()],
-            durable: 0,
+            durable_index: 0,
             budget,
-            payloads: 0,
+            payload_counter: 0,
         }
     }
 
@@ -111,9 +114,9 @@ impl WalHarness {
     }
 
     pub(crate) fn append_entry(&mut self, term: u64, len: usize) {
-        self.payloads += 1;
-        let mut payload = vec![self.payloads as u8; len];
-        payload.extend_from_slice(&self.payloads.to_le_bytes());
+        self.payload_counter += 1;
+        let mut payload = vec![self.payload_counter as u8; len];
+        payload.extend_from_slice(&self.payload_counter.to_le_bytes());
         let mut state = self.state().clone();
         let index = state.last().index.next();
         let term = Term::new(term.max(state.last().term.get()));
@@ -156,13 +159,16 @@ impl WalHarness {
     }
 
     /// Takes a snapshot at an entry that survives any crash.
-    pub(crate) fn snapshot(&mut self, back: usize) {
-        let common = |position: LogPosition| {
-            self.states[self.durable..].iter().all(|state| state.contains(position))
+    pub(crate) fn snapshot(&mut self, entries_back: usize) {
+        let survives_any_crash = |position: LogPosition| {
+            self.states[self.durable_index..].iter().all(|state| state.contains(position))
         };
-        let state = &self.states[self.durable];
+        let state = &self.states[self.durable_index];
         let candidates: Vec<_> = state.entries.iter().map(|entry| entry.0).rev().collect();
-        let base = candidates.into_iter().skip(back).find(|position| common(*position));
+        let base = candidates
+            .into_iter()
+            .skip(entries_back)
+            .find(|position| survives_any_crash(*position));
         if let Some(base) = base.filter(|position| position.index > self.base.index) {
             self.base = base;
             for op in self.wal.remove_until(base.index) {
@@ -189,7 +195,7 @@ impl WalHarness {
             self.disk.execute(op);
         }
         self.wal.on_durable(batch.ticket);
-        self.durable = newest;
+        self.durable_index = newest;
         true
     }
 
@@ -207,23 +213,23 @@ impl WalHarness {
     pub(crate) fn recover(&mut self) -> Result<ModelLog, RecoverError> {
         let state = self.restart()?;
         self.states = vec![state.clone()];
-        self.durable = 0;
+        self.durable_index = 0;
         Ok(state)
     }
 
     /// Recovers after a process kill. Unsynced writes stay visible but are still not durable.
     pub(crate) fn restart(&mut self) -> Result<ModelLog, RecoverError> {
-        let refusing = recover_from(&self.disk, self.base, DamagePolicy::Refuse);
-        let found = recover_from(&self.disk, self.base, DamagePolicy::Repair)?;
-        assert_eq!(found.damage, None);
-        let state = ModelLog::from_recovered(self.base, &found);
-        match refusing {
-            Ok(found) => assert_eq!(ModelLog::from_recovered(self.base, &found), state),
+        let strict_result = recover_from(&self.disk, self.base, DamagePolicy::Refuse);
+        let recovered = recover_from(&self.disk, self.base, DamagePolicy::Repair)?;
+        assert_eq!(recovered.damage, None);
+        let state = ModelLog::from_recovered(self.base, &recovered);
+        match strict_result {
+            Ok(recovered) => assert_eq!(ModelLog::from_recovered(self.base, &recovered), state),
             // The log ends before an installed snapshot, which only happens with peers.
             Err(RecoverError::EndsEarly { .. }) => assert!(state.entries.is_empty()),
             Err(error) => return Err(error),
         }
-        self.wal = found.wal;
+        self.wal = recovered.wal;
         self.states.push(state.clone());
         Ok(state)
     }
@@ -274,7 +280,7 @@ pub(crate) fn mixed_log(with_snapshot: bool, budget: usize) -> WalHarness {
 }
 
 /// Returns a position `count` entries past the end, in the next term.
-pub(crate) fn beyond(state: &ModelLog, count: u64) -> LogPosition {
+pub(crate) fn position_past_end(state: &ModelLog, count: u64) -> LogPosition {
     let last = state.last();
     let index = LogIndex::new(last.index.get() + count);
     LogPosition::new(Term::new(last.term.get() + 1), index)

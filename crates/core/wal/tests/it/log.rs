@@ -28,26 +28,26 @@ pub(crate) fn position(term: u64, index: u64) -> LogPosition {
 
 /// Recovers with `DamagePolicy::Refuse`.
 pub(crate) fn recover(disk: &ModelDisk, base: u64) -> Result<RecoverySummary, RecoverError> {
-    let found = recover_from(disk, term_one_position(base), DamagePolicy::Refuse)?;
-    let entries = found
+    let recovered = recover_from(disk, term_one_position(base), DamagePolicy::Refuse)?;
+    let entries = recovered
         .entries
         .iter()
         .map(|entry| (entry.position.index.get(), entry.payload.to_vec()))
         .collect();
     Ok(RecoverySummary {
-        wal: found.wal,
+        wal: recovered.wal,
         entries,
-        hard_state: found.hard_state,
-        marker: found.marker,
+        hard_state: recovered.hard_state,
+        marker: recovered.snapshot_marker,
     })
 }
 
 pub(crate) fn recover_from(
     disk: &ModelDisk,
     base: LogPosition,
-    on_damage: DamagePolicy,
+    damage_policy: DamagePolicy,
 ) -> Result<RecoveredLog, RecoverError> {
-    let mut recovery = WalRecovery::new(CONFIG, base, &disk.files(), on_damage)?;
+    let mut recovery = WalRecovery::new(CONFIG, base, &disk.files(), damage_policy)?;
     while let Some(file) = recovery.next_file() {
         let bytes = disk.content(file).expect("file exists");
         recovery.on_segment(&bytes)?;
@@ -96,7 +96,7 @@ pub(crate) fn frames(disk: &ModelDisk, file: FileName) -> Vec<FrameSpan> {
     let codec = FrameCodec::segment(CONFIG.cluster, sequence);
     let (mut frames, mut start) = (Vec::new(), 0);
     while let Ok(frame) = codec.decode(&bytes[start..], start as u64) {
-        let (end, batch) = (start + frame.end, frame.head.batch as usize);
+        let (end, batch) = (start + frame.end, frame.head.batch_start as usize);
         frames.push(FrameSpan { start, end, kind: frame.head.kind, batch });
         start = end;
     }

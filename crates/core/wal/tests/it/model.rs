@@ -7,7 +7,7 @@ use synod_wal::{
     UnsyncedChange,
 };
 
-use crate::harness::{ModelLog, WalHarness, beyond};
+use crate::harness::{ModelLog, WalHarness, position_past_end};
 use crate::log::{frames, proven_frames, recover_from, segments};
 
 #[derive(Clone, Copy, Debug)]
@@ -76,11 +76,13 @@ fn step() -> impl Strategy<Value = WalStep> {
 /// Recovers after a crash or kill, and asserts that the log is in its last durable state or a later
 /// one.
 fn assert_recovers(harness: &mut WalHarness, is_kill: bool) {
-    let allowed: Vec<ModelLog> =
-        harness.states[harness.durable..].iter().map(|state| state.after(harness.base)).collect();
-    let found = if is_kill { harness.restart() } else { harness.recover() };
-    let found = found.expect("a crash is never damage");
-    assert!(allowed.contains(&found), "{found:?} is none of {allowed:?}");
+    let valid_states: Vec<ModelLog> = harness.states[harness.durable_index..]
+        .iter()
+        .map(|state| state.after(harness.base))
+        .collect();
+    let recovered = if is_kill { harness.restart() } else { harness.recover() };
+    let recovered = recovered.expect("a crash is never damage");
+    assert!(valid_states.contains(&recovered), "{recovered:?} is none of {valid_states:?}");
 }
 
 /// Simulates a power loss, with separate survival rates for names, the ring and segments.
@@ -102,17 +104,17 @@ fn fail_sync(harness: &mut WalHarness, rng: &mut Xoshiro256) {
     let batch = harness.take_ops();
     let is_sync = |op: &&DiskOp| matches!(op, DiskOp::Sync { .. });
     let syncs = batch.iter().filter(is_sync).count() as u64;
-    let mut left = rng.below(syncs.max(1));
+    let mut syncs_before_failure = rng.below(syncs.max(1));
     for op in &batch {
         match op {
-            DiskOp::Sync { file } if left == 0 => {
+            DiskOp::Sync { file } if syncs_before_failure == 0 => {
                 let persist_rate = [0, 500_000, 900_000][rng.below(3) as usize];
                 harness.disk.fail_sync(*file, SyncFailureMode::Kept, |_| rng.chance(persist_rate));
                 break;
             }
             op => harness.disk.execute(op),
         }
-        left -= u64::from(is_sync(&op));
+        syncs_before_failure -= u64::from(is_sync(&op));
     }
     let evict_rate = [0, 0, 500_000, 1_000_000][rng.below(4) as usize];
     harness.disk.evict(|| rng.chance(evict_rate));
@@ -148,12 +150,13 @@ fn check_bit_rot(harness: &mut WalHarness, seed: u64) {
     let offset = frame.start as u64 + rng.below((frame.end - frame.start) as u64);
     disk.flip_bits(file, offset, 1, 1 << rng.below(8));
     for _ in 0..4 {
-        let found = recover_from(&disk, harness.base, DamagePolicy::Repair);
-        if is_torn && matches!(found, Err(RecoverError::HardStateLost { .. })) {
+        let recovered = recover_from(&disk, harness.base, DamagePolicy::Repair);
+        if is_torn && matches!(recovered, Err(RecoverError::HardStateLost { .. })) {
             return;
         }
-        let mut found = found.unwrap_or_else(|error| panic!("{:?} rots: {error}", frame.kind));
-        let state = ModelLog::from_recovered(harness.base, &found);
+        let mut recovered =
+            recovered.unwrap_or_else(|error| panic!("{:?} rots: {error}", frame.kind));
+        let state = ModelLog::from_recovered(harness.base, &recovered);
         assert_eq!(state.hard_state, before.hard_state, "{:?} rots", frame.kind);
         assert!(
             state.last().max(state.maybe_lost) >= before.last(),
@@ -164,7 +167,7 @@ fn check_bit_rot(harness: &mut WalHarness, seed: u64) {
             let same = before.entries.iter().find(|entry| entry.0 == *position);
             assert!(same.is_none_or(|entry| entry.1 == *payload), "other bytes at {position}");
         }
-        let ops = found.wal.next_batch().expect("recovery queues a sync").ops;
+        let ops = recovered.wal.next_batch().expect("recovery queues a sync").ops;
         let stop = rng.below(ops.len() as u64 + 1) as usize;
         ops.iter().take(stop).for_each(|op| disk.execute(op));
         lose_power(&mut disk, &mut rng);
@@ -186,7 +189,7 @@ fn apply_step(harness: &mut WalHarness, term: &mut u64, step: WalStep) {
         }
         WalStep::Install { ahead } => {
             // The snapshot comes from a newer leader, because snapshot positions only increase.
-            let LogPosition { term: newer, index } = beyond(harness.state(), ahead);
+            let LogPosition { term: newer, index } = position_past_end(harness.state(), ahead);
             *term = newer.get().max(*term + 1);
             harness.install(LogPosition::new(Term::new(*term), index));
         }
@@ -216,8 +219,11 @@ fn apply_step(harness: &mut WalHarness, term: &mut u64, step: WalStep) {
             harness.truncate(count);
         }
         WalStep::MaybeLost { ahead } => {
-            let maybe_lost =
-                if ahead == 0 { LogPosition::ZERO } else { beyond(harness.state(), ahead) };
+            let maybe_lost = if ahead == 0 {
+                LogPosition::ZERO
+            } else {
+                position_past_end(harness.state(), ahead)
+            };
             harness.set_maybe_lost(maybe_lost);
         }
         WalStep::Vote { member } => harness.vote(*term, member),

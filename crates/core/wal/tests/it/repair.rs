@@ -3,7 +3,7 @@
 use synod_base::{LogPosition, Xoshiro256};
 use synod_wal::{DamagePolicy, DiskOp, FileName, FrameKind, ModelDisk, RecoverError};
 
-use crate::harness::{ModelLog, WalHarness, beyond, mixed_log};
+use crate::harness::{ModelLog, WalHarness, mixed_log, position_past_end};
 use crate::log::{append_in, frames, proven_frames, recover_from, segments, sync};
 
 /// The state of the ring at recovery.
@@ -21,17 +21,18 @@ struct RepairCase {
     disk: ModelDisk,
     ring: RingCondition,
     base: LogPosition,
-    full: ModelLog,
+    full_log: ModelLog,
     /// The states without the newest batch, and without its second entry. Both are acceptable
     /// unless the ring is current, since only the ring distinguishes rot from a torn write there.
-    older: [ModelLog; 2],
+    truncated_logs: [ModelLog; 2],
 }
 
 impl RepairCase {
     fn new(mut harness: WalHarness, ring: RingCondition) -> Self {
         let newest = harness.states.len() - 1;
-        let older = [newest - 2, newest - 1].map(|index| harness.states[index].after(harness.base));
-        let full = harness.state().after(harness.base);
+        let truncated_logs =
+            [newest - 2, newest - 1].map(|index| harness.states[index].after(harness.base));
+        let full_log = harness.state().after(harness.base);
         match ring {
             RingCondition::Current => harness.sync_all(),
             RingCondition::Stale => (),
@@ -41,36 +42,36 @@ impl RepairCase {
         if ring != RingCondition::Lost {
             harness.disk.execute(&DiskOp::Sync { file: FileName::Ring });
         }
-        Self { disk: harness.disk, ring, base: harness.base, full, older }
+        Self { disk: harness.disk, ring, base: harness.base, full_log, truncated_logs }
     }
 
     /// Checks recovery from `disk`. Returns whether the term and vote survived.
     fn check(&self, disk: &ModelDisk, context: &str, with_crashes: bool) -> bool {
         let context = format!("{context}, ring {:?}", self.ring);
         let is_allowed = |state: &ModelLog| {
-            *state == self.full
-                || (self.ring != RingCondition::Current && self.older.contains(state))
+            *state == self.full_log
+                || (self.ring != RingCondition::Current && self.truncated_logs.contains(state))
         };
-        let refusing = recover_from(disk, self.base, DamagePolicy::Refuse);
-        if let Ok(found) = &refusing {
+        let strict_result = recover_from(disk, self.base, DamagePolicy::Refuse);
+        if let Ok(recovered) = &strict_result {
             assert!(
-                is_allowed(&ModelLog::from_recovered(self.base, found)),
+                is_allowed(&ModelLog::from_recovered(self.base, recovered)),
                 "{context}: silently lost"
             );
         }
-        let found = match recover_from(disk, self.base, DamagePolicy::Repair) {
-            Ok(found) => found,
+        let recovered = match recover_from(disk, self.base, DamagePolicy::Repair) {
+            Ok(recovered) => recovered,
             Err(RecoverError::HardStateLost { .. }) => {
-                assert!(refusing.is_err(), "{context}");
+                assert!(strict_result.is_err(), "{context}");
                 return false;
             }
             Err(error) => panic!("{context}: {error}"),
         };
-        let state = ModelLog::from_recovered(self.base, &found);
+        let state = ModelLog::from_recovered(self.base, &recovered);
         if is_allowed(&state) {
             return true;
         }
-        assert!(refusing.is_err() && found.damage.is_some(), "{context}");
+        assert!(strict_result.is_err() && recovered.damage.is_some(), "{context}");
         self.check_repaired(&state, &context);
         if with_crashes {
             self.check_repair_survives_crashes(disk, &state, &context);
@@ -79,7 +80,7 @@ impl RepairCase {
     }
 
     fn check_repaired(&self, state: &ModelLog, context: &str) {
-        let (full, older) = (&self.full, &self.older[0]);
+        let (full, older) = (&self.full_log, &self.truncated_logs[0]);
         assert_eq!(state.hard_state, full.hard_state, "{context}");
         let last = if self.ring == RingCondition::Current { full.last() } else { older.last() };
         assert!(state.last().max(state.maybe_lost) >= last, "{context}: {state:?} forgets {last}");
@@ -94,9 +95,9 @@ impl RepairCase {
         let mut rng = Xoshiro256::new(disk.files().len() as u64);
         for stop in [0, 3, 6, usize::MAX] {
             let mut disk = disk.clone();
-            let mut found =
+            let mut recovered =
                 recover_from(&disk, self.base, DamagePolicy::Repair).expect("as before");
-            let batch = found.wal.next_batch().expect("a repair");
+            let batch = recovered.wal.next_batch().expect("a repair");
             batch.ops.iter().take(stop).for_each(|op| disk.execute(op));
             disk.crash(|| rng.chance(500_000));
             let mut again =
@@ -124,9 +125,9 @@ impl RepairCase {
         let term = state.maybe_lost.term.get().max(state.last().term.get()) + 1;
         append_in(wal, term, b"after the repair");
         sync(wal, disk);
-        let found = recover_from(disk, self.base, DamagePolicy::Refuse).expect(context);
-        assert_eq!(found.maybe_lost, LogPosition::ZERO, "{context}: the log has reached it");
-        assert_eq!(found.entries.len(), state.entries.len() + 1, "{context}");
+        let recovered = recover_from(disk, self.base, DamagePolicy::Refuse).expect(context);
+        assert_eq!(recovered.maybe_lost, LogPosition::ZERO, "{context}: the log has reached it");
+        assert_eq!(recovered.entries.len(), state.entries.len() + 1, "{context}");
     }
 }
 
@@ -159,12 +160,12 @@ fn single_segment_log() -> WalHarness {
 #[test]
 fn fixtures_are_intact() {
     for case in cases() {
-        for on_damage in [DamagePolicy::Refuse, DamagePolicy::Repair] {
-            let found = recover_from(&case.disk, case.base, on_damage).expect("intact");
-            assert_eq!(ModelLog::from_recovered(case.base, &found), case.full);
-            assert_eq!(found.damage, None);
+        for damage_policy in [DamagePolicy::Refuse, DamagePolicy::Repair] {
+            let recovered = recover_from(&case.disk, case.base, damage_policy).expect("intact");
+            assert_eq!(ModelLog::from_recovered(case.base, &recovered), case.full_log);
+            assert_eq!(recovered.damage, None);
         }
-        assert!(segments(&case.disk).len() > 4 && !case.older.contains(&case.full));
+        assert!(segments(&case.disk).len() > 4 && !case.truncated_logs.contains(&case.full_log));
     }
 }
 
@@ -180,8 +181,8 @@ fn bit_flip_loses_nothing_silently() {
                 let mut disk = case.disk.clone();
                 disk.flip_bits(file, offset as u64, 1, 0x20);
                 let context = format!("{file} byte {offset}");
-                let is_known = case.check(&disk, &context, offset % 32 == 0);
-                assert!(is_known || case.ring != RingCondition::Current, "{context}");
+                let vote_survived = case.check(&disk, &context, offset % 32 == 0);
+                assert!(vote_survived || case.ring != RingCondition::Current, "{context}");
             }
         }
     }
@@ -191,15 +192,16 @@ fn bit_flip_loses_nothing_silently() {
 /// if its own record is corrupt.
 #[test]
 fn corrupt_record_keeps_newest_vote() {
-    let quiet = [RingCondition::Current, RingCondition::Stale, RingCondition::Lost]
+    let single_segment_cases = [RingCondition::Current, RingCondition::Stale, RingCondition::Lost]
         .map(|ring| RepairCase::new(single_segment_log(), ring));
-    for case in cases().into_iter().chain(quiet) {
+    for case in cases().into_iter().chain(single_segment_cases) {
         for file in segments(&case.disk) {
             let frames = frames(&case.disk, file);
             let newest = frames.iter().rfind(|frame| frame.kind == FrameKind::HardState);
-            let spared = newest.map(|frame| frame.start);
+            let newest_vote_offset = newest.map(|frame| frame.start);
             for frame in proven_frames(&case.disk, file) {
-                if frame.kind == FrameKind::SegmentHeader || spared == Some(frame.start) {
+                if frame.kind == FrameKind::SegmentHeader || newest_vote_offset == Some(frame.start)
+                {
                     continue;
                 }
                 for offset in (frame.start..frame.end).step_by(7) {
@@ -221,15 +223,15 @@ fn corrupt_record_keeps_newest_vote() {
 fn ring_preserves_maybe_lost_position() {
     let mut harness = single_segment_log();
     harness.sync();
-    let maybe_lost = beyond(harness.state(), 3);
+    let maybe_lost = position_past_end(harness.state(), 3);
     harness.set_maybe_lost(maybe_lost);
     harness.sync_all();
     let file = segments(&harness.disk)[0];
     let record = *frames(&harness.disk, file).last().expect("the record");
     assert_eq!(record.kind, FrameKind::MaybeLost);
     harness.disk.flip_bits(file, record.start as u64, 1, 1);
-    let found = recover_from(&harness.disk, harness.base, DamagePolicy::Repair).expect("known");
-    assert_eq!(found.maybe_lost, maybe_lost);
+    let recovered = recover_from(&harness.disk, harness.base, DamagePolicy::Repair).expect("known");
+    assert_eq!(recovered.maybe_lost, maybe_lost);
 }
 
 /// Neither a later frame nor the ring identifies the newest vote. There is earlier damage too, so
@@ -247,34 +249,35 @@ fn never_falls_back_to_older_vote() {
     harness.disk.flip_bits(file, frames[4].start as u64, 1, 1);
     assert!(recover_from(&harness.disk, harness.base, DamagePolicy::Repair).is_ok());
     harness.disk.flip_bits(file, newest.start as u64, 1, 1);
-    let found = recover_from(&harness.disk, harness.base, DamagePolicy::Repair);
-    assert!(matches!(found, Err(RecoverError::HardStateLost { .. })), "{found:?}");
+    let recovered = recover_from(&harness.disk, harness.base, DamagePolicy::Repair);
+    assert!(matches!(recovered, Err(RecoverError::HardStateLost { .. })), "{recovered:?}");
 }
 
 /// A sector reverts to its pre-crash content, so intact but unacknowledged records replace
 /// acknowledged ones. Only the ring can detect this.
 #[test]
 fn ring_detects_stale_record() {
-    for (older, newer) in [(98, 90), (198, 90), (98, 190)] {
+    for (stale_len, acknowledged_len) in [(98, 90), (198, 90), (98, 190)] {
         let mut harness = single_segment_log();
         harness.sync_all();
-        let mut before = harness.disk.clone();
+        let mut stale_disk = harness.disk.clone();
         // This entry is lost in a power failure, and another is then written at the same offset.
-        let torn = recover_from(&before, harness.base, DamagePolicy::Refuse).expect("intact");
+        let torn = recover_from(&stale_disk, harness.base, DamagePolicy::Refuse).expect("intact");
         let mut wal = torn.wal;
-        append_in(&mut wal, 2, &vec![0xaa; older]);
-        sync(&mut wal, &mut before);
-        harness.append_entry(3, newer);
+        append_in(&mut wal, 2, &vec![0xaa; stale_len]);
+        sync(&mut wal, &mut stale_disk);
+        harness.append_entry(3, acknowledged_len);
         harness.sync_all();
         let full = harness.state().clone();
-        let file = segments(&before)[0];
-        let stale = before.content(file).expect("listed");
+        let file = segments(&stale_disk)[0];
+        let stale = stale_disk.content(file).expect("listed");
         harness.disk.damage(file, |bytes| bytes.copy_from_slice(&stale));
-        let context = format!("{older} bytes in the place of {newer}");
-        let refusing = recover_from(&harness.disk, harness.base, DamagePolicy::Refuse);
-        assert!(matches!(refusing, Err(RecoverError::Damaged { .. })), "{context}");
-        let found = recover_from(&harness.disk, harness.base, DamagePolicy::Repair).expect("known");
-        let state = ModelLog::from_recovered(harness.base, &found);
+        let context = format!("{stale_len} bytes in the place of {acknowledged_len}");
+        let strict_result = recover_from(&harness.disk, harness.base, DamagePolicy::Refuse);
+        assert!(matches!(strict_result, Err(RecoverError::Damaged { .. })), "{context}");
+        let recovered =
+            recover_from(&harness.disk, harness.base, DamagePolicy::Repair).expect("known");
+        let state = ModelLog::from_recovered(harness.base, &recovered);
         assert_eq!(state.hard_state, full.hard_state, "{context}");
         assert!(state.last().max(state.maybe_lost) >= full.last(), "{context}");
         let acknowledged = &full.entries[..full.entries.len() - 1];
@@ -302,9 +305,9 @@ fn bad_sector_loses_nothing_silently() {
                     let index = usize::try_from(offset).expect("small");
                     bytes[index..len.min(offset + 512) as usize].fill(0);
                 });
-                let is_known = case.check(&disk, &format!("{file} zeroed at {offset}"), true);
+                let vote_survived = case.check(&disk, &format!("{file} zeroed at {offset}"), true);
                 assert!(
-                    is_known || case.ring != RingCondition::Current,
+                    vote_survived || case.ring != RingCondition::Current,
                     "{file} zeroed at {offset}"
                 );
                 for source in files.iter().copied().filter(|_| case.base == LogPosition::ZERO) {
@@ -331,8 +334,8 @@ fn missing_segment_loses_nothing_silently() {
                 assert!(case.check(&disk, &format!("{file} is gone"), true));
             } else if case.ring != RingCondition::Lost {
                 // The segment held the term and vote, and the ring may be stale.
-                let refusing = recover_from(&disk, case.base, DamagePolicy::Refuse);
-                assert!(matches!(refusing, Err(RecoverError::MissingNewest { .. })));
+                let strict_result = recover_from(&disk, case.base, DamagePolicy::Refuse);
+                assert!(matches!(strict_result, Err(RecoverError::MissingNewest { .. })));
                 let repairing = recover_from(&disk, case.base, DamagePolicy::Repair);
                 assert!(matches!(repairing, Err(RecoverError::HardStateLost { .. })));
             }
@@ -343,41 +346,41 @@ fn missing_segment_loses_nothing_silently() {
 /// Silently drops each write in turn.
 #[test]
 fn lost_write_loses_nothing_silently() {
-    let mut lost = 0;
+    let mut lost_count = 0;
     for nth in 0.. {
         let mut harness = WalHarness::new();
-        let mut seen = 0;
+        let mut write_count = 0;
         for round in 0..12_u64 {
             harness.vote(round + 1, 1);
             harness.append_entry(round + 1, 300);
-            let ops = harness.wal.next_batch().expect("records");
-            for op in &ops.ops {
+            let batch = harness.wal.next_batch().expect("records");
+            for op in &batch.ops {
                 harness.disk.execute(op);
                 let DiskOp::Write { file, .. } = op else { continue };
                 if !matches!(file, FileName::Ring) {
                     let unsynced = harness.disk.unsynced(*file).len();
-                    if (seen..seen + unsynced).contains(&nth) {
-                        assert!(harness.disk.lose_write(*file, nth - seen));
-                        lost += 1;
+                    if (write_count..write_count + unsynced).contains(&nth) {
+                        assert!(harness.disk.lose_write(*file, nth - write_count));
+                        lost_count += 1;
                     }
-                    seen += unsynced;
+                    write_count += unsynced;
                 }
             }
-            harness.wal.on_durable(ops.ticket);
+            harness.wal.on_durable(batch.ticket);
         }
         harness.sync_all();
-        if nth >= seen {
+        if nth >= write_count {
             break;
         }
         let full = harness.state().clone();
-        if let Ok(found) = recover_from(&harness.disk, harness.base, DamagePolicy::Refuse) {
-            assert_eq!(ModelLog::from_recovered(harness.base, &found), full, "write {nth}");
+        if let Ok(recovered) = recover_from(&harness.disk, harness.base, DamagePolicy::Refuse) {
+            assert_eq!(ModelLog::from_recovered(harness.base, &recovered), full, "write {nth}");
         }
-        let found =
+        let recovered =
             recover_from(&harness.disk, harness.base, DamagePolicy::Repair).expect("repairable");
-        let state = ModelLog::from_recovered(harness.base, &found);
+        let state = ModelLog::from_recovered(harness.base, &recovered);
         assert!(state.last().max(state.maybe_lost) >= full.last(), "write {nth}");
         assert_eq!(state.hard_state, full.hard_state, "write {nth}");
     }
-    assert!(lost > 20, "{lost} writes were lost in turn");
+    assert!(lost_count > 20, "{lost_count} writes were lost in turn");
 }

@@ -296,7 +296,7 @@ impl<G: SimNode> World<'_, G> {
         if !is_intact
             || member.was_sole_voter
             || member.may_refuse
-            || member.drive.model.has_unwritten()
+            || member.drive.model.has_cache_only_writes()
         {
             return false;
         }

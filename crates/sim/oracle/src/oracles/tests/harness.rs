@@ -266,7 +266,7 @@ impl FakeFrame {
             Self::Unknown(_) => (FrameKind::MaybeLost, LogPosition::ZERO),
         };
         let LogPosition { term, index } = position;
-        FrameHeader { kind, group: GroupId::new(1), batch: 0, index, term }
+        FrameHeader { kind, group: GroupId::new(1), batch_start: 0, index, term }
     }
 
     fn payload(self) -> Vec<u8> {
