@@ -15,17 +15,17 @@ const DELAY_MAX: Duration = Duration::from_millis(500);
 pub struct StoreBackoff {
     delay: Duration,
     /// The end of the most recent delay.
-    until: Option<Instant>,
+    delay_end: Option<Instant>,
 }
 
 impl StoreBackoff {
     /// Records a failure at `now` and returns the delay, which is zero for the first failure of a
     /// series.
     pub fn on_failure(&mut self, now: Instant) -> Duration {
-        let is_consecutive = self.until.is_some_and(|until| now < until + DELAY_MAX);
+        let is_consecutive = self.delay_end.is_some_and(|until| now < until + DELAY_MAX);
         let longer = Backoff::new(DELAY_MIN, DELAY_MAX).after(self.delay);
         self.delay = if is_consecutive { longer } else { Duration::ZERO };
-        self.until = Some(now + self.delay);
+        self.delay_end = Some(now + self.delay);
         self.delay
     }
 

@@ -41,14 +41,14 @@ impl LoopCandidate {
         cancel: impl Future<Output = ()>,
         run_round: impl FnMut(Epoch) -> R,
     ) -> Result<(), Error> {
-        let mut held = None;
+        let mut held_epoch = None;
         // Biased, so that a loop that was cancelled starts nothing new.
         let result = tokio::select! {
             biased;
             () = cancel => Ok(()),
-            stopped = self.run_epochs(&mut held, run_round) => stopped,
+            stopped = self.run_epochs(&mut held_epoch, run_round) => stopped,
         };
-        if let Some(Epoch { lease, .. }) = held {
+        if let Some(Epoch { lease, .. }) = held_epoch {
             // If this fails, the lease expires anyway.
             let _ = self.store.lease_revoke(lease).await;
         }
@@ -58,7 +58,7 @@ impl LoopCandidate {
     /// Acquires one epoch after another. Returns only if the store has stopped.
     async fn run_epochs<R: Future<Output = RoundError>>(
         &self,
-        held: &mut Option<Epoch>,
+        held_epoch: &mut Option<Epoch>,
         mut run_round: impl FnMut(Epoch) -> R,
     ) -> Result<(), Error> {
         let Self { store, name, holder, lease_ttl } = self;
@@ -72,7 +72,7 @@ impl LoopCandidate {
                 }
             };
             tracing::info!(name, holder, "epoch taken");
-            *held = Some(epoch.clone());
+            *held_epoch = Some(epoch.clone());
             // Poll the renewal first, so that a flood of changes cannot starve it and lose the
             // epoch.
             tokio::select! {
@@ -81,7 +81,7 @@ impl LoopCandidate {
                 result = run_rounds(&epoch, &mut run_round, &mut backoff) => result?,
             }
             tracing::warn!(name, holder, "epoch lost");
-            *held = None;
+            *held_epoch = None;
         }
     }
 
@@ -119,7 +119,7 @@ impl LoopCandidate {
         match changed {
             Some((_, created)) if response.succeeded => {
                 let (store, created) = (self.store.clone(), *created);
-                Ok(Some(Epoch { store, key: key.into(), lease, created }))
+                Ok(Some(Epoch { store, key: key.into(), lease, create_revision: created }))
             }
             _ => {
                 self.store.lease_revoke(lease).await?;

@@ -14,7 +14,7 @@ pub struct Epoch {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) key: Arc<str>,
     pub(crate) lease: LeaseId,
-    pub(crate) created: Revision,
+    pub(crate) create_revision: Revision,
 }
 
 /// The reason why a round of a loop must restart.
@@ -46,9 +46,9 @@ impl Epoch {
     ) -> Result<Revision, RoundError> {
         let key = KeyRange::key(&*self.key);
         let otherwise = vec![Op::Range(RangeRequest::new(SYNOD, key.clone()))];
-        let check = KeyCheck::CreateRevision(CompareOp::Equal, self.created);
-        let is_ours = Compare { keyspace: SYNOD, range: key, check };
-        let compares = [is_ours].into_iter().chain(compares).collect();
+        let check = KeyCheck::CreateRevision(CompareOp::Equal, self.create_revision);
+        let holds_epoch = Compare { keyspace: SYNOD, range: key, check };
+        let compares = [holds_epoch].into_iter().chain(compares).collect();
         let response = self.store.txn(Txn { compares, then, otherwise }).await?;
         if response.succeeded {
             let changed = response.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD);
@@ -58,7 +58,7 @@ impl Epoch {
             Some(OpResponse::Range(range)) => range.kvs.first(),
             _ => None,
         };
-        let is_ours = kv.is_some_and(|kv| kv.create_revision == self.created);
-        Err(if is_ours { RoundError::Stale } else { RoundError::EpochLost })
+        let holds_epoch = kv.is_some_and(|kv| kv.create_revision == self.create_revision);
+        Err(if holds_epoch { RoundError::Stale } else { RoundError::EpochLost })
     }
 }

@@ -62,11 +62,11 @@ pub trait VersionedRecord: Clone + Debug + Serialize + DeserializeOwned {
     ///
     /// # Errors
     /// Fails if either is invalid.
-    fn result(kv: &KeyValue) -> Result<(Self::Key, Self), CorruptValueError> {
+    fn from_key_value(kv: &KeyValue) -> Result<(Self::Key, Self), CorruptValueError> {
         let text = kv.key.to_text_lossy();
-        let read = Self::parse_key(&text).ok_or_else(|| "unexpected key".into());
-        let read = read.and_then(|key| Self::decode(&key, &kv.value).map(|value| (key, value)));
-        read.map_err(|reason| CorruptValueError { key: text, reason })
+        let parsed = Self::parse_key(&text).ok_or_else(|| "unexpected key".into());
+        let parsed = parsed.and_then(|key| Self::decode(&key, &kv.value).map(|value| (key, value)));
+        parsed.map_err(|reason| CorruptValueError { key: text, reason })
     }
 }
 

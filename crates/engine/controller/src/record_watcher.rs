@@ -140,7 +140,7 @@ impl<R: VersionedRecord> RecordWatcher<R> {
         }
         self.corrupt.remove(&text);
         if kind == EventKind::Put {
-            match R::result(kv) {
+            match R::from_key_value(kv) {
                 Ok((key, record)) => {
                     self.entries.insert(key.clone(), record.clone());
                     return Some(Some(RecordChange::Put(key, record)));

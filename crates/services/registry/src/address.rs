@@ -191,7 +191,7 @@ impl AddressStore {
     pub async fn get(&self, key: &AddressKey) -> Result<Option<StableAddress>, Error> {
         let found = list(&*self.store, SYNOD, &[KeyRange::key(self.path(key)?)]).await?;
         let Some(kv) = found.kvs.first() else { return Ok(None) };
-        let (_, address) = StableAddress::result(kv)?;
+        let (_, address) = StableAddress::from_key_value(kv)?;
         Ok(Some(address))
     }
 

@@ -70,7 +70,7 @@ impl Registry {
         loop {
             let found = list(&*self.store, SYNOD, std::slice::from_ref(&range)).await?;
             let Some(kv) = found.kvs.first() else { return Err(Error::NotRegistered(key)) };
-            let (_, mut registration) = Registration::result(kv)?;
+            let (_, mut registration) = Registration::from_key_value(kv)?;
             if registration.health == health {
                 return Ok(kv.mod_revision);
             }
@@ -211,7 +211,7 @@ pub(crate) fn decode_all<'a, R: VersionedRecord>(
     corrupt: &mut Vec<CorruptValueError>,
 ) -> impl Iterator<Item = (R::Key, R)> {
     kvs.into_iter().filter_map(|kv| {
-        let read = R::result(kv)
+        let read = R::from_key_value(kv)
             .inspect_err(|corrupt| tracing::warn!(%corrupt, "skipping a corrupt value"));
         read.map_err(|error| corrupt.push(error)).ok()
     })

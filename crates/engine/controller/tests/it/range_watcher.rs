@@ -36,7 +36,7 @@ struct CheckedMirror {
     entries: BTreeMap<Bytes, Bytes>,
     revision: Revision,
     /// The revisions that changed something in the ranges.
-    written: BTreeSet<Revision>,
+    written_revisions: BTreeSet<Revision>,
 }
 
 impl CheckedMirror {
@@ -46,7 +46,7 @@ impl CheckedMirror {
         let ranges: Vec<_> = prefixes.iter().map(|prefix| KeyRange::prefix(*prefix)).collect();
         let watcher = RangeWatcher::new(store.clone(), SYNOD, ranges.clone());
         let (entries, revision, written) = Default::default();
-        Self { store, ranges, watcher, entries, revision, written }
+        Self { store, ranges, watcher, entries, revision, written_revisions: written }
     }
 
     async fn put(&mut self, key: &str, value: &str) -> Revision {
@@ -56,7 +56,7 @@ impl CheckedMirror {
 
     fn record_write(&mut self, key: &str, revision: Revision) -> Revision {
         if self.ranges.iter().any(|range| range.contains(key.as_bytes())) {
-            self.written.insert(revision);
+            self.written_revisions.insert(revision);
         }
         revision
     }
@@ -75,11 +75,11 @@ impl CheckedMirror {
             self.entries.clear();
         } else {
             let reported: Vec<_> = update.changes().map(|(_, kv)| kv.mod_revision).collect();
-            let expected = self.written.range(self.revision.next()..=update.revision());
+            let expected = self.written_revisions.range(self.revision.next()..=update.revision());
             assert!(
                 reported.iter().eq(expected),
                 "{reported:?} of {:?} since {}",
-                self.written,
+                self.written_revisions,
                 self.revision
             );
         }
@@ -94,7 +94,7 @@ impl CheckedMirror {
 
     /// Waits for all outstanding updates, then compares the mirror with the store.
     async fn catch_up(&mut self) {
-        while self.written.last().is_some_and(|last| self.revision < *last) {
+        while self.written_revisions.last().is_some_and(|last| self.revision < *last) {
             self.next().await;
         }
         let listing = loop {
@@ -136,7 +136,7 @@ async fn resyncs_after_compaction() {
     for value in ["x", "y", "z"] {
         mirror.put("a/1", value).await;
     }
-    mirror.store.compact(SYNOD, mirror.written.last().copied().unwrap()).await.unwrap();
+    mirror.store.compact(SYNOD, mirror.written_revisions.last().copied().unwrap()).await.unwrap();
     assert!(mirror.next().await.is_snapshot());
     mirror.catch_up().await;
     mirror.put("a/1", "end").await;
