@@ -40,8 +40,10 @@ impl ClusterCa {
     /// Fails if the system's random number generator fails.
     pub fn create(cluster: ClusterId) -> Result<Self, Error> {
         let key = KeyPair::generate().map_err(Error::invalid(ERROR_SUBJECT))?;
-        let mut params =
-            params(&format!("Synod cluster {cluster}"), identity::cluster_uri(cluster))?;
+        let mut params = certificate_params(
+            &format!("Synod cluster {cluster}"),
+            identity::cluster_uri(cluster),
+        )?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         let certificate = params.self_signed(&key).map_err(Error::invalid(ERROR_SUBJECT))?;
@@ -67,7 +69,7 @@ impl ClusterCa {
         let key = parse_key(pem, ERROR_SUBJECT)?;
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes())
             .map_err(Error::invalid(ERROR_SUBJECT))?;
-        let uri = identity::uri(&certificate)?;
+        let uri = identity::certificate_uri(&certificate)?;
         let cluster = identity::parse_cluster_uri(&uri).ok_or_else(|| {
             Error::invalid(ERROR_SUBJECT)(format!("{uri} does not name a cluster"))
         })?;
@@ -151,13 +153,14 @@ impl ClusterCa {
         let request = CertificateSigningRequestDer::from(request);
         let request = CertificateSigningRequestParams::from_der(&request)
             .map_err(Error::invalid("the certificate request"))?;
-        let mut params = params(&format!("Synod member {}", identity.member), identity.uri())?;
+        let mut params =
+            certificate_params(&format!("Synod member {}", identity.member), identity.uri())?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
         for host in hosts {
-            params.subject_alt_names.push(host_name(host)?);
+            params.subject_alt_names.push(subject_alt_name(host)?);
         }
         let certificate = params
             .signed_by(&request.public_key, &self.issuer)
@@ -172,7 +175,7 @@ impl std::fmt::Debug for ClusterCa {
     }
 }
 
-fn params(name: &str, uri: String) -> Result<CertificateParams, Error> {
+fn certificate_params(name: &str, uri: String) -> Result<CertificateParams, Error> {
     let mut params = CertificateParams::default();
     let now = SystemTime::now();
     params.not_before = (now - CLOCK_SKEW).into();
@@ -184,7 +187,7 @@ fn params(name: &str, uri: String) -> Result<CertificateParams, Error> {
     Ok(params)
 }
 
-fn host_name(host: &str) -> Result<SanType, Error> {
+fn subject_alt_name(host: &str) -> Result<SanType, Error> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(address));
     }

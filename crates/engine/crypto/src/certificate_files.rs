@@ -32,7 +32,7 @@ pub(crate) struct CertificateFiles {
 /// The last valid certificate and the most recently seen file metadata.
 #[derive(Debug)]
 struct CachedCertificate {
-    pair: Arc<CertifiedKey>,
+    certified_key: Arc<CertifiedKey>,
     stamps: PemFileStamps,
     checked_at: Instant,
 }
@@ -44,8 +44,9 @@ impl CertificateFiles {
     /// Loads a certificate chain, leaf first, and its key from PEM files.
     pub(crate) fn open(certificate: &Path, key: &Path) -> Result<Self, Error> {
         let stamps = stat_files(certificate, key);
-        let pair = Arc::new(load(certificate, key)?);
-        let cache = Mutex::new(CachedCertificate { pair, stamps, checked_at: Instant::now() });
+        let certified_key = Arc::new(load(certificate, key)?);
+        let cache =
+            Mutex::new(CachedCertificate { certified_key, stamps, checked_at: Instant::now() });
         Ok(Self { certificate: certificate.into(), key: key.into(), cache })
     }
 
@@ -57,17 +58,17 @@ impl CertificateFiles {
             let stamps = stat_files(&self.certificate, &self.key);
             if stamps != cache.stamps {
                 cache.stamps = stamps;
-                self.reload(&mut cache.pair);
+                self.reload(&mut cache.certified_key);
             }
         }
-        Arc::clone(&cache.pair)
+        Arc::clone(&cache.certified_key)
     }
 
-    fn reload(&self, pair: &mut Arc<CertifiedKey>) {
+    fn reload(&self, certified_key: &mut Arc<CertifiedKey>) {
         let file = self.certificate.display();
         match load(&self.certificate, &self.key) {
             Ok(new) => {
-                *pair = Arc::new(new);
+                *certified_key = Arc::new(new);
                 tracing::info!(%file, "reloaded the certificate");
             }
             Err(error) => {
@@ -122,7 +123,7 @@ mod tests {
     #[test]
     fn reloads_once_both_files_are_valid() {
         let directory = tempfile::tempdir().unwrap();
-        let [certificate, key, new] =
+        let [certificate, key, renewed_path] =
             ["certificate", "key", "new"].map(|name| directory.path().join(name));
         let authority = ClusterCa::create(ClusterId::new(1)).unwrap();
         // Use names of different lengths, since two writes may get the same modification time.
@@ -139,12 +140,12 @@ mod tests {
         let start = files.cache.lock().unwrap().checked_at;
         let presented = |seconds| files.current(start + Duration::from_secs(seconds)).cert.clone();
 
-        let renewed = issue("renewed.example", &new);
-        std::fs::copy(&new, &certificate).unwrap();
+        let renewed = issue("renewed.example", &renewed_path);
+        std::fs::copy(&renewed_path, &certificate).unwrap();
         assert_eq!(presented(1), old, "the key is not there yet");
         std::fs::write(&key, "half a k").unwrap();
         assert_eq!(presented(2), old, "the key is half written");
-        std::fs::copy(&new, &key).unwrap();
+        std::fs::copy(&renewed_path, &key).unwrap();
         assert_eq!(presented(2), old, "the check interval has not elapsed");
         assert_eq!(presented(3), renewed);
         std::fs::remove_file(&key).unwrap();

@@ -71,7 +71,7 @@ impl MemberCredentials {
         let identity = MemberIdentity::from_certificate(certificate)?;
         let credentials = Self { identity, key, certificates };
         // Building a TLS configuration checks that the key matches the certificate.
-        member_tls::member_server(&credentials)?;
+        member_tls::member_server_config(&credentials)?;
         Ok(credentials)
     }
 

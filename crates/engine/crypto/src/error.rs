@@ -22,7 +22,7 @@ pub enum Error {
         reason: String,
     },
     #[error("the system's random number generator failed")]
-    Random,
+    RngFailed,
 }
 
 impl Error {

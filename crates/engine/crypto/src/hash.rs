@@ -81,7 +81,7 @@ pub fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
 /// Fails if the system's random number generator is unavailable, which does not happen after boot.
 pub fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| Error::Random)?;
+    ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| Error::RngFailed)?;
     Ok(bytes)
 }
 
@@ -94,13 +94,13 @@ mod tests {
     /// FIPS 180-2, appendix B.1; RFC 4231, test case 2.
     #[test]
     fn published_vectors() {
-        let abc = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
-        assert_eq!(hex(&sha256(b"abc")), abc);
-        let mut parts = Sha256::default();
-        [b"a", b"b", b"c"].into_iter().for_each(|part| parts.update(part));
-        assert_eq!(hex(&parts.finish()), abc);
-        let jefe = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
-        assert_eq!(hex(&hmac_sha256(b"Jefe", b"what do ya want for nothing?")), jefe);
+        let expected_digest = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+        assert_eq!(hex(&sha256(b"abc")), expected_digest);
+        let mut hasher = Sha256::default();
+        [b"a", b"b", b"c"].into_iter().for_each(|part| hasher.update(part));
+        assert_eq!(hex(&hasher.finish()), expected_digest);
+        let expected_hmac = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
+        assert_eq!(hex(&hmac_sha256(b"Jefe", b"what do ya want for nothing?")), expected_hmac);
     }
 
     #[test]

@@ -21,7 +21,7 @@ impl MemberIdentity {
     /// # Errors
     /// Fails if it is not a member certificate.
     pub fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
-        let uri = uri(certificate)?;
+        let uri = certificate_uri(certificate)?;
         Self::parse(&uri).ok_or_else(|| Error::Invalid {
             what: "the certificate",
             reason: format!("{uri} does not name a member"),
@@ -60,7 +60,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
 }
 
 /// Returns the only URI among a certificate's subject alternative names.
-pub(crate) fn uri(certificate: &CertificateDer<'_>) -> Result<String, Error> {
+pub(crate) fn certificate_uri(certificate: &CertificateDer<'_>) -> Result<String, Error> {
     let invalid = Error::invalid("the certificate");
     let (_, parsed) =
         X509Certificate::from_der(certificate).map_err(Error::invalid("the certificate"))?;

@@ -17,15 +17,15 @@ const PREFIX: &str = "synod-join-";
 /// `Display` prints the full token; `Debug` hides it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    authority: Sha256Digest,
+    ca_digest: Sha256Digest,
     secret: [u8; 32],
 }
 
 impl JoinToken {
     /// Returns the CA's digest, for [`ClusterTrust::Digest`](crate::ClusterTrust::Digest).
     #[must_use]
-    pub fn authority(&self) -> Sha256Digest {
-        self.authority
+    pub fn ca_digest(&self) -> Sha256Digest {
+        self.ca_digest
     }
 }
 
@@ -37,7 +37,7 @@ impl fmt::Debug for JoinToken {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = [self.authority, self.secret].concat();
+        let bytes = [self.ca_digest, self.secret].concat();
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 }
@@ -48,9 +48,9 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<Self, JoinTokenError> {
         let text = text.trim().strip_prefix(PREFIX).ok_or(JoinTokenError::Malformed)?;
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| JoinTokenError::Malformed)?;
-        let (authority, secret) = bytes.split_at_checked(32).ok_or(JoinTokenError::Malformed)?;
+        let (ca_digest, secret) = bytes.split_at_checked(32).ok_or(JoinTokenError::Malformed)?;
         let array = |bytes: &[u8]| bytes.try_into().map_err(|_| JoinTokenError::Malformed);
-        Ok(Self { authority: array(authority)?, secret: array(secret)? })
+        Ok(Self { ca_digest: array(ca_digest)?, secret: array(secret)? })
     }
 }
 
@@ -84,7 +84,7 @@ impl JoinTokens {
         now: SystemTime,
         valid_for: Duration,
     ) -> Result<JoinToken, Error> {
-        let token = JoinToken { authority: authority.digest(), secret: random()? };
+        let token = JoinToken { ca_digest: authority.digest(), secret: random()? };
         self.0.retain(|_, expires| *expires > unix_seconds(now));
         self.0.insert(sha256(&token.secret), unix_seconds(now + valid_for));
         Ok(token)
@@ -145,11 +145,11 @@ mod tests {
         let now = SystemTime::now();
         let mut tokens = JoinTokens::default();
         let used = tokens.create(&authority, now, HOUR).unwrap();
-        let late = tokens.create(&authority, now, HOUR).unwrap();
+        let expired = tokens.create(&authority, now, HOUR).unwrap();
         let mut tokens: JoinTokens = decode_all(&encode_to_vec(&tokens)).unwrap();
         assert_eq!(tokens.redeem(&used, now), Ok(()));
         assert_eq!(tokens.redeem(&used, now), Err(JoinTokenError::Unknown));
-        assert_eq!(tokens.redeem(&late, now + HOUR), Err(JoinTokenError::Expired));
+        assert_eq!(tokens.redeem(&expired, now + HOUR), Err(JoinTokenError::Expired));
         assert_eq!(tokens, JoinTokens::default());
     }
 
@@ -161,7 +161,7 @@ mod tests {
         let text = token.to_string();
         assert_eq!(text.len(), PREFIX.len() + 86);
         assert_eq!(text.parse::<JoinToken>().unwrap(), token);
-        assert_eq!(token.authority(), authority.digest());
+        assert_eq!(token.ca_digest(), authority.digest());
         let stored = encode_to_vec(&tokens);
         assert!(!stored.windows(32).any(|window| window == token.secret));
         for text in ["", "synod-join-", "synod-join-AAAA", &text[1..], &text[..text.len() - 2]] {

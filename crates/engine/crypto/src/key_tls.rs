@@ -27,15 +27,15 @@ const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0
 /// Returns a server configuration that authenticates with `key`. Clients must authenticate too,
 /// with any key.
 #[must_use]
-pub fn key_server(key: &SigningKey) -> Arc<ServerConfig> {
-    server(certified(&key.public_key(), key))
+pub fn raw_key_server_config(key: &SigningKey) -> Arc<ServerConfig> {
+    build_server_config(certified_key(&key.public_key(), key))
 }
 
 /// Returns a client configuration that authenticates with `key`. Servers must authenticate too,
 /// with any key.
 #[must_use]
-pub fn key_client(key: &SigningKey) -> Arc<ClientConfig> {
-    client(certified(&key.public_key(), key))
+pub fn raw_key_client_config(key: &SigningKey) -> Arc<ClientConfig> {
+    build_client_config(certified_key(&key.public_key(), key))
 }
 
 /// Returns the peer's authenticated key once the handshake is complete.
@@ -45,30 +45,30 @@ pub fn peer_key(connection: &CommonState) -> Option<PublicKey> {
     parse_spki(presented.first()?).ok()
 }
 
-fn server(own: Arc<CertifiedKey>) -> Arc<ServerConfig> {
+fn build_server_config(local_key: Arc<CertifiedKey>) -> Arc<ServerConfig> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .expect("the provider speaks TLS 1.3")
         .with_client_cert_verifier(Arc::new(AnyKeyVerifier))
-        .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
+        .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(local_key)));
     // Disable resumption, so that every connection proves possession of its key.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config)
 }
 
-fn client(own: Arc<CertifiedKey>) -> Arc<ClientConfig> {
+fn build_client_config(local_key: Arc<CertifiedKey>) -> Arc<ClientConfig> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .expect("the provider speaks TLS 1.3")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyKeyVerifier))
-        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own)));
+        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(local_key)));
     config.resumption = Resumption::disabled();
     Arc::new(config)
 }
 
-fn certified(presented: &PublicKey, key: &SigningKey) -> Arc<CertifiedKey> {
+fn certified_key(presented: &PublicKey, key: &SigningKey) -> Arc<CertifiedKey> {
     let key = PrivateKeyDer::Pkcs8(key.to_pkcs8().into());
     let key = provider().key_provider.load_private_key(key).expect("every seed is a key");
     Arc::new(CertifiedKey::new(vec![[&SPKI_PREFIX[..], presented].concat().into()], key))
@@ -112,7 +112,7 @@ impl ServerCertVerifier for AnyKeyVerifier {
     fn verify_tls12_signature(
         &self,
         _message: &[u8],
-        _shown: &CertificateDer<'_>,
+        _presented: &CertificateDer<'_>,
         _signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         Err(PeerIncompatible::Tls12NotOffered.into())
@@ -153,7 +153,7 @@ impl ClientCertVerifier for AnyKeyVerifier {
     fn verify_tls12_signature(
         &self,
         _message: &[u8],
-        _shown: &CertificateDer<'_>,
+        _presented: &CertificateDer<'_>,
         _signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         Err(PeerIncompatible::Tls12NotOffered.into())
@@ -206,11 +206,17 @@ mod tests {
     #[test]
     fn requires_possession_of_presented_key() {
         let [one, two, other] = [1, 2, 3].map(|seed| SigningKey::from_seed([seed; 32]));
-        let seen = handshake(key_client(&one), key_server(&two));
-        assert_eq!(seen, Ok([Some(one.public_key()), Some(two.public_key())]));
-        let mismatched = || certified(&other.public_key(), &one);
+        let peer_keys = handshake(raw_key_client_config(&one), raw_key_server_config(&two));
+        assert_eq!(peer_keys, Ok([Some(one.public_key()), Some(two.public_key())]));
+        let mismatched = || certified_key(&other.public_key(), &one);
         let rejected = Err(CertificateError::BadSignature.into());
-        assert_eq!(handshake(client(mismatched()), key_server(&two)), rejected);
-        assert_eq!(handshake(key_client(&two), server(mismatched())), rejected);
+        assert_eq!(
+            handshake(build_client_config(mismatched()), raw_key_server_config(&two)),
+            rejected
+        );
+        assert_eq!(
+            handshake(raw_key_client_config(&two), build_server_config(mismatched())),
+            rejected
+        );
     }
 }

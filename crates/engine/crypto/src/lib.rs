@@ -38,14 +38,14 @@ mod trust;
 mod validity;
 
 pub use authority::ClusterCa;
-pub use credentials::member_tls::{member_client, member_server};
+pub use credentials::member_tls::{member_client_config, member_server_config};
 pub use credentials::{MemberCredentials, MemberKey};
 pub use error::Error;
 pub use hash::{HmacKey, Sha256, Sha256Digest, constant_time_eq, hmac_sha256, random, sha256};
 pub use host_credentials::HostCredentials;
 pub use identity::{MemberIdentity, common_name};
 pub use join_token::{JoinToken, JoinTokenError, JoinTokens};
-pub use key_tls::{key_client, key_server, peer_key};
+pub use key_tls::{peer_key, raw_key_client_config, raw_key_server_config};
 pub use password::PasswordHash;
 pub use provider::install_provider;
 pub use signer::Ed25519;

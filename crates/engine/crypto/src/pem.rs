@@ -9,9 +9,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use crate::Error;
 
 /// Parses the private key in a PEM text that may also contain certificates.
-pub(crate) fn parse_key(pem: &str, what: &'static str) -> Result<KeyPair, Error> {
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(Error::invalid(what))?;
-    KeyPair::try_from(&key).map_err(Error::invalid(what))
+pub(crate) fn parse_key(pem: &str, error_subject: &'static str) -> Result<KeyPair, Error> {
+    let key =
+        PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(Error::invalid(error_subject))?;
+    KeyPair::try_from(&key).map_err(Error::invalid(error_subject))
 }
 
 /// Parses the certificates in a PEM text, requiring at least one.

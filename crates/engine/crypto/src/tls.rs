@@ -41,7 +41,7 @@ pub fn server_config(
         .with_safe_default_protocol_versions()
         .map_err(Error::invalid(ERROR_SUBJECT))?;
     let verifier = |authorities, is_optional| {
-        let roots = Arc::new(roots(parse_certificates(authorities)?)?);
+        let roots = Arc::new(root_store(parse_certificates(authorities)?)?);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
         let verifier = if is_optional { verifier.allow_unauthenticated() } else { verifier };
         verifier.build().map_err(Error::invalid(ERROR_SUBJECT))
@@ -70,14 +70,14 @@ pub struct ClientCertificate<'a> {
 /// Fails if `authorities` contains no certificate, or the client certificate is invalid.
 pub fn client_config(
     authorities: &[u8],
-    own: Option<ClientCertificate<'_>>,
+    client_certificate: Option<ClientCertificate<'_>>,
     protocols: &[&str],
 ) -> Result<Arc<ClientConfig>, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(Error::invalid(ERROR_SUBJECT))?
-        .with_root_certificates(roots(parse_certificates(authorities)?)?);
-    let mut config = match own {
+        .with_root_certificates(root_store(parse_certificates(authorities)?)?);
+    let mut config = match client_certificate {
         None => builder.with_no_client_auth(),
         Some(ClientCertificate { certificate, key }) => {
             let files = CertificateFiles::open(certificate, key)?;
@@ -88,7 +88,7 @@ pub fn client_config(
     Ok(Arc::new(config))
 }
 
-pub(crate) fn roots(
+pub(crate) fn root_store(
     certificates: impl IntoIterator<Item = CertificateDer<'static>>,
 ) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();

@@ -15,7 +15,10 @@ use crate::pem::parse_certificates;
 /// Fails if a file is unreadable or invalid, or the key does not match the certificate.
 pub fn chain_expiry(certificate: &Path, key: &Path) -> Result<u64, Error> {
     let chain = load(certificate, key)?;
-    chain.cert.iter().try_fold(u64::MAX, |first, certificate| Ok(first.min(expiry(certificate)?)))
+    chain
+        .cert
+        .iter()
+        .try_fold(u64::MAX, |earliest, certificate| Ok(earliest.min(expiry(certificate)?)))
 }
 
 /// Returns the latest expiry time in a CA file, which holds both the old and the new CA during a
@@ -27,7 +30,7 @@ pub fn ca_expiry(path: &Path) -> Result<u64, Error> {
     let pem = std::fs::read(path).map_err(|source| Error::File { path: path.into(), source })?;
     parse_certificates(&pem)?
         .iter()
-        .try_fold(0, |last: u64, authority| Ok(last.max(expiry(authority)?)))
+        .try_fold(0, |latest: u64, authority| Ok(latest.max(expiry(authority)?)))
 }
 
 fn expiry(certificate: &CertificateDer<'_>) -> Result<u64, Error> {

@@ -101,7 +101,7 @@ pub async fn join(
         request;
     let key = token.is_some().then(MemberKey::create).transpose()?;
     let security = match (&token, host_credentials) {
-        (Some(token), _) => JoinSecurity::Trust(ClusterTrust::Digest(token.authority())),
+        (Some(token), _) => JoinSecurity::Trust(ClusterTrust::Digest(token.ca_digest())),
         (None, Some(credentials)) => JoinSecurity::HostCertificates(credentials),
         (None, None) if allow_insecure => JoinSecurity::None,
         (None, None) => JoinSecurity::LoopbackOnly,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_crypto::{ClusterTrust, HostCredentials, member_client};
+use synod_crypto::{ClusterTrust, HostCredentials, member_client_config};
 use tokio::io::AsyncWriteExt;
 
 use crate::dial::{DialError, OutboundAuth, OutboundConnection, dial, parse_response};
@@ -88,7 +88,7 @@ async fn dial_anonymously(
         JoinSecurity::LoopbackOnly => OutboundAuth::LoopbackOnly,
         JoinSecurity::None => OutboundAuth::None,
         JoinSecurity::Trust(trust) => OutboundAuth::MemberCertificates(
-            member_client(trust, None).map_err(std::io::Error::other)?.into(),
+            member_client_config(trust, None).map_err(std::io::Error::other)?.into(),
         ),
     };
     let hello = PeerHello { from: None, to: to.map(|to| (to, None)), feature_level: 0 };

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use synod_base::MemberId;
 use synod_crypto::ed25519::{PublicKey, SigningKey, to_hex};
-use synod_crypto::{key_client, key_server};
+use synod_crypto::{raw_key_client_config, raw_key_server_config};
 use synod_serve::LogThrottle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -113,7 +113,7 @@ impl Keyring {
 }
 
 fn tls(key: &SigningKey) -> (TlsAcceptor, TlsConnector) {
-    (key_server(key).into(), key_client(key).into())
+    (raw_key_server_config(key).into(), raw_key_client_config(key).into())
 }
 
 impl PinnedKey {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use synod_base::{GroupId, MemberId};
 use synod_crypto::ed25519::{PublicKey, SigningKey};
-use synod_crypto::{ClusterTrust, member_client, member_server};
+use synod_crypto::{ClusterTrust, member_client_config, member_server_config};
 use synod_peer_identity::LocalMembership;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::{TaskKind, Tasks};
@@ -289,10 +289,11 @@ fn build_auth(
             if credentials.identity() != options.identity {
                 return Err(TransportBindError::WrongCertificate);
             }
-            let server = member_server(credentials).map_err(TransportBindError::Certificate)?;
+            let server =
+                member_server_config(credentials).map_err(TransportBindError::Certificate)?;
             let trust = ClusterTrust::Authority(credentials.authority_certificate().clone());
-            let client =
-                member_client(trust, Some(credentials)).map_err(TransportBindError::Certificate)?;
+            let client = member_client_config(trust, Some(credentials))
+                .map_err(TransportBindError::Certificate)?;
             Ok((
                 InboundAuth::MemberCertificates(server.into()),
                 OutboundAuth::MemberCertificates(client.into()),

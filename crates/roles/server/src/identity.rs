@@ -100,7 +100,7 @@ async fn check_join_target(
         return Ok(());
     }
     let security = match token {
-        Some(token) => JoinSecurity::Trust(ClusterTrust::Digest(token.authority())),
+        Some(token) => JoinSecurity::Trust(ClusterTrust::Digest(token.ca_digest())),
         None => non_member_security(network(config, data_dir)?.map(|network| network.security)),
     };
     for address in peers.iter().map(|url| host_and_port(url).unwrap_or_else(|| url.clone())) {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
-use synod_crypto::{ClusterTrust, MemberCredentials, member_client};
+use synod_crypto::{ClusterTrust, MemberCredentials, member_client_config};
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::data_dir::DataDir;
@@ -19,5 +19,5 @@ pub fn credentials_file(data_dir: &DataDir) -> PathBuf {
 pub fn member_tls_config(data_dir: &DataDir) -> Result<Arc<ClientConfig>> {
     let credentials = MemberCredentials::load(&credentials_file(data_dir))?;
     let trust = ClusterTrust::Authority(credentials.authority_certificate().clone());
-    Ok(member_client(trust, Some(&credentials))?)
+    Ok(member_client_config(trust, Some(&credentials))?)
 }

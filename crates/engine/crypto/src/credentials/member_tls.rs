@@ -8,7 +8,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::provider::provider;
-use crate::tls::{ERROR_SUBJECT, roots};
+use crate::tls::{ERROR_SUBJECT, root_store};
 use crate::trust::MemberVerifier;
 use crate::{ClusterTrust, Error, MemberCredentials};
 
@@ -17,17 +17,17 @@ use crate::{ClusterTrust, Error, MemberCredentials};
 ///
 /// # Errors
 /// Fails if the key does not match the certificate.
-pub fn member_server(credentials: &MemberCredentials) -> Result<Arc<ServerConfig>, Error> {
+pub fn member_server_config(credentials: &MemberCredentials) -> Result<Arc<ServerConfig>, Error> {
     let provider = provider();
-    let roots = Arc::new(roots([credentials.authority_certificate().clone()])?);
-    let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
+    let roots = Arc::new(root_store([credentials.authority_certificate().clone()])?);
+    let client_verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
         .allow_unauthenticated()
         .build()
         .map_err(Error::invalid(ERROR_SUBJECT))?;
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .map_err(Error::invalid(ERROR_SUBJECT))?
-        .with_client_cert_verifier(clients)
+        .with_client_cert_verifier(client_verifier)
         .with_single_cert(credentials.certificates(), credentials.key())
         .map_err(Error::invalid(ERROR_SUBJECT))?;
     Ok(Arc::new(config))
@@ -38,7 +38,7 @@ pub fn member_server(credentials: &MemberCredentials) -> Result<Arc<ServerConfig
 ///
 /// # Errors
 /// Fails if the key does not match the certificate.
-pub fn member_client(
+pub fn member_client_config(
     trust: ClusterTrust,
     credentials: Option<&MemberCredentials>,
 ) -> Result<Arc<ClientConfig>, Error> {

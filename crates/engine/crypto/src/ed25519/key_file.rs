@@ -66,9 +66,11 @@ impl SigningKey {
     /// # Errors
     /// Fails if `path` exists, in which case it is left unchanged, or if the write fails.
     pub fn write_new(&self, path: &Path) -> Result<(), KeyFileError> {
-        create(path, &pem("PRIVATE KEY", &self.to_pkcs8())).map_err(|source| match source.kind() {
-            io::ErrorKind::AlreadyExists => KeyFileError::Exists { path: path.into() },
-            _ => KeyFileError::Write { path: path.into(), source },
+        create_private_file(path, &pem("PRIVATE KEY", &self.to_pkcs8())).map_err(|source| {
+            match source.kind() {
+                io::ErrorKind::AlreadyExists => KeyFileError::Exists { path: path.into() },
+                _ => KeyFileError::Write { path: path.into(), source },
+            }
         })
     }
 
@@ -83,7 +85,7 @@ impl SigningKey {
     }
 }
 
-fn create(path: &Path, text: &str) -> io::Result<()> {
+fn create_private_file(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let written = file
         .write_all(text.as_bytes())

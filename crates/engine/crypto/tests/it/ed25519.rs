@@ -51,21 +51,21 @@ const SMALL_ORDER: [&str; 14] = [
 ];
 
 /// The order of the group, little-endian.
-const ORDER: &str = "edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010";
+const GROUP_ORDER: &str = "edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010";
 
 /// No point has y = 2.
 const OFF_CURVE: &str = "0200000000000000000000000000000000000000000000000000000000000000";
 
 /// The first key of RFC 8032 as `openssl pkey` writes it, without the PEM header and footer.
-const OPENSSL: &str = "MC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g";
+const OPENSSL_KEY_BASE64: &str = "MC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g";
 
-fn bytes(hex: &str) -> Vec<u8> {
+fn hex_bytes(hex: &str) -> Vec<u8> {
     let byte = |index| u8::from_str_radix(&hex[index..index + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
-fn array<const N: usize>(hex: &str) -> [u8; N] {
-    bytes(hex).try_into().unwrap()
+fn hex_array<const N: usize>(hex: &str) -> [u8; N] {
+    hex_bytes(hex).try_into().unwrap()
 }
 
 fn pem(label: &str, body: &str) -> String {
@@ -100,11 +100,11 @@ fn add_to_s(mut signature: Signature, term: [u8; 32]) -> Signature {
 #[test]
 fn signs_and_verifies_rfc_8032_vectors() {
     for [seed, public, message, signature] in RFC_8032 {
-        let key = SigningKey::from_seed(array(seed));
+        let key = SigningKey::from_seed(hex_array(seed));
         assert_eq!(to_hex(&key.public_key()), public);
-        assert_eq!(key.sign(&bytes(message)), array(signature));
-        assert_validity(&array(public), &bytes(message), &array(signature), true);
-        assert_validity(&array(public), b"another message", &array(signature), false);
+        assert_eq!(key.sign(&hex_bytes(message)), hex_array(signature));
+        assert_validity(&hex_array(public), &hex_bytes(message), &hex_array(signature), true);
+        assert_validity(&hex_array(public), b"another message", &hex_array(signature), false);
     }
 }
 
@@ -112,11 +112,11 @@ fn signs_and_verifies_rfc_8032_vectors() {
 fn accepts_zip_215_vectors() {
     let mut all: Vec<(PublicKey, Signature)> = Vec::new();
     for key in SMALL_ORDER {
-        all.extend(SMALL_ORDER.map(|r| (array(key), array(&format!("{r:0<128}")))));
+        all.extend(SMALL_ORDER.map(|r| (hex_array(key), hex_array(&format!("{r:0<128}")))));
     }
     for (key, signature) in &all {
         assert_validity(key, b"Zcash", signature, true);
-        assert_validity(key, b"Zcash", &add_to_s(*signature, array(ORDER)), false);
+        assert_validity(key, b"Zcash", &add_to_s(*signature, hex_array(GROUP_ORDER)), false);
     }
     assert!(verify_all(all.iter().map(|(key, signature)| (key, b"Zcash", signature))));
 }
@@ -125,20 +125,20 @@ fn accepts_zip_215_vectors() {
 fn rejects_unreduced_scalar_and_off_curve_points() {
     let key = SigningKey::from_seed([1; 32]);
     let mut signature = key.sign(b"m");
-    assert_validity(&key.public_key(), b"m", &add_to_s(signature, array(ORDER)), false);
-    assert_validity(&array(OFF_CURVE), b"m", &signature, false);
-    signature[..32].copy_from_slice(&bytes(OFF_CURVE));
+    assert_validity(&key.public_key(), b"m", &add_to_s(signature, hex_array(GROUP_ORDER)), false);
+    assert_validity(&hex_array(OFF_CURVE), b"m", &signature, false);
+    signature[..32].copy_from_slice(&hex_bytes(OFF_CURVE));
     assert_validity(&key.public_key(), b"m", &signature, false);
 }
 
 #[test]
 fn two_wrong_signatures_do_not_cancel_out() {
     let key = SigningKey::from_seed([1; 32]);
-    let (mut more, mut less) = (key.sign(b"m"), key.sign(b"m"));
-    more[32] += 1;
-    less[32] -= 1;
+    let (mut s_plus_one, mut s_minus_one) = (key.sign(b"m"), key.sign(b"m"));
+    s_plus_one[32] += 1;
+    s_minus_one[32] -= 1;
     let key = key.public_key();
-    assert!(!verify_all([(&key, b"m", &more), (&key, b"m", &less)]));
+    assert!(!verify_all([(&key, b"m", &s_plus_one), (&key, b"m", &s_minus_one)]));
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn empty_batch_is_valid() {
 #[test]
 fn small_order_and_off_curve_keys_are_weak() {
     for key in SMALL_ORDER.into_iter().chain([OFF_CURVE]) {
-        assert!(is_weak(&array(key)), "{key}");
+        assert!(is_weak(&hex_array(key)), "{key}");
     }
     assert!(!is_weak(&SigningKey::generate().unwrap().public_key()));
 }
@@ -158,9 +158,9 @@ fn small_order_and_off_curve_keys_are_weak() {
 fn key_file_matches_openssl_and_is_never_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("key.pem");
-    let key = SigningKey::from_seed(array(RFC_8032[0][0]));
+    let key = SigningKey::from_seed(hex_array(RFC_8032[0][0]));
     key.write_new(&path).unwrap();
-    assert_eq!(std::fs::read_to_string(&path).unwrap(), pem("PRIVATE KEY", OPENSSL));
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), pem("PRIVATE KEY", OPENSSL_KEY_BASE64));
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let again = SigningKey::generate().unwrap().write_new(&path);
     assert!(matches!(again, Err(KeyFileError::Exists { .. })), "{again:?}");
@@ -173,11 +173,11 @@ fn errors_include_path_and_hint() {
     let path = directory.path().join("key.pem");
     let mut errors = vec![SigningKey::read(&path).unwrap_err()];
     errors.push(SigningKey::from_seed([1; 32]).write_new(&path.join("below")).unwrap_err());
-    let x25519 = OPENSSL.replace("K2Vw", "K2Vu");
+    let x25519 = OPENSSL_KEY_BASE64.replace("K2Vw", "K2Vu");
     for text in [
         String::new(),
-        pem("PUBLIC KEY", OPENSSL),
-        pem("PRIVATE KEY", &OPENSSL[..60]),
+        pem("PUBLIC KEY", OPENSSL_KEY_BASE64),
+        pem("PRIVATE KEY", &OPENSSL_KEY_BASE64[..60]),
         pem("PRIVATE KEY", &x25519),
     ] {
         std::fs::write(&path, text).unwrap();
@@ -191,6 +191,6 @@ fn errors_include_path_and_hint() {
 #[test]
 fn debug_shows_only_the_public_key() {
     let [seed, public, ..] = RFC_8032[0];
-    let debug = format!("{:?}", SigningKey::from_seed(array(seed)));
+    let debug = format!("{:?}", SigningKey::from_seed(hex_array(seed)));
     assert_eq!(debug, format!("SigningKey {{ public_key: \"{public}\", .. }}"));
 }

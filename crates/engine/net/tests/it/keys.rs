@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use synod_base::{ClusterId, GroupId, MemberId, checksum, encode_to_vec};
 use synod_crypto::ed25519::{PublicKey, SigningKey};
-use synod_crypto::{MemberIdentity, key_client, key_server};
+use synod_crypto::{MemberIdentity, raw_key_client_config, raw_key_server_config};
 use synod_net::{
     JoinRequestError, JoinSecurity, MessageBatch, PeerFrame, PeerHandler, PeerRequest,
     PeerRequestError, PeerSecurity, PeerTransport, TransportHandle, TransportOptions,
@@ -130,7 +130,7 @@ impl KeyedPeer {
     /// member 1.
     async fn connect_as(&self, member: u8, seed: u8) -> (client::TlsStream<TcpStream>, bool) {
         let stream = TcpStream::connect(self.address()).await.unwrap();
-        let tls = TlsConnector::from(key_client(&key(seed)));
+        let tls = TlsConnector::from(raw_key_client_config(&key(seed)));
         let mut stream = tls.connect("any".try_into().unwrap(), stream).await.unwrap();
         let from = Some(((ClusterId::new(1), id(member)), 7_u64));
         let hello = encode_to_vec(&((1_u8, from), (Some((id(1), Some(8_u64))), 1_u32)));
@@ -163,7 +163,8 @@ async fn accept_with(
     response: &[u8],
 ) -> server::TlsStream<TcpStream> {
     let (stream, _) = with_timeout(listener.accept()).await.unwrap();
-    let mut stream = TlsAcceptor::from(key_server(&key(seed))).accept(stream).await.unwrap();
+    let mut stream =
+        TlsAcceptor::from(raw_key_server_config(&key(seed))).accept(stream).await.unwrap();
     read_frame(&mut stream).await;
     write_frame(&mut stream, WELCOME, 0, response).await;
     stream

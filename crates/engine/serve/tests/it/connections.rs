@@ -124,7 +124,7 @@ async fn rejects_and_counts_plaintext_on_tls_listener() {
     let key = MemberKey::create().unwrap();
     let certificates = authority.issue(MemberId::new(1), &key.request().unwrap(), &[]).unwrap();
     let credentials = key.with_certificates(certificates).unwrap();
-    let tls = ListenerTls::new(synod_crypto::member_server(&credentials).unwrap());
+    let tls = ListenerTls::new(synod_crypto::member_server_config(&credentials).unwrap());
     let fronts = TestFronts::default();
     let address = fronts.start("clients", 1, Some(tls)).await;
     for refused in 1..=2 {
