@@ -59,7 +59,7 @@ impl AddressBook {
     pub fn addresses(&self) -> Vec<DialTarget> {
         let configured = self.configured.iter().map(|address| (address.as_str(), None));
         let learned = self.learned.iter().flat_map(|learned| {
-            let usable = learned.urls.iter().filter_map(|url| self.security.admit(url));
+            let usable = learned.urls.iter().filter_map(|url| self.security.allowed_address(url));
             usable.map(|address| (address, Some(learned.cluster)))
         });
         let mut addresses: Vec<DialTarget> = Vec::new();
@@ -82,7 +82,7 @@ impl LearnedUrls {
         is_from_loopback: bool,
     ) -> Self {
         let is_usable = |url: &String| {
-            split(url).is_some_and(|(address, _)| {
+            parse_url(url).is_some_and(|(address, _)| {
                 let is_unspecified = ip(address).is_some_and(|ip| ip.is_unspecified());
                 !is_unspecified && (is_from_loopback || !is_loopback(address))
             })
@@ -94,8 +94,8 @@ impl LearnedUrls {
 impl ConnectionSecurity {
     /// Returns the `host:port` of a learned URL, if a client with this security may connect to it.
     #[must_use]
-    pub fn admit(self, url: &str) -> Option<&str> {
-        let (address, is_tls) = split(url)?;
+    pub fn allowed_address(self, url: &str) -> Option<&str> {
+        let (address, is_tls) = parse_url(url)?;
         match self {
             Self::PlaintextPassword => None,
             Self::Plain => (!is_tls).then_some(address),
@@ -112,7 +112,7 @@ pub fn is_loopback(address: &str) -> bool {
 }
 
 /// Returns a URL's `host:port`, and whether it uses TLS.
-fn split(url: &str) -> Option<(&str, bool)> {
+fn parse_url(url: &str) -> Option<(&str, bool)> {
     let (scheme, rest) = url.split_once("://")?;
     let is_tls = match scheme {
         "http" | "synod" => false,

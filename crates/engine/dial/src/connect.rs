@@ -31,14 +31,14 @@ pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 /// # Errors
 /// Fails with the last address's error if none accepts in time.
 pub async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in addresses {
         match with_timeout(TcpStream::connect(address)).await {
             Ok(stream) => return Ok(stream),
-            Err(failed) => error = failed,
+            Err(attempt_error) => last_error = attempt_error,
         }
     }
-    Err(error)
+    Err(last_error)
 }
 
 async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
