@@ -48,18 +48,21 @@ type LazyToken = Arc<OnceCell<Option<HeaderValue>>>;
 /// Credentials and their current token. Clones share the token.
 #[derive(Clone, Debug)]
 pub(crate) struct EtcdLogin {
-    user: Arc<EtcdCredentials>,
+    credentials: Arc<EtcdCredentials>,
     token: Arc<Mutex<LazyToken>>,
 }
 
 impl EtcdLogin {
-    pub(crate) fn new(user: EtcdCredentials) -> Self {
-        Self { user: Arc::new(user), token: Arc::default() }
+    pub(crate) fn new(credentials: EtcdCredentials) -> Self {
+        Self { credentials: Arc::new(credentials), token: Arc::default() }
     }
 
     /// Returns a login that keeps the current token, even if this login renews it.
     pub(crate) fn pin_token(&self) -> Self {
-        Self { user: Arc::clone(&self.user), token: Arc::new(Mutex::new(self.token())) }
+        Self {
+            credentials: Arc::clone(&self.credentials),
+            token: Arc::new(Mutex::new(self.token())),
+        }
     }
 
     pub(crate) fn token(&self) -> LazyToken {
@@ -67,7 +70,7 @@ impl EtcdLogin {
     }
 
     /// Discards `rejected`, so that the next call fetches a new token.
-    pub(crate) fn renew(&self, rejected: &LazyToken) {
+    pub(crate) fn discard_token(&self, rejected: &LazyToken) {
         let mut token = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         // If several calls were rejected together, only the first discards the token.
         if Arc::ptr_eq(&token, rejected) {
@@ -91,7 +94,7 @@ impl EtcdLogin {
     }
 
     async fn authenticate(&self, channel: Channel) -> Result<Option<HeaderValue>, Status> {
-        let EtcdCredentials { name, password } = (*self.user).clone();
+        let EtcdCredentials { name, password } = (*self.credentials).clone();
         let request = AuthenticateRequest { name, password };
         let anonymous = AuthChannel { channel, login: None };
         match anonymous.unary(request).await {
@@ -187,7 +190,7 @@ impl Service<Request<Body>> for AuthChannel {
             if !is_token_rejected(response.headers()) {
                 return Ok(response);
             }
-            login.renew(&used_token);
+            login.discard_token(&used_token);
             let call =
                 async { Ok(login.call(retry_channel, retry_request.map(Body::new)).await?.0) };
             idle_timeout::enforce(len, call).await

@@ -90,14 +90,14 @@ impl Cluster for EtcdStore {
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
-        let what = "snapshots of etcd; take them with `etcdctl snapshot save`";
-        Box::pin(async { Err(Error::Unsupported { feature: what.into() }) })
+        let feature = "snapshots of etcd; take them with `etcdctl snapshot save`";
+        Box::pin(async { Err(Error::Unsupported { feature: feature.into() }) })
     }
 }
 
 async fn unsupported_change<T>() -> Result<T, ClusterChangeError> {
-    let what = "changing an etcd cluster; do it with `etcdctl member`";
-    Err(Error::Unsupported { feature: what.into() }.into())
+    let feature = "changing an etcd cluster; do it with `etcdctl member`";
+    Err(Error::Unsupported { feature: feature.into() }.into())
 }
 
 fn member_info(member: Member) -> MemberInfo {

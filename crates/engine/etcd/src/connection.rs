@@ -61,7 +61,7 @@ impl EtcdConnection {
     pub(crate) fn renew_token(&self) -> bool {
         let channel = self.channel.borrow();
         let logins = channel.login.as_ref().zip(self.watch_login.as_ref());
-        logins.inspect(|(login, rejected)| login.renew(&rejected.token())).is_some()
+        logins.inspect(|(login, rejected)| login.discard_token(&rejected.token())).is_some()
     }
 
     pub(crate) fn channel(&self) -> AuthChannel {

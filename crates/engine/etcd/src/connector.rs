@@ -36,10 +36,10 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub(crate) struct MemberConnector {
     endpoints: SharedEndpoints,
-    next: Arc<AtomicUsize>,
+    next_index: Arc<AtomicUsize>,
     tls: Option<TlsConnector>,
     /// The credentials, which are also used to check a discovered member's cluster id.
-    user: Option<EtcdCredentials>,
+    credentials: Option<EtcdCredentials>,
 }
 
 /// A TCP or TLS stream.
@@ -51,9 +51,9 @@ impl MemberConnector {
     pub(crate) fn new(
         endpoints: SharedEndpoints,
         tls: Option<Arc<ClientConfig>>,
-        user: Option<EtcdCredentials>,
+        credentials: Option<EtcdCredentials>,
     ) -> Self {
-        Self { endpoints, next: Arc::default(), tls: tls.map(Into::into), user }
+        Self { endpoints, next_index: Arc::default(), tls: tls.map(Into::into), credentials }
     }
 
     pub(crate) fn has_multiple_endpoints(&self) -> bool {
@@ -62,7 +62,7 @@ impl MemberConnector {
 
     /// Returns a new channel that connects and logs in lazily.
     pub(crate) fn auth_channel(&self) -> AuthChannel {
-        AuthChannel { channel: self.channel(), login: self.user.clone().map(EtcdLogin::new) }
+        AuthChannel { channel: self.channel(), login: self.credentials.clone().map(EtcdLogin::new) }
     }
 
     pub(crate) fn channel(&self) -> Channel {
@@ -76,13 +76,13 @@ impl MemberConnector {
     /// Connects to the first available member, starting after the one used last.
     async fn dial(&self) -> io::Result<Box<dyn MemberStream>> {
         let addresses = self.endpoints.addresses();
-        let first = self.next.load(Ordering::Relaxed);
+        let first = self.next_index.load(Ordering::Relaxed);
         let mut reasons = Vec::new();
         for index in first..first + addresses.len() {
             let address = &addresses[index % addresses.len()];
             match self.connect(address).await {
                 Ok(stream) => {
-                    self.next.store((index + 1) % addresses.len(), Ordering::Relaxed);
+                    self.next_index.store((index + 1) % addresses.len(), Ordering::Relaxed);
                     return Ok(stream);
                 }
                 Err(error) => reasons.push(format!("{}: {error}", address.address)),
@@ -105,7 +105,8 @@ impl MemberConnector {
         let stream: Box<dyn MemberStream> = match &self.tls {
             None => Box::new(stream),
             Some(tls) => {
-                let handshake = timeout(TLS_HANDSHAKE_TIMEOUT, tls.connect(host(address)?, stream));
+                let handshake =
+                    timeout(TLS_HANDSHAKE_TIMEOUT, tls.connect(tls_server_name(address)?, stream));
                 Box::new(handshake.await??)
             }
         };
@@ -118,7 +119,7 @@ impl MemberConnector {
     async fn check_cluster(&self, address: &str, expected: ClusterId) -> io::Result<()> {
         let single = Self {
             endpoints: SharedEndpoints::from_addresses([address]),
-            next: Arc::default(),
+            next_index: Arc::default(),
             ..self.clone()
         };
         let response = single.auth_channel().unary(MemberListRequest { linearizable: false }).await;
@@ -131,7 +132,7 @@ impl MemberConnector {
 }
 
 /// Returns the TLS server name for `host:port`.
-fn host(address: &str) -> io::Result<ServerName<'static>> {
+fn tls_server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     host.try_into().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
@@ -170,7 +171,7 @@ mod tests {
             MemberConnector::new(SharedEndpoints::from_addresses(&addresses), None, None);
         let next = async || {
             connector.dial().await.map(drop).unwrap();
-            connector.next.load(Ordering::Relaxed)
+            connector.next_index.load(Ordering::Relaxed)
         };
         assert_eq!(next().await, 1);
         drop(listeners.remove(1));

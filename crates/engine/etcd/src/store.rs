@@ -93,7 +93,7 @@ pub struct StorageUsage {
 pub struct EtcdStore {
     pub(crate) connection: EtcdConnection,
     prefix: KeyPrefix,
-    probe: KeyRange,
+    probe_key: KeyRange,
     tasks: Tasks,
 }
 
@@ -117,7 +117,7 @@ impl EtcdStore {
             let connection = EtcdConnection::new(connector, &options.tasks);
             let prefix = KeyPrefix::new(&options.prefix);
             let probe = KeyRange::key(options.probe_key.as_bytes());
-            let store = Self { connection, prefix, probe, tasks: options.tasks };
+            let store = Self { connection, prefix, probe_key: probe, tasks: options.tasks };
             let mut probed = store.probe().await;
             for _ in 1..count {
                 if probed.is_err() {
@@ -163,7 +163,7 @@ impl EtcdStore {
     }
 
     fn probe_request(&self) -> pb::RangeRequest {
-        let probe = RangeRequest::new(SYNOD, self.probe.clone());
+        let probe = RangeRequest::new(SYNOD, self.probe_key.clone());
         let request = RangeRequest { count_only: true, ..probe };
         self.prefix.range_request(&request)
     }
@@ -205,9 +205,9 @@ impl EtcdStore {
 
     /// Returns the compaction revision, or `compacted` if it cannot be determined. etcd reports it
     /// only to a watch that starts before it, so a compaction at revision 1 is never reported.
-    async fn compaction_revision(&self, compacted: Revision) -> Result<Revision, Error> {
+    async fn compaction_revision(&self, fallback: Revision) -> Result<Revision, Error> {
         let (sender, mut batches) = mpsc::channel(1);
-        let mut forwarder = self.watch_forwarder(self.probe.clone(), Revision::new(1));
+        let mut forwarder = self.watch_forwarder(self.probe_key.clone(), Revision::new(1));
         let responses =
             forwarder.open().await.map_err(|status| store_error(CallKind::Read, &status))?;
         let first_batch = async {
@@ -218,20 +218,21 @@ impl EtcdStore {
             }
         };
         match tokio::time::timeout(IDLE_TIMEOUT, first_batch).await {
-            Ok(Some(Err(Error::Rejected(KeyspaceError::Compacted { compacted, .. })))) => {
-                Ok(compacted)
-            }
+            Ok(Some(Err(Error::Rejected(KeyspaceError::Compacted {
+                compacted: fallback,
+                ..
+            })))) => Ok(fallback),
             Ok(Some(Err(error))) => Err(error),
-            _ => Ok(compacted),
+            _ => Ok(fallback),
         }
     }
 
-    fn watch_forwarder(&self, range: KeyRange, next: Revision) -> WatchForwarder {
+    fn watch_forwarder(&self, range: KeyRange, next_revision: Revision) -> WatchForwarder {
         WatchForwarder {
             connection: self.connection.clone(),
             prefix: self.prefix.clone(),
             range,
-            next_revision: next,
+            next_revision,
         }
     }
 
@@ -298,8 +299,8 @@ fn seconds(count: i64) -> Duration {
     Duration::from_secs(unsigned(count))
 }
 
-fn unsupported<T>(what: &'static str) -> Result<T, Error> {
-    Err(Error::Unsupported { feature: what.into() })
+fn unsupported<T>(feature: &'static str) -> Result<T, Error> {
+    Err(Error::Unsupported { feature: feature.into() })
 }
 
 impl Store for EtcdStore {
