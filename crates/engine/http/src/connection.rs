@@ -8,7 +8,7 @@ use synod_task::{BoxFuture, TaskKind, Tasks};
 
 use crate::{ByteStream, ClientBody};
 
-const SINGLE_REQUEST: TaskKind = TaskKind::transient("http-request");
+const SINGLE_REQUEST_TASK: TaskKind = TaskKind::transient("http-request");
 
 /// An HTTP/1 connection that supports upgrades. It closes once this handle and the last response
 /// are dropped.
@@ -52,6 +52,6 @@ pub fn send_once(
     request: Request<ClientBody>,
 ) -> BoxFuture<'static, hyper::Result<Response<Incoming>>> {
     Box::pin(async move {
-        HttpConnection::open(stream, &Tasks::new(), SINGLE_REQUEST).await?.send(request).await
+        HttpConnection::open(stream, &Tasks::new(), SINGLE_REQUEST_TASK).await?.send(request).await
     })
 }
