@@ -33,7 +33,7 @@ pub(crate) struct KnownPeer {
     /// quorum to update its record.
     pub(crate) former_urls: Vec<String>,
     /// The revision of the last `member update` seen for this member.
-    pub(crate) updated: Option<u64>,
+    pub(crate) update_revision: Option<u64>,
 }
 
 /// The stored form of a [`KnownPeer`].
@@ -65,11 +65,11 @@ impl KnownPeer {
         }
         let is_former =
             |url: &String| self.former_urls.iter().any(|former| is_same_address(former, url));
-        if record.updated > self.updated || !record.peer_urls.iter().any(is_former) {
+        if record.updated > self.update_revision || !record.peer_urls.iter().any(is_former) {
             self.peer_urls.clone_from(&record.peer_urls);
             self.former_urls.clear();
         }
-        self.updated = self.updated.max(record.updated);
+        self.update_revision = self.update_revision.max(record.updated);
     }
 }
 
@@ -80,11 +80,11 @@ impl AddressFile {
 
     /// Returns the stored addresses, or `None` if the file does not exist.
     pub(crate) fn read(&self) -> io::Result<Option<PeerAddresses>> {
-        Ok(self.read_peers()?.as_ref().map(addresses))
+        Ok(self.read_peers()?.as_ref().map(to_addresses))
     }
 
     pub(crate) fn write(&self, addresses: &PeerAddresses) -> io::Result<()> {
-        self.write_peers(&peers(addresses.iter().cloned()))
+        self.write_peers(&from_addresses(addresses.iter().cloned()))
     }
 
     pub(crate) fn read_peers(&self) -> io::Result<Option<KnownPeers>> {
@@ -98,14 +98,17 @@ impl AddressFile {
             let member = u64::from_str_radix(&id, 16);
             let member =
                 member.map_err(|_| io::Error::other(format!("invalid member id {id:?}")))?;
-            Ok((MemberId::new(member), KnownPeer { name, peer_urls, former_urls, updated }))
+            Ok((
+                MemberId::new(member),
+                KnownPeer { name, peer_urls, former_urls, update_revision: updated },
+            ))
         };
         entries.into_iter().map(peer).collect::<io::Result<_>>().map(Some)
     }
 
     pub(crate) fn write_peers(&self, peers: &KnownPeers) -> io::Result<()> {
         let to_stored = |(id, peer): (&MemberId, &KnownPeer)| {
-            let KnownPeer { name, peer_urls, former_urls, updated } = peer.clone();
+            let KnownPeer { name, peer_urls, former_urls, update_revision: updated } = peer.clone();
             StoredPeer { id: id.to_string(), name, peer_urls, former_urls, updated }
         };
         let entries: Vec<StoredPeer> = peers.iter().map(to_stored).collect();
@@ -114,12 +117,14 @@ impl AddressFile {
     }
 }
 
-pub(crate) fn addresses(peers: &KnownPeers) -> PeerAddresses {
+pub(crate) fn to_addresses(peers: &KnownPeers) -> PeerAddresses {
     peers.iter().map(|(id, peer)| (*id, peer.peer_urls.clone())).collect()
 }
 
 /// Creates unnamed peers from their addresses.
-pub(crate) fn peers(addresses: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> KnownPeers {
+pub(crate) fn from_addresses(
+    addresses: impl IntoIterator<Item = (MemberId, Vec<String>)>,
+) -> KnownPeers {
     let peer = |(id, peer_urls)| (id, KnownPeer { peer_urls, ..KnownPeer::default() });
     addresses.into_iter().map(peer).collect()
 }

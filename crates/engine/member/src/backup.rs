@@ -84,7 +84,7 @@ impl BackupSource {
     async fn take_snapshot(&self) -> Result<Vec<(File, u64)>, Error> {
         loop {
             let index = self.store.snapshot().await?;
-            match self.open(index) {
+            match self.open_snapshot_files(index) {
                 Ok(files) => return Ok(files),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(read_error(&error)),
@@ -92,7 +92,7 @@ impl BackupSource {
         }
     }
 
-    fn open(&self, index: LogIndex) -> io::Result<Vec<(File, u64)>> {
+    fn open_snapshot_files(&self, index: LogIndex) -> io::Result<Vec<(File, u64)>> {
         let open = |name: FileName| File::open(self.data_dir.join(name.to_string()));
         let snapshot = open(FileName::Snapshot(index))?;
         let records = synod_replica::snapshot_records(|offset, len| {

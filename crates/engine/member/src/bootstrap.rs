@@ -18,7 +18,7 @@ pub type PeerAddresses = Vec<(MemberId, Vec<String>)>;
 /// The identity, membership and peer addresses that a new member starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterBootstrap {
-    pub(crate) fresh: BootstrapConfig,
+    pub(crate) config: BootstrapConfig,
     pub(crate) addresses: PeerAddresses,
 }
 
@@ -30,13 +30,13 @@ impl ClusterBootstrap {
     pub fn single_member() -> io::Result<Self> {
         let (cluster, member) = (ClusterId::new(random_id()?), MemberId::new(random_id()?));
         let identity = StoreIdentity { cluster, member };
-        let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
-        Ok(Self { fresh, addresses: PeerAddresses::new() })
+        let config = BootstrapConfig { identity, membership: Membership::new([member]) };
+        Ok(Self { config, addresses: PeerAddresses::new() })
     }
 
     #[must_use]
     pub fn identity(&self) -> StoreIdentity {
-        self.fresh.identity
+        self.config.identity
     }
 
     #[must_use]
@@ -48,7 +48,7 @@ impl ClusterBootstrap {
     /// `addresses`.
     #[must_use]
     pub fn joining(identity: StoreIdentity, addresses: PeerAddresses) -> Self {
-        Self { fresh: BootstrapConfig { identity, membership: Membership::default() }, addresses }
+        Self { config: BootstrapConfig { identity, membership: Membership::default() }, addresses }
     }
 }
 
@@ -129,7 +129,7 @@ impl InitialCluster {
             StoreIdentity { cluster: self.cluster_id(&ids), member: self.member_id(urls) };
         let addresses = ids.iter().copied().zip(self.members().map(|(_, urls)| urls)).collect();
         Ok(ClusterBootstrap {
-            fresh: BootstrapConfig { identity, membership: Membership::new(ids) },
+            config: BootstrapConfig { identity, membership: Membership::new(ids) },
             addresses,
         })
     }
@@ -161,9 +161,9 @@ mod tests {
         for name in ["n1", "n2", "n3"] {
             let bootstrap = one.bootstrap_config(name).unwrap();
             assert_eq!(bootstrap, other.bootstrap_config(name).unwrap());
-            assert_eq!(bootstrap.fresh.identity.cluster, one.cluster_id(&member_ids(&one)));
+            assert_eq!(bootstrap.config.identity.cluster, one.cluster_id(&member_ids(&one)));
             assert_eq!(bootstrap.addresses.len(), 3);
-            ids.insert(bootstrap.fresh.identity.member);
+            ids.insert(bootstrap.config.identity.member);
         }
         assert_eq!(ids.into_iter().collect::<Vec<_>>(), sorted(member_ids(&one)));
     }
@@ -175,7 +175,7 @@ mod tests {
                 .unwrap()
                 .bootstrap_config("n1")
                 .unwrap()
-                .fresh
+                .config
                 .identity
         };
         let one = identity("token", THREE_MEMBERS);
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn ids_never_change() {
         let one = InitialCluster::parse("synod", "n1=http://127.0.0.1:2380").unwrap();
-        let identity = one.bootstrap_config("n1").unwrap().fresh.identity;
+        let identity = one.bootstrap_config("n1").unwrap().config.identity;
         assert_eq!(identity.member.to_string(), "fffe009e53f9ea79");
         assert_eq!(identity.cluster.to_string(), "298a8d86978e6345");
     }

@@ -43,17 +43,17 @@ impl fmt::Debug for MemberCluster {
 impl MemberCluster {
     pub(crate) fn new(
         data_dir: PathBuf,
-        known: KnownPeers,
+        known_peers: KnownPeers,
         rpc: RpcHandler,
         metrics: MetricsHandle,
     ) -> Self {
         let leader = rpc.leader.clone();
         let store = MemberStore::new(leader.clone());
         let backups = BackupSource { data_dir, store: store.clone(), leader: leader.clone() };
-        Self { backups, known_peers: known, rpc, metrics, store, leader }
+        Self { backups, known_peers, rpc, metrics, store, leader }
     }
 
-    async fn change(&self, request: LeaderRequest) -> Result<(), ClusterChangeError> {
+    async fn request_change(&self, request: LeaderRequest) -> Result<(), ClusterChangeError> {
         self.leader.call(request).await.map(drop)
     }
 }
@@ -73,8 +73,8 @@ impl Cluster for MemberCluster {
         Some(self.metrics.read())
     }
 
-    fn watch_revisions(&self) -> Option<Vec<WatchedRange>> {
-        Some(self.leader.watchers.read())
+    fn watched_ranges(&self) -> Option<Vec<WatchedRange>> {
+        Some(self.leader.watch_registry.read())
     }
 
     fn members(&self, consistency: Consistency) -> BoxFuture<'_, Result<Vec<MemberInfo>, Error>> {
@@ -116,11 +116,11 @@ impl Cluster for MemberCluster {
     }
 
     fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
-        Box::pin(self.change(LeaderRequest::RemoveMember(id)))
+        Box::pin(self.request_change(LeaderRequest::RemoveMember(id)))
     }
 
     fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
-        Box::pin(self.change(LeaderRequest::PromoteMember(id)))
+        Box::pin(self.request_change(LeaderRequest::PromoteMember(id)))
     }
 
     fn update_member(
@@ -129,16 +129,17 @@ impl Cluster for MemberCluster {
         peer_urls: Vec<String>,
     ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(async move {
-            let changed = self.change(LeaderRequest::UpdateMember(id, peer_urls.clone())).await;
+            let result =
+                self.request_change(LeaderRequest::UpdateMember(id, peer_urls.clone())).await;
             // A member that applies the leader's new address closes its connection before the
             // response arrives.
-            if let Err(ClusterChangeError::Store(Error::Unknown { .. })) = changed
+            if let Err(ClusterChangeError::Store(Error::Unknown { .. })) = result
                 && let Ok(roster) = MemberRoster::read(&self.store, Consistency::Serializable).await
                 && roster.records.get(&id).is_some_and(|record| record.peer_urls == peer_urls)
             {
                 return Ok(());
             }
-            changed
+            result
         })
     }
 

@@ -1,10 +1,10 @@
 //! The member's core, which feeds inputs to the replica and executes its outputs. Any thread may
 //! run it; see [`crate::combiner`].
 
+pub(crate) mod any_replica;
 pub(crate) mod mailbox;
 pub(crate) mod pbft_driver;
 pub(crate) mod pbft_request;
-pub(crate) mod protocol;
 mod waiters;
 
 use std::fmt;
@@ -20,8 +20,8 @@ use synod_store::{RecordsRequest, WatchBatch};
 
 use crate::clock::{MonotonicClock, wall_clock};
 use crate::combiner::Core;
+use crate::core_thread::any_replica::AnyReplica;
 use crate::core_thread::mailbox::{CoreMessage, Mailbox};
-use crate::core_thread::protocol::AnyReplica;
 use crate::core_thread::waiters::{PendingResponse, Waiters};
 use crate::disk_job::WriterJob;
 use crate::flight::FlightLog;
@@ -31,7 +31,7 @@ use crate::view::PeerActivity;
 
 /// The most messages handled per step. Their outputs are flushed together, so concurrent writes
 /// share a batch. The limit keeps timers from starving.
-const DRAIN_MAX: usize = 1024;
+const MESSAGES_PER_STEP_MAX: usize = 1024;
 
 /// The longest that a shutdown waits for in-flight requests.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The replica and its pending requests.
 pub(crate) struct CoreThread {
     replica: AnyReplica,
-    flight: Option<FlightLog>,
+    flight_log: Option<FlightLog>,
     clock: MonotonicClock,
     mailbox: Mailbox,
     messages: Receiver<CoreMessage>,
@@ -52,7 +52,7 @@ pub(crate) struct CoreThread {
     waiters: Waiters,
     slow_writes: SlowWriteTracker,
     /// Keyspace queries that arrived while a snapshot was loading. Each keeps its request permit.
-    deferred: Vec<CoreMessage>,
+    deferred_queries: Vec<CoreMessage>,
     /// Set by a shutdown request. The core stops at this time even if requests are pending.
     shutdown_deadline: Option<Time>,
     /// The time at which the parked core thread next checks the timers.
@@ -84,7 +84,7 @@ impl fmt::Debug for CoreThread {
 impl CoreThread {
     pub(crate) fn new(
         replica: AnyReplica,
-        flight: Option<FlightLog>,
+        flight_log: Option<FlightLog>,
         clock: MonotonicClock,
         mailbox: Mailbox,
         messages: Receiver<CoreMessage>,
@@ -93,7 +93,7 @@ impl CoreThread {
     ) -> Self {
         Self {
             replica,
-            flight,
+            flight_log,
             clock,
             mailbox,
             messages,
@@ -103,7 +103,7 @@ impl CoreThread {
             last_seen: PeerActivity::default(),
             waiters: Waiters::default(),
             slow_writes: SlowWriteTracker::default(),
-            deferred: Vec::new(),
+            deferred_queries: Vec::new(),
             shutdown_deadline: None,
             wakes_at: None,
         }
@@ -119,28 +119,28 @@ impl CoreThread {
 
 impl Core for CoreThread {
     fn step(&mut self) -> bool {
-        let (now, wall) = (self.clock.now(), wall_clock());
+        let (now, wall_time) = (self.clock.now(), wall_clock());
         if self.replica.next_timeout().is_some_and(|timeout| timeout <= now) {
             self.handle_input(now, ReplicaInput::Timeout);
         }
-        let mut budget = DRAIN_MAX;
+        let mut budget = MESSAGES_PER_STEP_MAX;
         while budget > 0
             && let Ok(message) = self.messages.try_recv()
         {
-            self.on_message(now, wall, message);
+            self.on_message(now, wall_time, message);
             budget -= 1;
         }
         if !self.replica.is_loading() {
-            for message in std::mem::take(&mut self.deferred) {
-                self.on_message(now, wall, message);
+            for message in std::mem::take(&mut self.deferred_queries) {
+                self.on_message(now, wall_time, message);
             }
         }
         let mut outputs = self.replica.flush(now);
-        if let Some(flight) = &mut self.flight {
-            flight.recorder.flush(now, &outputs);
+        if let Some(flight_log) = &mut self.flight_log {
+            flight_log.recorder.flush(now, &outputs);
         }
         self.execute_outputs(now, &mut outputs);
-        self.slow_writes.record_slowest(now, wall, || self.replica.write_role());
+        self.slow_writes.record_slowest(now, wall_time, || self.replica.write_role());
         budget > 0
     }
 
@@ -178,18 +178,18 @@ impl CoreThread {
     }
 
     fn handle_input(&mut self, now: Time, input: ReplicaInput) {
-        if let Some(flight) = &mut self.flight {
-            flight.recorder.record_input(now, &input);
+        if let Some(flight_log) = &mut self.flight_log {
+            flight_log.recorder.record_input(now, &input);
         }
         self.replica.handle_input(now, input);
     }
 
-    fn on_message(&mut self, now: Time, wall: Time, message: CoreMessage) {
+    fn on_message(&mut self, now: Time, wall_time: Time, message: CoreMessage) {
         let input = match message {
             CoreMessage::WatchLastPosition(..) | CoreMessage::Stats(..)
                 if self.replica.is_loading() =>
             {
-                return self.deferred.push(message);
+                return self.deferred_queries.push(message);
             }
             CoreMessage::ChangeMembership(change, responder, permit) => {
                 ReplicaInput::ChangeMembership {
@@ -197,14 +197,14 @@ impl CoreThread {
                     change,
                 }
             }
-            CoreMessage::Checksum(index, response, _permit) => {
-                let _ = response.send(Ok(self.replica.checksum_at(index)));
+            CoreMessage::Checksum(index, responder, _permit) => {
+                let _ = responder.send(Ok(self.replica.checksum_at(index)));
                 return;
             }
             CoreMessage::Command(origin, command, submitted, responder, permit) => {
                 let timing = self.slow_writes.start_write(self.clock.at(submitted), now);
                 let token = self.waiters.add(PendingResponse::Applied(responder, timing), permit);
-                let request = CommandRequest { origin, time: wall, command };
+                let request = CommandRequest { origin, time: wall_time, command };
                 ReplicaInput::Propose { token, request }
             }
             CoreMessage::Disk(completion) => {
@@ -224,8 +224,9 @@ impl CoreThread {
                 return;
             }
             CoreMessage::FlightRecording(responder, _permit) => {
-                let flight = self.flight.as_ref();
-                let _ = responder.send(Ok(flight.map(|flight| flight.recorder.recording())));
+                let flight_log = self.flight_log.as_ref();
+                let _ = responder
+                    .send(Ok(flight_log.map(|flight_log| flight_log.recorder.recording())));
                 return;
             }
             CoreMessage::LeaseKeepAlive(lease, responder, permit) => ReplicaInput::LeaseKeepAlive {
@@ -250,19 +251,13 @@ impl CoreThread {
                 return;
             }
             CoreMessage::ReadRecords(request, consistency, responder, permit) => {
-                let consistency = self.replica.consistency(consistency);
+                let consistency = self.replica.effective_consistency(consistency);
                 let token = self.waiters.add(PendingResponse::Records(responder), permit);
-                let RecordsRequest { keyspace, selector: pick, bytes_max, wait: _ } = request;
-                ReplicaInput::ReadRecords {
-                    token,
-                    keyspace,
-                    selector: pick,
-                    bytes_max,
-                    consistency,
-                }
+                let RecordsRequest { keyspace, selector, bytes_max, wait: _ } = request;
+                ReplicaInput::ReadRecords { token, keyspace, selector, bytes_max, consistency }
             }
             CoreMessage::Read(request, consistency, responder, permit) => {
-                let consistency = self.replica.consistency(consistency);
+                let consistency = self.replica.effective_consistency(consistency);
                 let token = self.waiters.add(PendingResponse::Range(responder), permit);
                 ReplicaInput::Read { token, request, consistency }
             }
@@ -355,7 +350,7 @@ impl CoreThread {
                 }
                 ReplicaOutput::Halt { reason } => {
                     tracing::error!(reason, "the member stopped");
-                    self.flight.iter().for_each(FlightLog::save);
+                    self.flight_log.iter().for_each(FlightLog::save);
                     self.mailbox.set_stop_reason(&reason);
                     self.disk = None;
                 }

@@ -63,22 +63,22 @@ pub(crate) fn read_file(
     offset: u64,
     len: usize,
 ) -> Result<Vec<u8>, ImageReadError> {
-    let read_error = |error: io::Error, is_damage| ImageReadError {
+    let read_error = |error: io::Error, is_corruption| ImageReadError {
         file,
         reason: error.to_string(),
-        is_corruption: is_damage,
+        is_corruption,
     };
     // A failure to open is not partial corruption: no part of the file can be recovered.
     let opened = File::open(path.join(file.to_string()));
     let opened = opened.and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
-    let (content, file_len) = opened.map_err(|error| read_error(error, false))?;
-    read(&content, file_len, offset, len).map_err(|error| {
-        let is_damage = synod_sys::file::is_corruption(&error);
-        read_error(error, is_damage)
+    let (handle, file_len) = opened.map_err(|error| read_error(error, false))?;
+    read_range(&handle, file_len, offset, len).map_err(|error| {
+        let is_corruption = synod_sys::file::is_corruption(&error);
+        read_error(error, is_corruption)
     })
 }
 
-fn read(file: &File, file_len: u64, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+fn read_range(file: &File, file_len: u64, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     // `len` may come from corrupt data, so clamp it to the file's size.
     let remaining = usize::try_from(file_len.saturating_sub(offset)).unwrap_or(usize::MAX);
     let mut bytes = vec![0; remaining.min(len)];

@@ -44,14 +44,14 @@ pub(crate) struct DivergenceMonitor {
     leader: LeaderClient,
     data_dir: PathBuf,
     comparisons: PeerComparisons,
-    declines: BTreeMap<MemberId, u32>,
+    consecutive_declines: BTreeMap<MemberId, u32>,
     rounds: u64,
 }
 
 impl DivergenceMonitor {
     pub(crate) fn new(id: MemberId, leader: LeaderClient, data_dir: PathBuf) -> Self {
-        let (comparisons, declines) = Default::default();
-        Self { id, leader, data_dir, comparisons, declines, rounds: 0 }
+        let (comparisons, consecutive_declines) = Default::default();
+        Self { id, leader, data_dir, comparisons, consecutive_declines, rounds: 0 }
     }
 
     /// Runs until it is cancelled.
@@ -66,7 +66,7 @@ impl DivergenceMonitor {
             sleep(RETRY_DELAY).await;
         }
         loop {
-            match self.round(&peers).await {
+            match self.compare_with_voters(&peers).await {
                 Ok(DivergenceDecision::Serve) => self.resume(),
                 Ok(DivergenceDecision::Suspend) => self.suspend(),
                 Ok(DivergenceDecision::Stop) => break,
@@ -78,12 +78,17 @@ impl DivergenceMonitor {
         std::future::pending::<()>().await;
     }
 
-    async fn round(&mut self, peers: &TransportHandle) -> Result<DivergenceDecision, Error> {
+    async fn compare_with_voters(
+        &mut self,
+        peers: &TransportHandle,
+    ) -> Result<DivergenceDecision, Error> {
         let voters = voters(self.id, &self.leader.view().await?.membership, &[]);
         self.rounds += 1;
         self.leader.mailbox.send_to_core_thread(CoreMessage::RecordChecksums(true));
         let mut probes = JoinSet::new();
-        for peer in connected(peers).filter(|peer| voters.contains(peer) && self.is_due(*peer)) {
+        for peer in
+            connected_peers(peers).filter(|peer| voters.contains(peer) && self.is_probe_due(*peer))
+        {
             let probe = probe::compare(self.leader.mailbox.clone(), peers.clone(), peer);
             probes.spawn(async move { (peer, timeout(ROUND_TIMEOUT, probe).await) });
         }
@@ -105,15 +110,15 @@ impl DivergenceMonitor {
         Ok(self.comparisons.decide(self.id, &voters, &results))
     }
 
-    fn is_due(&self, peer: MemberId) -> bool {
-        self.declines.get(&peer).is_none_or(|declines| *declines < DECLINES_MAX)
+    fn is_probe_due(&self, peer: MemberId) -> bool {
+        self.consecutive_declines.get(&peer).is_none_or(|declines| *declines < DECLINES_MAX)
             || self.rounds.is_multiple_of(BACKOFF_ROUNDS)
     }
 
     fn on_outcome(&mut self, peer: MemberId, outcome: ProbeOutcome) -> Option<ChecksumComparison> {
         match outcome {
             ProbeOutcome::Compared(index, comparison) => {
-                self.declines.remove(&peer);
+                self.consecutive_declines.remove(&peer);
                 if comparison == ChecksumComparison::Mismatch
                     && self.comparisons.get(peer) != Some(comparison)
                 {
@@ -122,7 +127,7 @@ impl DivergenceMonitor {
                 Some(comparison)
             }
             ProbeOutcome::Declined => {
-                *self.declines.entry(peer).or_default() += 1;
+                *self.consecutive_declines.entry(peer).or_default() += 1;
                 None
             }
             ProbeOutcome::Failed => None,
@@ -153,7 +158,7 @@ impl DivergenceMonitor {
             tracing::warn!(%error, "failed to mark the data directory as diverged; the next start compares again");
         }
         let mut notifications = JoinSet::new();
-        for peer in connected(peers) {
+        for peer in connected_peers(peers) {
             let peers = peers.clone();
             notifications.spawn(async move {
                 peers.request(peer, topic::DIVERGED, &[], NOTIFY_TIMEOUT).await
@@ -168,6 +173,6 @@ impl DivergenceMonitor {
     }
 }
 
-fn connected(peers: &TransportHandle) -> impl Iterator<Item = MemberId> {
+fn connected_peers(peers: &TransportHandle) -> impl Iterator<Item = MemberId> {
     peers.peers().into_iter().filter(|peer| peer.connected.is_some()).map(|peer| peer.member)
 }

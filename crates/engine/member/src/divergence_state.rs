@@ -21,7 +21,7 @@ impl DivergenceState {
         self.is_suspended.load(Ordering::Relaxed)
     }
 
-    pub(crate) async fn verified(&self) {
+    pub(crate) async fn wait_until_verified(&self) {
         // `self` owns the sender, so the channel stays open.
         let _ = self.is_verified.subscribe().wait_for(|is_verified| *is_verified).await;
     }

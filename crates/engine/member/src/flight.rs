@@ -14,7 +14,7 @@ pub(crate) const FILE_NAME: &str = "flight.recording";
 #[derive(Debug)]
 pub(crate) struct FlightLog {
     pub(crate) recorder: FlightRecorder,
-    pub(crate) file: PathBuf,
+    pub(crate) path: PathBuf,
 }
 
 impl FlightLog {
@@ -22,7 +22,7 @@ impl FlightLog {
     /// halt.
     pub(crate) fn save(&self) {
         match self.write() {
-            Ok(()) => tracing::info!(file = %self.file.display(), "saved a flight recording"),
+            Ok(()) => tracing::info!(file = %self.path.display(), "saved a flight recording"),
             Err(error) => tracing::warn!(%error, "failed to save the flight recording"),
         }
     }
@@ -31,6 +31,6 @@ impl FlightLog {
     fn write(&self) -> io::Result<()> {
         let mut options = File::options();
         options.write(true).create(true).truncate(true).mode(0o600);
-        options.open(&self.file)?.write_all(&self.recorder.recording())
+        options.open(&self.path)?.write_all(&self.recorder.recording())
     }
 }

@@ -44,7 +44,7 @@ pub fn inspect(path: &Path) -> Result<DirectoryInspection, OpenMemberError> {
     let directory_error = |source| OpenMemberError::Directory { path: path.to_owned(), source };
     let _lock = LockFile::acquire(&path.join("lock"))?;
     let directory = OfflineDirectory::new(path).map_err(directory_error)?;
-    let fresh = ClusterBootstrap::single_member().map_err(OpenMemberError::System)?.fresh;
+    let fresh = ClusterBootstrap::single_member().map_err(OpenMemberError::System)?.config;
     // Discard the outputs, so that nothing is written.
     let (replica, _) = Replica::open(Time::ZERO, Default::default(), fresh, 0, &directory)
         .map_err(|source| OpenMemberError::Data { path: path.to_owned(), source })?;

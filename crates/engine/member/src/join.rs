@@ -121,23 +121,24 @@ pub async fn join(
         JoinRequestError::Rejected { reason, .. } => JoinClusterError::Rejected(reason),
         error => error.into(),
     })?;
-    let joined = decode_response(&response)
+    let accepted = decode_response(&response)
         .map_err(|error| JoinClusterError::InvalidResponse(error.to_string()))?;
-    let joined = joined.map_err(|JoinRejection { reason, is_retryable }| match is_retryable {
-        true => JoinClusterError::Busy(reason),
-        false => JoinClusterError::Rejected(reason),
-    })?;
-    let identity = StoreIdentity { cluster: joined.cluster, member: joined.member };
-    let certificates = joined.certificates.into_iter().map(Into::into).collect();
+    let accepted =
+        accepted.map_err(|JoinRejection { reason, is_retryable }| match is_retryable {
+            true => JoinClusterError::Busy(reason),
+            false => JoinClusterError::Rejected(reason),
+        })?;
+    let identity = StoreIdentity { cluster: accepted.cluster, member: accepted.member };
+    let certificates = accepted.certificates.into_iter().map(Into::into).collect();
     let credentials = key.map(|key| key.with_certificates(certificates)).transpose()?;
-    Ok((ClusterBootstrap::joining(identity, joined.addresses), credentials))
+    Ok((ClusterBootstrap::joining(identity, accepted.addresses), credentials))
 }
 
 pub(crate) fn encode_response(response: &Result<JoinResponse, JoinRejection>) -> Vec<u8> {
     let mut out = vec![VERSION];
     response.is_ok().encode(&mut out);
     match response {
-        Ok(joined) => joined.encode(&mut out),
+        Ok(accepted) => accepted.encode(&mut out),
         Err(JoinRejection { reason, is_retryable }) => {
             reason.encode(&mut out);
             is_retryable.encode(&mut out);

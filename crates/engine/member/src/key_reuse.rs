@@ -20,26 +20,32 @@ const SIGNATURES_MAX: usize = 4096;
 pub(crate) struct TrackingSigner {
     key: SigningKey,
     /// `None` once detection has ended.
-    signed: Arc<Mutex<Option<BTreeSet<Hash>>>>,
+    signed_hashes: Arc<Mutex<Option<BTreeSet<Hash>>>>,
 }
 
 impl TrackingSigner {
     pub(crate) fn new(key: SigningKey) -> Self {
-        Self { key, signed: Arc::new(Mutex::new(Some(BTreeSet::new()))) }
+        Self { key, signed_hashes: Arc::new(Mutex::new(Some(BTreeSet::new()))) }
     }
 
     pub(crate) fn stop_tracking(&self) {
-        *self.signed() = None;
+        *self.lock_signed_hashes() = None;
     }
 
     /// Returns whether `message` proves that another process has voted with this key.
-    pub(crate) fn proves_reuse(&self, cluster: Hash, own: MemberId, message: &PbftMessage) -> bool {
-        let untracked = |certificate: &QuorumCertificate| {
-            let signed = self.signed();
-            let signed = signed.as_ref()?;
-            let (_, signature) = *certificate.signatures.iter().find(|(by, _)| *by == own)?;
+    pub(crate) fn proves_reuse(
+        &self,
+        cluster: Hash,
+        local_member: MemberId,
+        message: &PbftMessage,
+    ) -> bool {
+        let untracked_signature = |certificate: &QuorumCertificate| {
+            let signed_hashes = self.lock_signed_hashes();
+            let signed_hashes = signed_hashes.as_ref()?;
+            let (_, signature) =
+                *certificate.signatures.iter().find(|(signer_id, _)| *signer_id == local_member)?;
             let hash = certificate.vote.hash(cluster);
-            (!signed.contains(&hash)).then(|| SignatureClaim {
+            (!signed_hashes.contains(&hash)).then(|| SignatureClaim {
                 key: self.public_key(),
                 hash,
                 signature,
@@ -47,18 +53,19 @@ impl TrackingSigner {
         };
         // At most one signature per message is verified, since a peer can send many forged ones.
         let claim = match message {
-            PbftMessage::Decisions(all) => {
-                all.iter().rev().find_map(|it| untracked(&it.certificate))
-            }
-            PbftMessage::Handover(handover) => untracked(&handover.certificate),
-            PbftMessage::Stable(certificate) => untracked(certificate),
+            PbftMessage::Decisions(decisions) => decisions
+                .iter()
+                .rev()
+                .find_map(|decision| untracked_signature(&decision.certificate)),
+            PbftMessage::Handover(handover) => untracked_signature(&handover.certificate),
+            PbftMessage::Stable(certificate) => untracked_signature(certificate),
             _ => None,
         };
         claim.is_some_and(|claim| self.verify(&claim))
     }
 
-    fn signed(&self) -> MutexGuard<'_, Option<BTreeSet<Hash>>> {
-        self.signed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_signed_hashes(&self) -> MutexGuard<'_, Option<BTreeSet<Hash>>> {
+        self.signed_hashes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,12 +85,12 @@ impl Signer for TrackingSigner {
     }
 
     fn sign(&self, hash: &Hash) -> Signature {
-        let mut signed = self.signed();
-        match signed.as_mut() {
+        let mut signed_hashes = self.lock_signed_hashes();
+        match signed_hashes.as_mut() {
             Some(hashes) if hashes.len() < SIGNATURES_MAX => {
                 hashes.insert(*hash);
             }
-            _ => *signed = None,
+            _ => *signed_hashes = None,
         }
         Signer::sign(&self.key, hash)
     }
@@ -97,20 +104,20 @@ mod tests {
 
     #[test]
     fn only_a_valid_signature_from_another_process_proves_reuse() {
-        let (cluster, own) = (Hash([1; 32]), MemberId::new(1));
+        let (cluster, local_member) = (Hash([1; 32]), MemberId::new(1));
         let (epoch, view, sequence) = Default::default();
         let vote =
             PbftVote { phase: VotePhase::Checkpoint, epoch, view, sequence, digest: cluster };
         let signed_by = |signer: &dyn Signer| {
-            let signatures = vec![(own, signer.sign(&vote.hash(cluster)))];
+            let signatures = vec![(local_member, signer.sign(&vote.hash(cluster)))];
             PbftMessage::Stable(QuorumCertificate { vote, signatures })
         };
         let [key, other_key] = [(); 2].map(|()| SigningKey::generate().unwrap());
         let signer = TrackingSigner::new(key.clone());
-        assert!(!signer.proves_reuse(cluster, own, &signed_by(&other_key)));
-        assert!(signer.proves_reuse(cluster, own, &signed_by(&key)));
-        assert!(!signer.proves_reuse(cluster, own, &signed_by(&signer)));
+        assert!(!signer.proves_reuse(cluster, local_member, &signed_by(&other_key)));
+        assert!(signer.proves_reuse(cluster, local_member, &signed_by(&key)));
+        assert!(!signer.proves_reuse(cluster, local_member, &signed_by(&signer)));
         signer.stop_tracking();
-        assert!(!signer.proves_reuse(cluster, own, &signed_by(&key)));
+        assert!(!signer.proves_reuse(cluster, local_member, &signed_by(&key)));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct LeaderClient {
     peers: Option<TransportHandle>,
     /// Runs the watch tasks.
     pub(crate) tasks: Tasks,
-    pub(crate) watchers: WatchRegistry,
+    pub(crate) watch_registry: WatchRegistry,
     pub(crate) divergence: Arc<DivergenceState>,
     /// Serializes membership changes while this member leads.
     pub(crate) membership_lock: Arc<Mutex<()>>,
@@ -51,7 +51,7 @@ impl LeaderClient {
             mailbox,
             peers,
             tasks,
-            watchers: WatchRegistry::default(),
+            watch_registry: WatchRegistry::default(),
             divergence: Arc::default(),
             membership_lock: Arc::default(),
         }
@@ -146,39 +146,43 @@ impl LeaderClient {
                 self.add_member(member).await.map(LeaderResponse::Member)
             }
             LeaderRequest::LeaseKeepAlive(lease) => {
-                self.lease(lease, CoreMessage::LeaseKeepAlive).await
+                self.execute_lease_request(lease, CoreMessage::LeaseKeepAlive).await
             }
-            LeaderRequest::LeaseStatus(lease) => self.lease(lease, CoreMessage::LeaseStatus).await,
+            LeaderRequest::LeaseStatus(lease) => {
+                self.execute_lease_request(lease, CoreMessage::LeaseStatus).await
+            }
             LeaderRequest::PromoteMember(id) => {
                 self.promote_member(id).await.map(|()| LeaderResponse::Done)
             }
             LeaderRequest::RemoveMember(id) => {
                 self.remove_member(id).await.map(|()| LeaderResponse::Done)
             }
-            LeaderRequest::Transfer(to) => self.transfer(to).await.map(LeaderResponse::Transferred),
+            LeaderRequest::Transfer(to) => {
+                self.transfer_leadership(to).await.map(LeaderResponse::Transferred)
+            }
             LeaderRequest::UpdateMember(id, urls) => {
                 self.update_member(id, urls).await.map(|()| LeaderResponse::Done)
             }
         }
     }
 
-    async fn lease(
+    async fn execute_lease_request(
         &self,
         lease: LeaseId,
-        message: impl FnOnce(
+        make_message: impl FnOnce(
             LeaseId,
             Responder<synod_replica::LeaseStatus>,
             RequestPermit,
         ) -> CoreMessage,
     ) -> Result<LeaderResponse, ClusterChangeError> {
         let result =
-            self.mailbox.request(|responder, permit| message(lease, responder, permit)).await;
+            self.mailbox.request(|responder, permit| make_message(lease, responder, permit)).await;
         let status = result.map_err(change_error)?;
         let synod_replica::LeaseStatus { lease: id, ttl, remaining } = status;
         Ok(LeaderResponse::Lease(LeaseStatus { id, ttl, remaining }))
     }
 
-    pub(crate) async fn transfer(
+    pub(crate) async fn transfer_leadership(
         &self,
         to: Option<MemberId>,
     ) -> Result<MemberId, ClusterChangeError> {

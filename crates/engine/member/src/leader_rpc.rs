@@ -97,12 +97,12 @@ impl Decode for LeaderRequest {
     }
 }
 
-pub(crate) fn encode_result(response: &Result<LeaderResponse, ClusterChangeError>) -> Vec<u8> {
+pub(crate) fn encode_result(result: &Result<LeaderResponse, ClusterChangeError>) -> Vec<u8> {
     let mut out = vec![VERSION];
-    match response {
-        Ok(reply) => {
+    match result {
+        Ok(response) => {
             out.push(0);
-            encode_response(reply, &mut out);
+            encode_response(response, &mut out);
         }
         Err(error) => {
             out.push(1);
@@ -118,10 +118,10 @@ pub(crate) fn decode_result(
     let mut input = Reader::new(bytes);
     check_version(&mut input)?;
     let is_error = bool::decode(&mut input)?;
-    let response =
+    let result =
         if is_error { Err(decode_error(&mut input)?) } else { Ok(decode_response(&mut input)?) };
     input.finish()?;
-    Ok(response)
+    Ok(result)
 }
 
 fn check_version(input: &mut Reader<'_>) -> Result<(), DecodeError> {
@@ -129,8 +129,8 @@ fn check_version(input: &mut Reader<'_>) -> Result<(), DecodeError> {
     if u8::decode(input)? == VERSION { Ok(()) } else { Err(start.error("version 1")) }
 }
 
-fn encode_response(reply: &LeaderResponse, out: &mut Vec<u8>) {
-    match reply {
+fn encode_response(response: &LeaderResponse, out: &mut Vec<u8>) {
+    match response {
         LeaderResponse::Done => out.push(1),
         LeaderResponse::Lease(LeaseStatus { id, ttl, remaining }) => {
             out.push(2);
@@ -180,9 +180,9 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 fn encode_error(error: &ClusterChangeError, out: &mut Vec<u8>) {
-    let member = |kind: u8, member: &MemberId, out: &mut Vec<u8>| {
+    let encode_with_member = |kind: u8, encode_with_member: &MemberId, out: &mut Vec<u8>| {
         out.push(kind);
-        member.encode(out);
+        encode_with_member.encode(out);
     };
     match error {
         ClusterChangeError::Busy | ClusterChangeError::Store(Error::Busy) => out.push(1),
@@ -191,10 +191,10 @@ fn encode_error(error: &ClusterChangeError, out: &mut Vec<u8>) {
             url.encode(out);
             reason.encode(out);
         }
-        ClusterChangeError::MemberExists(id) => member(3, id, out),
-        ClusterChangeError::MemberNotFound(id) => member(4, id, out),
-        ClusterChangeError::NotLearner(id) => member(5, id, out),
-        ClusterChangeError::NotReady(id) => member(7, id, out),
+        ClusterChangeError::MemberExists(id) => encode_with_member(3, id, out),
+        ClusterChangeError::MemberNotFound(id) => encode_with_member(4, id, out),
+        ClusterChangeError::NotLearner(id) => encode_with_member(5, id, out),
+        ClusterChangeError::NotReady(id) => encode_with_member(7, id, out),
         ClusterChangeError::PeerUrlExists(url) => {
             out.push(8);
             url.encode(out);

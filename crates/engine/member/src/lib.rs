@@ -44,7 +44,7 @@ mod member;
 mod membership;
 mod metrics;
 mod outbox;
-pub mod party;
+pub mod pbft;
 mod raft;
 mod readdress;
 mod restore;

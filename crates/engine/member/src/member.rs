@@ -22,8 +22,8 @@ use crate::bootstrap::ClusterBootstrap;
 use crate::clock::MonotonicClock;
 use crate::cluster::MemberCluster;
 use crate::core_thread::CoreThread;
+use crate::core_thread::any_replica::AnyReplica;
 use crate::core_thread::mailbox::{CoreMessage, Mailbox};
-use crate::core_thread::protocol::AnyReplica;
 use crate::directory::{OfflineDirectory, create_data_dir};
 use crate::divergence::{DivergenceMonitor, marker};
 use crate::error::store_error;
@@ -190,29 +190,37 @@ impl Member {
         let directory_error =
             |source| OpenMemberError::Directory { path: data_dir.clone(), source };
         let (lock, directory) = lock_directory(&data_dir, replica.segment_bytes)?;
-        let host = HostInspector::new(&data_dir, replica.segment_bytes);
+        let host_inspector = HostInspector::new(&data_dir, replica.segment_bytes);
         let clock = MonotonicClock::new();
         let bootstrap = bootstrap
             .map_or_else(ClusterBootstrap::single_member, Ok)
             .map_err(OpenMemberError::System)?;
-        let ClusterBootstrap { fresh, addresses } = bootstrap;
+        let ClusterBootstrap { config: bootstrap_config, addresses } = bootstrap;
         let seed = random_seed().map_err(OpenMemberError::System)?;
         // The stored addresses are newer than the bootstrap configuration.
-        let file = AddressFile::new(&data_dir);
-        let stored_peers = file.read_peers().map_err(directory_error)?;
+        let address_file = AddressFile::new(&data_dir);
+        let stored_peers = address_file.read_peers().map_err(directory_error)?;
         let has_address_file = stored_peers.is_some();
-        let stored_peers = stored_peers.unwrap_or_else(|| addresses::peers(addresses));
-        let known = addresses::addresses(&stored_peers);
+        let stored_peers = stored_peers.unwrap_or_else(|| addresses::from_addresses(addresses));
+        let peer_addresses = addresses::to_addresses(&stored_peers);
         let (group, feature_level) = (replica.group, replica.feature_level);
         let now = clock.now();
-        let mut flight = flight_recorder_bytes.map(|bytes| FlightLog {
-            recorder: FlightRecorder::new(bytes, now, &replica, &fresh, seed, &directory),
-            file: data_dir.join(flight::FILE_NAME),
+        let mut flight_log = flight_recorder_bytes.map(|bytes| FlightLog {
+            recorder: FlightRecorder::new(
+                bytes,
+                now,
+                &replica,
+                &bootstrap_config,
+                seed,
+                &directory,
+            ),
+            path: data_dir.join(flight::FILE_NAME),
         });
-        let (mut replica, outputs) = Replica::open(now, replica, fresh, seed, &directory)
-            .map_err(|source| OpenMemberError::Data { path: data_dir.clone(), source })?;
-        if let Some(flight) = &mut flight {
-            flight.recorder.record_open(now, &replica, &outputs);
+        let (mut replica, outputs) =
+            Replica::open(now, replica, bootstrap_config, seed, &directory)
+                .map_err(|source| OpenMemberError::Data { path: data_dir.clone(), source })?;
+        if let Some(flight_log) = &mut flight_log {
+            flight_log.recorder.record_open(now, &replica, &outputs);
         }
         let (report, identity) = (replica.recovery_report().clone(), replica.identity());
         if let Some(reason) = marker::read(&data_dir, identity.member).map_err(directory_error)? {
@@ -227,7 +235,8 @@ impl Member {
         let (authority, requires_certificates) = certificate_settings(network.as_ref());
         let authority_store =
             AuthorityStore::new(network.as_ref().map(|network| &network.security), authority_file);
-        let configured_members: Vec<MemberId> = known.iter().map(|(member, _)| *member).collect();
+        let configured_members: Vec<MemberId> =
+            peer_addresses.iter().map(|(member, _)| *member).collect();
         let progress_store = network
             .as_ref()
             .map(|_| open_progress_store(&data_dir, &mut replica, &configured_members, is_moved));
@@ -235,9 +244,13 @@ impl Member {
         // Bind before the first write, so that a failure leaves the directory unchanged.
         let transport = network
             .map(|network| {
-                let own = known.iter().filter(|(id, _)| has_address_file && *id == identity.member);
-                let own = own.flat_map(|(_, urls)| urls).filter_map(|url| host_and_port(url));
-                let mut options = transport_options(network, &data_dir, identity, own.collect());
+                let local_addresses = peer_addresses
+                    .iter()
+                    .filter(|(id, _)| has_address_file && *id == identity.member);
+                let local_addresses =
+                    local_addresses.flat_map(|(_, urls)| urls).filter_map(|url| host_and_port(url));
+                let mut options =
+                    transport_options(network, &data_dir, identity, local_addresses.collect());
                 options.feature_level = feature_level;
                 options.progress_store.clone_from(&progress_store);
                 options.tasks = tasks.clone();
@@ -245,30 +258,31 @@ impl Member {
             })
             .transpose()?;
         if !has_address_file {
-            file.write(&known).map_err(directory_error)?;
+            address_file.write(&peer_addresses).map_err(directory_error)?;
         }
         let peers = transport.as_ref().map(PeerTransport::handle);
-        peers.iter().for_each(|peers| set_peer_addresses(peers, &known));
+        peers.iter().for_each(|peers| set_peer_addresses(peers, &peer_addresses));
         let leader = LeaderClient::new(mailbox.clone(), peers.clone(), tasks.clone());
         let handler = RpcHandler {
             cluster: identity.cluster,
             leader: leader.clone(),
             requires_certificates,
             authority: watch::Sender::new(authority),
-            startup: StartupInfo { is_new: report.is_new, configured_members },
+            startup: StartupInfo { is_first_start: report.is_new, configured_members },
             authority_store,
-            host,
+            host_inspector,
             join_lock: Arc::default(),
         };
         let rpc = rpc.get_or_init(|| handler).clone();
         let outbox = RaftOutbox::new(peers.clone(), group);
-        let protocol = AnyReplica::Raft(Box::new(replica));
-        let core = |disk| {
-            CoreThread::new(protocol, flight, clock, mailbox.clone(), messages, disk, outbox)
+        let any_replica = AnyReplica::Raft(Box::new(replica));
+        let build_core = |disk| {
+            CoreThread::new(any_replica, flight_log, clock, mailbox.clone(), messages, disk, outbox)
                 .with_progress_store(progress_store)
         };
-        let (threads, metrics) = MemberThreads::start(&data_dir, &mailbox, peers, outputs, core)
-            .map_err(OpenMemberError::System)?;
+        let (threads, metrics) =
+            MemberThreads::start(&data_dir, &mailbox, peers, outputs, build_core)
+                .map_err(OpenMemberError::System)?;
         let _lock = lock;
         Ok(Self {
             mailbox,
@@ -296,8 +310,8 @@ impl Member {
     /// Returns a handle to the member's cluster.
     #[must_use]
     pub fn cluster(&self) -> MemberCluster {
-        let (data_dir, known) = (self.data_dir.clone(), self.known_peers.clone());
-        MemberCluster::new(data_dir, known, self.rpc.clone(), self.metrics.clone())
+        let (data_dir, known_peers) = (self.data_dir.clone(), self.known_peers.clone());
+        MemberCluster::new(data_dir, known_peers, self.rpc.clone(), self.metrics.clone())
     }
 
     /// Returns the address of the peer listener.
@@ -309,8 +323,8 @@ impl Member {
     /// Starts the tasks that publish this member's record once there is a leader, track the peers'
     /// addresses, and compare checksums. Needs a tokio runtime.
     pub fn announce(&self, announcement: MemberAnnouncement) {
-        let file = AddressFile::new(&self.data_dir);
-        let stored_peers = file.read_peers().ok().flatten();
+        let address_file = AddressFile::new(&self.data_dir);
+        let stored_peers = address_file.read_peers().ok().flatten();
         let sync = RosterSync {
             id: self.identity.member,
             announcement,
@@ -318,8 +332,8 @@ impl Member {
             store: MemberStore::new(self.leader.clone()),
             leader: self.leader.clone(),
             peers: self.transport.as_ref().map(PeerTransport::handle),
-            file,
-            known: stored_peers.unwrap_or_else(|| self.known_peers.clone()),
+            address_file,
+            known_peers: stored_peers.unwrap_or_else(|| self.known_peers.clone()),
         };
         self.tasks.spawn(TaskKind::long_running("presence"), sync.run());
         let monitor = DivergenceMonitor::new(
@@ -332,20 +346,23 @@ impl Member {
 
     /// Completes once a comparison of checksums with the reachable voters allows this member to serve clients. That
     /// requires a quorum and a call of [`announce`](Self::announce). Cancel safe.
-    pub async fn verified(&self) {
-        self.leader.divergence.verified().await;
+    pub async fn wait_until_verified(&self) {
+        self.leader.divergence.wait_until_verified().await;
     }
 
     /// Returns this member's peer URLs as the cluster last knew them.
     #[must_use]
     pub fn last_known_urls(&self) -> &[String] {
-        self.known_peers.get(&self.identity.member).map_or(&[], |own| &own.peer_urls)
+        self.known_peers
+            .get(&self.identity.member)
+            .map_or(&[], |local_member| &local_member.peer_urls)
     }
 
     /// Returns the name of another member that was last known at one of these URLs.
     #[must_use]
     pub fn peer_name_at(&self, urls: &[String]) -> Option<&str> {
-        let matches_url = |known: &String| urls.iter().any(|url| is_same_address(url, known));
+        let matches_url =
+            |known_url: &String| urls.iter().any(|url| is_same_address(url, known_url));
         let mut others = self.known_peers.iter().filter(|(id, _)| **id != self.identity.member);
         others.find(|(_, peer)| peer.peer_urls.iter().any(matches_url)).map(|(_, peer)| &*peer.name)
     }
@@ -356,7 +373,7 @@ impl Member {
         &self,
         source: impl Fn() -> Vec<CertificateExpiry> + Send + Sync + 'static,
     ) {
-        self.rpc.host.certificates.get_or_init(|| Box::new(source));
+        self.rpc.host_inspector.certificates.get_or_init(|| Box::new(source));
     }
 
     /// Replaces the certificate and the trusted authorities for new peer connections.
@@ -364,11 +381,11 @@ impl Member {
     /// # Errors
     /// Fails if the certificate is invalid or belongs to another member. The old one then stays in
     /// use.
-    pub fn renew(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
+    pub fn renew_certificates(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
         if let Some(transport) = &self.transport {
             let issuer = issuer_digest(&security);
             transport.handle().renew(security)?;
-            self.rpc.authority_store.trust(issuer);
+            self.rpc.authority_store.set_trusted_issuer(issuer);
         }
         Ok(())
     }
@@ -417,7 +434,7 @@ impl Member {
         let Ok(view) = self.leader.view().await else { return };
         if view.status.role == RaftRole::Leader
             && !view.membership.is_only_voter(view.status.id)
-            && let Err(error) = self.leader.transfer(None).await
+            && let Err(error) = self.leader.transfer_leadership(None).await
         {
             tracing::warn!(%error, "failed to transfer leadership");
         }

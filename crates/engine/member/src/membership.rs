@@ -26,7 +26,7 @@ pub(crate) const LEARNERS_MAX: usize = 1;
 impl LeaderClient {
     pub(crate) async fn add_member(
         &self,
-        new: NewMember,
+        new_member: NewMember,
     ) -> Result<MemberInfo, ClusterChangeError> {
         let _guard = self.membership_lock.lock().await;
         let view = self.view_if_leader().await?;
@@ -35,12 +35,12 @@ impl LeaderClient {
         }
         let store = self.store();
         let roster = MemberRoster::read(&store, Consistency::Linearizable).await?;
-        check_peer_urls(&view, &roster, None, &new.peer_urls)?;
+        check_peer_urls(&view, &roster, None, &new_member.peer_urls)?;
         let id = MemberId::new(random_id().map_err(|error| Error::Unknown {
             reason: format!("failed to generate a member id: {error}"),
         })?);
-        let peer_urls = new.peer_urls;
-        let wants_vote = !new.is_learner;
+        let peer_urls = new_member.peer_urls;
+        let wants_vote = !new_member.is_learner;
         let added_to = Some(view.cluster.get());
         let record = MemberRecord {
             peer_urls: peer_urls.clone(),
@@ -68,7 +68,7 @@ impl LeaderClient {
         }
         if view.status.id == id {
             // Leave the removal to the next leader, which can still write afterwards.
-            self.transfer(None).await?;
+            self.transfer_leadership(None).await?;
             return Err(ClusterChangeError::NotLeader);
         }
         let store = self.store();
@@ -156,8 +156,8 @@ pub(crate) fn record_unchanged(id: MemberId, revision: Revision) -> Compare {
 
 /// Checks that a majority of `voters` is up.
 fn check_quorum(view: &ReplicaView, voters: &[MemberId]) -> Result<(), ClusterChangeError> {
-    let up = voters.iter().filter(|voter| view.active.contains(voter)).count();
-    if up > voters.len() / 2 { Ok(()) } else { Err(ClusterChangeError::QuorumAtRisk) }
+    let active_count = voters.iter().filter(|voter| view.active.contains(voter)).count();
+    if active_count > voters.len() / 2 { Ok(()) } else { Err(ClusterChangeError::QuorumAtRisk) }
 }
 
 /// Checks that the URLs are valid, and that no member other than `owner` uses them.

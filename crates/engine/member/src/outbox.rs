@@ -12,21 +12,21 @@ pub(crate) struct RaftOutbox {
     peers: Option<TransportHandle>,
     group: GroupId,
     /// Batches of the log up to this one are durable.
-    durable: Ticket,
-    held: BTreeMap<Ticket, Vec<(MemberId, PeerFrame)>>,
+    durable_ticket: Ticket,
+    held_messages: BTreeMap<Ticket, Vec<(MemberId, PeerFrame)>>,
 }
 
 impl RaftOutbox {
     pub(crate) fn new(peers: Option<TransportHandle>, group: GroupId) -> Self {
-        Self { peers, group, durable: Ticket::ZERO, held: BTreeMap::new() }
+        Self { peers, group, durable_ticket: Ticket::ZERO, held_messages: BTreeMap::new() }
     }
 
     /// Sends a message once the batch `after` of the log is durable.
     pub(crate) fn send(&mut self, to: MemberId, message: &RaftMessage, after: Option<Ticket>) {
         let Some(peers) = &self.peers else { return };
         let frame = PeerFrame::from_value(message);
-        match after.filter(|ticket| *ticket > self.durable) {
-            Some(ticket) => self.held.entry(ticket).or_default().push((to, frame)),
+        match after.filter(|ticket| *ticket > self.durable_ticket) {
+            Some(ticket) => self.held_messages.entry(ticket).or_default().push((to, frame)),
             // The protocol tolerates lost messages, and the transport reports drops.
             None => drop(peers.send(to, self.group, frame)),
         }
@@ -34,14 +34,16 @@ impl RaftOutbox {
 
     /// Returns whether any log batch has become durable since startup.
     pub(crate) fn is_synced(&self) -> bool {
-        self.durable > Ticket::ZERO
+        self.durable_ticket > Ticket::ZERO
     }
 
     /// Sends the messages that waited for log batches up to `ticket`.
     pub(crate) fn on_durable(&mut self, ticket: Ticket) {
-        self.durable = self.durable.max(ticket);
+        self.durable_ticket = self.durable_ticket.max(ticket);
         let Some(peers) = &self.peers else { return };
-        while let Some(first) = self.held.first_entry().filter(|held| *held.key() <= self.durable) {
+        while let Some(first) =
+            self.held_messages.first_entry().filter(|held| *held.key() <= self.durable_ticket)
+        {
             for (to, frame) in first.remove() {
                 peers.send(to, self.group, frame);
             }

@@ -17,7 +17,10 @@ pub(crate) fn write_role(replica: &Replica) -> WriteRole {
 
 /// Upgrades a sole voter's reads to linearizable. That costs nothing, and right after startup its
 /// state lags behind its log.
-pub(crate) fn consistency(replica: &Replica, requested: ReadConsistency) -> ReadConsistency {
+pub(crate) fn effective_consistency(
+    replica: &Replica,
+    requested: ReadConsistency,
+) -> ReadConsistency {
     if is_only_voter(replica) { ReadConsistency::Linearizable } else { requested }
 }
 

@@ -18,9 +18,9 @@ use crate::url::is_same_address;
 #[derive(Debug, ThisError)]
 pub enum ReaddressError {
     #[error("several members are called {0}; use an id")]
-    Ambiguous(String),
+    AmbiguousName(String),
     #[error("failed to read or write the members' addresses")]
-    File(#[from] io::Error),
+    AddressFile(#[from] io::Error),
     #[error(transparent)]
     Lock(#[from] lock::Error),
     #[error("two members would be reached at {0}")]
@@ -52,10 +52,10 @@ pub fn readdress(
 ) -> Result<Vec<MemberAddress>, ReaddressError> {
     let _lock = LockFile::acquire(&path.join("lock"))?;
     let file = AddressFile::new(path);
-    let before = file.read_peers()?.unwrap_or_default();
-    let mut peers = before.clone();
+    let old_peers = file.read_peers()?.unwrap_or_default();
+    let mut peers = old_peers.clone();
     for (selector, urls) in moves.members() {
-        peers.entry(find_member(&before, selector)?).and_modify(|peer| peer.move_to(urls));
+        peers.entry(find_member(&old_peers, selector)?).and_modify(|peer| peer.move_to(urls));
     }
     if let Some(url) = duplicate_url(&peers) {
         return Err(ReaddressError::DuplicateUrl(url.clone()));
@@ -75,7 +75,7 @@ fn find_member(peers: &KnownPeers, selector: &str) -> Result<MemberId, Readdress
     });
     match (matching.next(), matching.next()) {
         (Some((member, _)), None) => Ok(*member),
-        (Some(_), Some(_)) => Err(ReaddressError::Ambiguous(selector.to_owned())),
+        (Some(_), Some(_)) => Err(ReaddressError::AmbiguousName(selector.to_owned())),
         (None, _) => {
             let known = peers.iter().map(|(member, peer)| {
                 let description = format!("{} {member} {}", peer.name, peer.peer_urls.join(" "));

@@ -60,21 +60,23 @@ pub fn read_backup(path: &Path) -> Result<Backup, BackupError> {
 /// Returns the file's length without the SHA-256 trailer that etcd clients append.
 fn content_len(file: &File) -> io::Result<u64> {
     let len = file.metadata()?.len();
-    let Some(content) = len.checked_sub(synod_crypto::Sha256Digest::default().len() as u64) else {
+    let Some(trailer_offset) = len.checked_sub(synod_crypto::Sha256Digest::default().len() as u64)
+    else {
         return Ok(len);
     };
     let (mut hash, mut bytes) = (synod_crypto::Sha256::default(), vec![0; HASH_CHUNK_BYTES]);
     let mut offset = 0;
-    while offset < content {
-        let chunk_len =
-            usize::try_from(content - offset).unwrap_or(HASH_CHUNK_BYTES).min(HASH_CHUNK_BYTES);
+    while offset < trailer_offset {
+        let chunk_len = usize::try_from(trailer_offset - offset)
+            .unwrap_or(HASH_CHUNK_BYTES)
+            .min(HASH_CHUNK_BYTES);
         file.read_exact_at(&mut bytes[..chunk_len], offset)?;
         hash.update(&bytes[..chunk_len]);
         offset += chunk_len as u64;
     }
     let mut trailer = synod_crypto::Sha256Digest::default();
-    file.read_exact_at(&mut trailer, content)?;
-    Ok(if trailer == hash.finish() { content } else { len })
+    file.read_exact_at(&mut trailer, trailer_offset)?;
+    Ok(if trailer == hash.finish() { trailer_offset } else { len })
 }
 
 /// Creates the data directory `path` from `backup`. Every member of the new cluster must use the
@@ -98,11 +100,11 @@ pub fn restore(
     File::create_new(path.join(snapshot))?;
     synod_sys::file::sync_directory(path)?;
     AddressFile::new(path).write(&bootstrap.addresses)?;
-    let mut files = DiskWriter::new(path.to_owned(), Arc::default());
+    let mut disk_writer = DiskWriter::new(path.to_owned(), Arc::default());
     let options = synod_replica::ReplicaOptions::default();
-    for ops in backup.into_restore_ops(&options, bootstrap.fresh) {
+    for ops in backup.into_restore_ops(&options, bootstrap.config) {
         for op in ops? {
-            files.execute(op).map_err(|failure| RestoreError::Disk(failure.reason))?;
+            disk_writer.execute(op).map_err(|failure| RestoreError::Disk(failure.reason))?;
         }
     }
     Ok(())

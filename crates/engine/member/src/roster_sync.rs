@@ -44,9 +44,9 @@ pub(crate) struct RosterSync {
     pub(crate) store: MemberStore,
     pub(crate) leader: LeaderClient,
     pub(crate) peers: Option<TransportHandle>,
-    pub(crate) file: AddressFile,
+    pub(crate) address_file: AddressFile,
     /// The last known address of each member.
-    pub(crate) known: KnownPeers,
+    pub(crate) known_peers: KnownPeers,
 }
 
 impl RosterSync {
@@ -67,7 +67,7 @@ impl RosterSync {
         let mut changes = RangeWatcher::since(store, SYNOD, roster::range(), roster.revision);
         loop {
             self.update_addresses(&roster).await?;
-            self.raise_features(&roster).await?;
+            self.raise_feature_level(&roster).await?;
             let interval = if self.request_promotion(&roster).await? {
                 PROMOTION_RETRY_DELAY
             } else {
@@ -109,7 +109,7 @@ impl RosterSync {
     /// no further update. All other non-members are dropped, because they were removed or belong to
     /// the cluster that this one was restored from.
     async fn update_addresses(&mut self, roster: &MemberRoster) -> Result<(), Error> {
-        let before = self.known.clone();
+        let old_peers = self.known_peers.clone();
         let view = self.leader.view().await?;
         let is_joining = |id: &MemberId| {
             roster.records.get(id).is_some_and(|record| {
@@ -121,25 +121,25 @@ impl RosterSync {
         let removed = roster.removed.iter().filter(|id| !committed.contains(id));
         let removed: BTreeSet<MemberId> = removed.copied().collect();
         for (id, record) in &roster.records {
-            self.known.entry(*id).or_default().apply_record(record);
+            self.known_peers.entry(*id).or_default().apply_record(record);
         }
         // The next start uses this member's own address to check whether it is already running
         // there.
         let (name, peer_urls) =
             (self.announcement.name.clone(), self.announcement.peer_urls.clone());
-        self.known.insert(self.id, KnownPeer { name, peer_urls, ..KnownPeer::default() });
+        self.known_peers.insert(self.id, KnownPeer { name, peer_urls, ..KnownPeer::default() });
         if !members.is_empty() {
             let is_known = |id: &MemberId| members.contains(id) || is_joining(id);
-            self.known.retain(|id, _| is_known(id) && !removed.contains(id));
+            self.known_peers.retain(|id, _| is_known(id) && !removed.contains(id));
         }
         self.peers.iter().for_each(|peers| peers.remove(&removed));
-        if self.known == before {
+        if self.known_peers == old_peers {
             return Ok(());
         }
-        let addresses: PeerAddresses = addresses::addresses(&self.known);
+        let addresses: PeerAddresses = addresses::to_addresses(&self.known_peers);
         self.peers.iter().for_each(|peers| set_peer_addresses(peers, &addresses));
         // The next change, or the next start, tries again.
-        if let Err(error) = self.file.write_peers(&self.known) {
+        if let Err(error) = self.address_file.write_peers(&self.known_peers) {
             tracing::warn!(%error, "failed to save the members' addresses");
         }
         Ok(())
@@ -147,7 +147,7 @@ impl RosterSync {
 
     /// Raises the feature level to the highest that all voters support, if this member leads.
     /// Learners do not count: an outdated learner stops with an error when it reaches that entry.
-    async fn raise_features(&self, roster: &MemberRoster) -> Result<(), Error> {
+    async fn raise_feature_level(&self, roster: &MemberRoster) -> Result<(), Error> {
         let view = self.leader.view().await?;
         if !view.status.is_confirmed_leader {
             return Ok(());
@@ -156,7 +156,7 @@ impl RosterSync {
             |voter| roster.records.get(voter).map_or(0, |record| record.feature_level);
         let level = view.membership.voters().iter().map(supported_level).min().unwrap_or(0);
         if level > view.feature_level {
-            self.store.raise_features(level).await?;
+            self.store.raise_feature_level(level).await?;
             tracing::info!(level, "the cluster has a new feature level");
         }
         Ok(())

@@ -30,7 +30,7 @@ pub(crate) struct RpcHandler {
     pub(crate) authority: watch::Sender<Option<Arc<ClusterCa>>>,
     pub(crate) authority_store: AuthorityStore,
     pub(crate) startup: StartupInfo,
-    pub(crate) host: Arc<HostInspector>,
+    pub(crate) host_inspector: Arc<HostInspector>,
     /// Held while a join token is being redeemed.
     pub(crate) join_lock: Arc<Mutex<()>>,
 }

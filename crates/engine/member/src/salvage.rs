@@ -45,9 +45,9 @@ pub async fn reachable_voters(
     membership: &Membership,
     security: &JoinSecurity,
 ) -> io::Result<Vec<(MemberId, String)>> {
-    let known = AddressFile::new(path).read()?.unwrap_or_default();
+    let addresses = AddressFile::new(path).read()?.unwrap_or_default();
     let mut probes = JoinSet::new();
-    for (member, urls) in known.into_iter().filter(|(member, _)| membership.is_voter(*member)) {
+    for (member, urls) in addresses.into_iter().filter(|(member, _)| membership.is_voter(*member)) {
         for url in urls {
             let security = security.clone();
             probes.spawn(async move {
@@ -56,10 +56,10 @@ pub async fn reachable_voters(
             });
         }
     }
-    let mut up: Vec<_> = probes.join_all().await.into_iter().flatten().collect();
-    up.sort_unstable();
-    up.dedup_by_key(|(member, _)| *member);
-    Ok(up)
+    let mut reachable: Vec<_> = probes.join_all().await.into_iter().flatten().collect();
+    reachable.sort_unstable();
+    reachable.dedup_by_key(|(member, _)| *member);
+    Ok(reachable)
 }
 
 /// The directory as seen through the page cache. The data is copied elsewhere, so it need not be

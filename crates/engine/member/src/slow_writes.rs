@@ -43,8 +43,8 @@ impl SlowWriteLog {
 /// The start times of a write, and the number of its log batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteTiming {
-    submitted: Time,
-    dequeued: Time,
+    submitted_at: Time,
+    dequeued_at: Time,
     batch: u64,
 }
 
@@ -52,8 +52,8 @@ pub(crate) struct WriteTiming {
 #[derive(Clone, Copy, Debug)]
 struct BatchTiming {
     number: u64,
-    sent: Time,
-    durable: Time,
+    sent_at: Time,
+    durable_at: Time,
 }
 
 /// The member's role, which determines what its writes wait for.
@@ -83,8 +83,8 @@ impl SlowWriteTracker {
     }
 
     /// Starts timing a write, which goes to the disk with the next batch.
-    pub(crate) fn start_write(&self, submitted: Time, dequeued: Time) -> WriteTiming {
-        WriteTiming { submitted, dequeued, batch: self.batches_sent + 1 }
+    pub(crate) fn start_write(&self, submitted_at: Time, dequeued_at: Time) -> WriteTiming {
+        WriteTiming { submitted_at, dequeued_at, batch: self.batches_sent + 1 }
     }
 
     pub(crate) fn on_batch_sent(&mut self, now: Time) {
@@ -94,27 +94,32 @@ impl SlowWriteTracker {
 
     pub(crate) fn on_durable(&mut self, now: Time) {
         let number = self.batches_sent + 1 - self.in_flight.len() as u64;
-        let Some(sent) = self.in_flight.pop_front() else { return };
-        if now.since(sent) >= SLOW_BATCH_THRESHOLD {
+        let Some(sent_at) = self.in_flight.pop_front() else { return };
+        if now.since(sent_at) >= SLOW_BATCH_THRESHOLD {
             if self.slow_batches.len() == BATCHES_MAX {
                 self.slow_batches.pop_front();
             }
-            self.slow_batches.push_back(BatchTiming { number, sent, durable: now });
+            self.slow_batches.push_back(BatchTiming { number, sent_at, durable_at: now });
         }
     }
 
     pub(crate) fn on_completed(&mut self, write: WriteTiming) {
-        if self.oldest_completed.is_none_or(|oldest| write.submitted < oldest.submitted) {
+        if self.oldest_completed.is_none_or(|oldest| write.submitted_at < oldest.submitted_at) {
             self.oldest_completed = Some(write);
         }
     }
 
     /// Records the slowest completed write, if it reached the threshold.
-    pub(crate) fn record_slowest(&mut self, now: Time, wall: Time, role: impl Fn() -> WriteRole) {
+    pub(crate) fn record_slowest(
+        &mut self,
+        now: Time,
+        wall_time: Time,
+        role: impl Fn() -> WriteRole,
+    ) {
         let Some(write) = self
             .oldest_completed
             .take()
-            .filter(|write| now.since(write.submitted) >= SLOW_WRITE_THRESHOLD)
+            .filter(|write| now.since(write.submitted_at) >= SLOW_WRITE_THRESHOLD)
         else {
             return;
         };
@@ -127,22 +132,22 @@ impl SlowWriteTracker {
         };
         // Only one batch is in flight at a time.
         let disk_free_at = slow_batch(write.batch - 1)
-            .map_or(write.dequeued, |batch| batch.durable.max(write.dequeued));
-        let (sent, durable) = slow_batch(write.batch)
-            .map_or((disk_free_at, disk_free_at), |batch| (batch.sent, batch.durable));
-        let (total, disk) = (now.since(write.submitted), durable.min(now).since(sent));
+            .map_or(write.dequeued_at, |batch| batch.durable_at.max(write.dequeued_at));
+        let (sent_at, durable_at) = slow_batch(write.batch)
+            .map_or((disk_free_at, disk_free_at), |batch| (batch.sent_at, batch.durable_at));
+        let (total, disk) = (now.since(write.submitted_at), durable_at.min(now).since(sent_at));
         let queued = match role {
             WriteRole::SoleVoter => total.saturating_sub(disk),
             // A leader without contact to a quorum holds writes back. That counts as replication
             // time.
-            WriteRole::Follower | WriteRole::Leader => disk_free_at.since(write.submitted),
+            WriteRole::Follower | WriteRole::Leader => disk_free_at.since(write.submitted_at),
         };
-        let members = total.saturating_sub(queued + disk);
+        let replication = total.saturating_sub(queued + disk);
         self.log.add(SlowWrite {
-            finished_at: wall.since(Time::ZERO),
+            finished_at: wall_time.since(Time::ZERO),
             queued,
             disk,
-            replication: members,
+            replication,
         });
     }
 }
@@ -151,7 +156,7 @@ impl SlowWriteTracker {
 mod tests {
     use super::*;
 
-    fn at(ms: u64) -> Time {
+    fn at_ms(ms: u64) -> Time {
         Time::ZERO + Duration::from_millis(ms)
     }
 
@@ -166,19 +171,19 @@ mod tests {
     #[test]
     fn breaks_down_slow_write() {
         let mut tracker = SlowWriteTracker::default();
-        let quick = tracker.start_write(at(0), at(0));
-        tracker.on_batch_sent(at(0));
+        let quick = tracker.start_write(at_ms(0), at_ms(0));
+        tracker.on_batch_sent(at_ms(0));
         // This write arrives while the previous batch is in flight.
-        let slow = tracker.start_write(at(5), at(10));
-        tracker.on_durable(at(50));
+        let slow = tracker.start_write(at_ms(5), at_ms(10));
+        tracker.on_durable(at_ms(50));
         tracker.on_completed(quick);
-        tracker.record_slowest(at(50), at(50), || WriteRole::Leader);
+        tracker.record_slowest(at_ms(50), at_ms(50), || WriteRole::Leader);
         assert_eq!(breakdowns(&tracker), [] as [[u128; 3]; 0]);
-        tracker.on_batch_sent(at(50));
-        tracker.on_durable(at(90));
-        tracker.on_completed(tracker.start_write(at(91), at(91)));
+        tracker.on_batch_sent(at_ms(50));
+        tracker.on_durable(at_ms(90));
+        tracker.on_completed(tracker.start_write(at_ms(91), at_ms(91)));
         tracker.on_completed(slow);
-        tracker.record_slowest(at(290), at(1290), || WriteRole::Leader);
+        tracker.record_slowest(at_ms(290), at_ms(1290), || WriteRole::Leader);
         assert_eq!(breakdowns(&tracker), [[45, 40, 200]]);
         assert_eq!(tracker.log.read()[0].finished_at, Duration::from_millis(1290));
     }
@@ -186,11 +191,11 @@ mod tests {
     #[test]
     fn follower_wait_counts_as_replication() {
         let mut tracker = SlowWriteTracker::default();
-        let slow = tracker.start_write(at(0), at(20));
-        tracker.on_batch_sent(at(20));
-        tracker.on_durable(at(500));
+        let slow = tracker.start_write(at_ms(0), at_ms(20));
+        tracker.on_batch_sent(at_ms(20));
+        tracker.on_durable(at_ms(500));
         tracker.on_completed(slow);
-        tracker.record_slowest(at(520), at(520), || WriteRole::Follower);
+        tracker.record_slowest(at_ms(520), at_ms(520), || WriteRole::Follower);
         assert_eq!(breakdowns(&tracker), [[20, 0, 500]]);
     }
 
@@ -200,11 +205,11 @@ mod tests {
             [(WriteRole::Leader, [0, 30, 470]), (WriteRole::SoleVoter, [470, 30, 0])]
         {
             let mut tracker = SlowWriteTracker::default();
-            let slow = tracker.start_write(at(0), at(0));
-            tracker.on_batch_sent(at(400));
-            tracker.on_durable(at(430));
+            let slow = tracker.start_write(at_ms(0), at_ms(0));
+            tracker.on_batch_sent(at_ms(400));
+            tracker.on_durable(at_ms(430));
             tracker.on_completed(slow);
-            tracker.record_slowest(at(500), at(500), || role);
+            tracker.record_slowest(at_ms(500), at_ms(500), || role);
             assert_eq!(breakdowns(&tracker), [expected]);
         }
     }
@@ -212,13 +217,13 @@ mod tests {
     #[test]
     fn ignores_fast_batches() {
         let mut tracker = SlowWriteTracker::default();
-        let slow = tracker.start_write(at(0), at(0));
-        tracker.on_batch_sent(at(0));
-        tracker.on_durable(at(1));
-        tracker.on_batch_sent(at(1));
-        tracker.on_durable(at(100));
+        let slow = tracker.start_write(at_ms(0), at_ms(0));
+        tracker.on_batch_sent(at_ms(0));
+        tracker.on_durable(at_ms(1));
+        tracker.on_batch_sent(at_ms(1));
+        tracker.on_durable(at_ms(100));
         tracker.on_completed(slow);
-        tracker.record_slowest(at(200), at(200), || WriteRole::Leader);
+        tracker.record_slowest(at_ms(200), at_ms(200), || WriteRole::Leader);
         assert_eq!(breakdowns(&tracker), [[0, 0, 200]]);
     }
 }

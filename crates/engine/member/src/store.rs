@@ -72,7 +72,7 @@ impl MemberStore {
     }
 
     /// Raises the cluster's feature level. Every voter must support `level`.
-    pub(crate) async fn raise_features(&self, level: u32) -> Result<(), Error> {
+    pub(crate) async fn raise_feature_level(&self, level: u32) -> Result<(), Error> {
         self.apply(Command::RaiseFeatures { level }).await.map(drop)
     }
 
@@ -174,13 +174,13 @@ impl Store for MemberStore {
         Box::pin(async move {
             let message =
                 |responder, permit| CoreMessage::WatchOpen(request.clone(), responder, permit);
-            let opened = self.request(message).await?;
-            let start = opened.start;
+            let handle = self.request(message).await?;
+            let start = handle.start_revision;
             let (watcher, batches) = mpsc::channel(WATCH_BATCHES);
-            let registration = self.leader.watchers.register(request, &watcher);
+            let registration = self.leader.watch_registry.register(request, &watcher);
             self.leader
                 .tasks
-                .spawn(WATCH_TASK, watch_forwarder::run(opened, watcher, registration));
+                .spawn(WATCH_TASK, watch_forwarder::run(handle, watcher, registration));
             Ok(Watch::new(batches, start))
         })
     }

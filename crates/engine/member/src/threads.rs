@@ -35,8 +35,9 @@ impl MemberThreads {
         let metrics =
             MetricsHandle { log_syncs: Arc::default(), peers, slow_writes: core.slow_writes() };
         let writer = |jobs: mpsc::Receiver<WriterJob>, syncs| {
-            let (files, mailbox) = (DiskWriter::new(data_dir.to_owned(), syncs), mailbox.clone());
-            move || writer::run(files, &jobs, &mailbox)
+            let (disk_writer, mailbox) =
+                (DiskWriter::new(data_dir.to_owned(), syncs), mailbox.clone());
+            move || writer::run(disk_writer, &jobs, &mailbox)
         };
         let (core_mailbox, stop_guard) = (mailbox.clone(), CoreExitGuard(mailbox.clone()));
         let handles = vec![

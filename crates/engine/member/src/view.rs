@@ -54,14 +54,16 @@ impl ReplicaView {
 /// Returns the voters, from both halves of a joint membership. Falls back to the `configured` peers
 /// if the membership is empty.
 pub(crate) fn voters(
-    own: MemberId,
+    local_member: MemberId,
     membership: &Membership,
     configured: &[MemberId],
 ) -> Vec<MemberId> {
-    let both = membership.voters().iter().chain(membership.outgoing());
+    let joint_voters = membership.voters().iter().chain(membership.outgoing());
     let mut voters: Vec<MemberId> = match membership.members().next() {
-        Some(_) => both.copied().collect(),
-        None => configured.iter().copied().filter(|configured| *configured != own).collect(),
+        Some(_) => joint_voters.copied().collect(),
+        None => {
+            configured.iter().copied().filter(|configured| *configured != local_member).collect()
+        }
     };
     voters.sort_unstable();
     voters.dedup();

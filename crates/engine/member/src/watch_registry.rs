@@ -18,7 +18,7 @@ struct OpenWatches {
 
 /// Removes a watch from the registry when it is dropped.
 pub(crate) struct WatchRegistration {
-    watchers: WatchRegistry,
+    registry: WatchRegistry,
     id: u64,
 }
 
@@ -32,12 +32,12 @@ impl WatchRegistry {
         let id = open.next_id;
         open.next_id += 1;
         open.by_id.insert(id, (request, watcher.downgrade()));
-        WatchRegistration { watchers: self.clone(), id }
+        WatchRegistration { registry: self.clone(), id }
     }
 
     /// Returns the watch counts per key range, sorted by keyspace and first key.
     pub(crate) fn read(&self) -> Vec<WatchedRange> {
-        let mut all = BTreeMap::new();
+        let mut by_range = BTreeMap::new();
         for (WatchRequest { keyspace, range, .. }, watcher) in self.lock().by_id.values() {
             let Some(watcher) = watcher.upgrade() else { continue };
             let bounds = match range.clone() {
@@ -45,13 +45,13 @@ impl WatchRegistry {
                 KeyRange::Key(key) => (key.clone(), Some(key)),
                 KeyRange::Span(first, end) => (first, Some(end)),
             };
-            let new =
+            let empty_group =
                 || WatchedRange { keyspace: *keyspace, range: range.clone(), watchers: 0, slow: 0 };
-            let watched = all.entry((*keyspace, bounds)).or_insert_with(new);
+            let watched = by_range.entry((*keyspace, bounds)).or_insert_with(empty_group);
             watched.watchers += 1;
             watched.slow += usize::from(watcher.capacity() == 0);
         }
-        all.into_values().collect()
+        by_range.into_values().collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, OpenWatches> {
@@ -61,7 +61,7 @@ impl WatchRegistry {
 
 impl Drop for WatchRegistration {
     fn drop(&mut self) {
-        self.watchers.lock().by_id.remove(&self.id);
+        self.registry.lock().by_id.remove(&self.id);
     }
 }
 
@@ -74,14 +74,14 @@ mod tests {
 
     #[test]
     fn groups_open_watches_by_range() {
-        let watchers = WatchRegistry::default();
+        let registry = WatchRegistry::default();
         let request = WatchRequest { keyspace: SYNOD, range: KeyRange::prefix("a/"), from: None };
         let ((quick, _read), (slow, _unread)) = (mpsc::channel(1), mpsc::channel(1));
-        let _quick = watchers.register(request.clone(), &quick);
-        let registration = watchers.register(request, &slow);
+        let _quick = registry.register(request.clone(), &quick);
+        let registration = registry.register(request, &slow);
         slow.try_send(Ok(WatchBatch { events: Vec::new(), revision: Revision::ZERO })).unwrap();
         let counts =
-            || Vec::from_iter(watchers.read().iter().map(|group| (group.watchers, group.slow)));
+            || Vec::from_iter(registry.read().iter().map(|group| (group.watchers, group.slow)));
         assert_eq!(counts(), [(2, 1)]);
         drop(registration);
         assert_eq!(counts(), [(1, 0)]);

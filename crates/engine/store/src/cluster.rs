@@ -35,7 +35,7 @@ pub trait Cluster: Send + Sync + 'static {
     }
 
     /// Returns the ranges watched on this member, or `None` if it is remote.
-    fn watch_revisions(&self) -> Option<Vec<WatchedRange>> {
+    fn watched_ranges(&self) -> Option<Vec<WatchedRange>> {
         None
     }
 

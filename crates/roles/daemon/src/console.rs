@@ -137,7 +137,7 @@ async fn query_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
         committed: status.committed.get(),
         applied: status.applied.get(),
         watched: cluster
-            .watch_revisions()
+            .watched_ranges()
             .map(|all| all.into_iter().map(|range| to_console_range(range.into())).collect()),
     })
 }

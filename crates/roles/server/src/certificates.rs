@@ -153,7 +153,7 @@ impl CertificateFiles {
                 PeerSecurity::HostCertificates(HostCredentials::open(certificate, key, ca)?)
             }
         };
-        Ok(member.map_or(Ok(()), |member| member.renew(security))?)
+        Ok(member.map_or(Ok(()), |member| member.renew_certificates(security))?)
     }
 
     fn files(&self) -> String {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use synod_crypto::ed25519::SigningKey;
 use synod_datadir::{DataDir, start_failure};
-use synod_member::party::{PbftMember, PbftMemberOptions};
+use synod_member::pbft::{PbftMember, PbftMemberOptions};
 use synod_operation::Failure;
 use synod_party::PbftService as _;
 use synod_pbft::{EpochChain, PublicKey, Roster, RosterMember};

@@ -11,7 +11,7 @@ use synod_crypto::ed25519::SigningKey;
 use synod_datadir::{DataDir, start_failure};
 use synod_etcd::EtcdFront;
 use synod_http::ClusterApi;
-use synod_member::party::PbftMember;
+use synod_member::pbft::PbftMember;
 use synod_member::{Member, MemberAnnouncement};
 use synod_net::PeerSecurity;
 use synod_operation::{Failure, FailureKind, Interrupts};
@@ -245,7 +245,7 @@ async fn serve_clients(
     // Operators can query the member's status before it has a quorum.
     fronts.serve_diagnostics(&api, &data_dir.socket())?;
     while let Some(raft) = member.raft()
-        && tokio::time::timeout(WAIT_LOG_INTERVAL, raft.verified()).await.is_err()
+        && tokio::time::timeout(WAIT_LOG_INTERVAL, raft.wait_until_verified()).await.is_err()
     {
         log_waiting_for_quorum(config, member, &*cluster).await;
     }

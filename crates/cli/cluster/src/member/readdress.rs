@@ -38,10 +38,10 @@ pub(super) fn run(session: &CliSession, moves: &[String], output: OutputFormat) 
 
 fn readdress_failure(error: ReaddressError) -> Failure {
     let (kind, remedy) = match &error {
-        ReaddressError::Ambiguous(_) | ReaddressError::DuplicateUrl(_) => {
+        ReaddressError::AmbiguousName(_) | ReaddressError::DuplicateUrl(_) => {
             (FailureKind::Conflict, "")
         }
-        ReaddressError::File(_) => (FailureKind::Failed, ""),
+        ReaddressError::AddressFile(_) => (FailureKind::Failed, ""),
         ReaddressError::Lock(synod_sys::lock::Error::Held { .. }) => (
             FailureKind::Conflict,
             ". Stop the member first; while the cluster has a quorum, `synod member update` changes \

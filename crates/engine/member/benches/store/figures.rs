@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-pub(crate) fn report(name: &str, latencies: &mut [Duration]) {
+pub(crate) fn print_percentiles(name: &str, latencies: &mut [Duration]) {
     latencies.sort_unstable();
     let percentile =
         |fraction: f64| latencies[(latencies.len() as f64 * fraction) as usize].as_micros();

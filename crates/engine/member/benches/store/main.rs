@@ -13,7 +13,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use figures::{cpu_seconds, peak_mb, report, resident_mb};
+use figures::{cpu_seconds, peak_mb, print_percentiles, resident_mb};
 use synod_member::{Member, MemberOptions, MemberStore};
 use synod_store::{Consistency, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
 
@@ -41,7 +41,7 @@ fn main() {
         let directory = Path::new(&directory);
         return match &*role {
             "reopen" => runtime.block_on(streams::reopen(directory)),
-            _ => runtime.block_on(restart(directory)),
+            _ => runtime.block_on(bench_restart(directory)),
         };
     }
     let parent = std::env::var_os("SYNOD_BENCH_DIR").unwrap_or(std::env::temp_dir().into());
@@ -51,24 +51,24 @@ fn main() {
         return runtime.block_on(streams::measure(directory.path(), &numbers));
     }
     runtime.block_on(async {
-        durable_puts(&directory.path().join("puts")).await;
-        large_state(&directory.path().join("large")).await;
+        bench_durable_puts(&directory.path().join("puts")).await;
+        bench_large_state(&directory.path().join("large")).await;
     });
 }
 
-async fn durable_puts(directory: &Path) {
+async fn bench_durable_puts(directory: &Path) {
     let member = Member::open(MemberOptions::new(directory)).expect("an empty directory");
     let cpu = cpu_seconds();
     let (elapsed, mut latencies) = put_keys(&member.store(), 0..PUTS, KEYS).await;
     let cpu = (cpu_seconds() - cpu) / PUTS as f64 * 1e6;
-    report("put/durable/1-in-flight", &mut put_one_by_one(&member.store()).await);
+    print_percentiles("put/durable/1-in-flight", &mut put_one_by_one(&member.store()).await);
     let rate = PUTS as f64 / elapsed.as_secs_f64();
     println!("put/durable/64-in-flight: {rate:.0}/s, {cpu:.1} us of CPU per put");
-    report("put/durable/64-in-flight", &mut latencies);
+    print_percentiles("put/durable/64-in-flight", &mut latencies);
     member.shutdown().await;
 }
 
-async fn large_state(directory: &Path) {
+async fn bench_large_state(directory: &Path) {
     let mut options = MemberOptions::new(directory);
     // Disable automatic snapshots, to measure one in isolation.
     options.replica.snapshot_after_bytes = u64::MAX;
@@ -79,15 +79,15 @@ async fn large_state(directory: &Path) {
     println!("fill/1M-keys: {:.1} s", started.elapsed().as_secs_f64());
     println!("rss/1M-keys: {} MB", resident_mb());
 
-    let mut before = Vec::new();
+    let mut latencies_before = Vec::new();
     for round in 0..PUTS / PUTS_PER_ROUND {
-        before.append(
+        latencies_before.append(
             &mut put_keys(&store, round * PUTS_PER_ROUND..(round + 1) * PUTS_PER_ROUND, KEYS)
                 .await
                 .1,
         );
     }
-    report("put/64-in-flight/before-snapshot", &mut before);
+    print_percentiles("put/64-in-flight/before-snapshot", &mut latencies_before);
     let snapshot = {
         let store = store.clone();
         tokio::spawn(async move {
@@ -96,16 +96,20 @@ async fn large_state(directory: &Path) {
             started.elapsed()
         })
     };
-    let mut during = Vec::new();
+    let mut latencies_during = Vec::new();
     let mut round = 0;
     while !snapshot.is_finished() {
         let from = round * PUTS_PER_ROUND % KEYS;
-        during.append(&mut put_keys(&store, from..from + PUTS_PER_ROUND, KEYS).await.1);
+        latencies_during.append(&mut put_keys(&store, from..from + PUTS_PER_ROUND, KEYS).await.1);
         round += 1;
     }
-    let took = snapshot.await.expect("task panicked");
-    println!("snapshot/1M-keys: {:.1} s, {} puts meanwhile", took.as_secs_f64(), during.len());
-    report("put/64-in-flight/during-snapshot", &mut during);
+    let elapsed = snapshot.await.expect("task panicked");
+    println!(
+        "snapshot/1M-keys: {:.1} s, {} puts meanwhile",
+        elapsed.as_secs_f64(),
+        latencies_during.len()
+    );
+    print_percentiles("put/64-in-flight/during-snapshot", &mut latencies_during);
     println!("rss/after-snapshot: {} MB", resident_mb());
     drop(store);
     member.shutdown().await;
@@ -126,7 +130,7 @@ fn run_child(role: &str, directory: &Path) {
     assert!(child.expect("spawn child process").success());
 }
 
-async fn restart(directory: &Path) {
+async fn bench_restart(directory: &Path) {
     let started = Instant::now();
     let member = Member::open(MemberOptions::new(directory)).expect("reopen member");
     let all = RangeRequest { count_only: true, ..RangeRequest::new(SYNOD, KeyRange::all()) };
@@ -161,7 +165,7 @@ async fn fill(store: &MemberStore) {
 async fn put_keys(
     store: &MemberStore,
     range: std::ops::Range<usize>,
-    keys: usize,
+    key_count: usize,
 ) -> (Duration, Vec<Duration>) {
     let started = Instant::now();
     let writers = (0..IN_FLIGHT).map(|writer| {
@@ -170,7 +174,7 @@ async fn put_keys(
             let mut latencies = Vec::with_capacity(range.len() / IN_FLIGHT + 1);
             for n in range.skip(writer).step_by(IN_FLIGHT) {
                 // A multiplier coprime to the key count scatters the writes.
-                let txn = Txn::new(vec![Op::Put(put(n * 7919 % keys))]);
+                let txn = Txn::new(vec![Op::Put(put(n * 7919 % key_count))]);
                 let started = Instant::now();
                 store.txn(txn).await.expect("put");
                 latencies.push(started.elapsed());

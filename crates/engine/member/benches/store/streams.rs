@@ -13,7 +13,7 @@ use synod_store::{
     StreamRecord, Txn,
 };
 
-use crate::figures::{cpu_seconds, peak_mb, report, resident_mb};
+use crate::figures::{cpu_seconds, peak_mb, print_percentiles, resident_mb};
 use crate::{IN_FLIGHT, run_child};
 
 /// The ids of the newest million records are kept in memory, so the baseline is measured after this
@@ -24,9 +24,9 @@ const BATCH: usize = 100;
 const TIMED_APPENDS: usize = 100_000;
 const BODY_LEN: usize = 900;
 
-pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
-    let streams = numbers.first().copied().unwrap_or(4_000_000);
-    let records = numbers.get(1).copied().unwrap_or(20) * 1_000_000;
+pub(crate) async fn measure(directory: &Path, args: &[usize]) {
+    let streams = args.first().copied().unwrap_or(4_000_000);
+    let records = args.get(1).copied().unwrap_or(20) * 1_000_000;
     let member = Member::open(MemberOptions::new(directory)).expect("an empty directory");
     // Announcing raises the feature level, which enables streams.
     member.announce(MemberAnnouncement { name: "bench".into(), ..MemberAnnouncement::default() });
@@ -38,17 +38,17 @@ pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
     append_one_by_one(&store, "empty", 0, 1000).await;
 
     fill(&store, 0..WARMUP_RECORDS, 1000).await;
-    let before = resident_mb();
-    println!("rss/1M-records-in-1000-streams: {before} MB");
+    let baseline_mb = resident_mb();
+    println!("rss/1M-records-in-1000-streams: {baseline_mb} MB");
     fill(&store, WARMUP_RECORDS..WARMUP_RECORDS + streams, streams).await;
-    let with_streams = resident_mb();
-    let bytes_each = (with_streams.saturating_sub(before) << 20) / streams as u64;
-    println!("rss/{streams}-streams: {with_streams} MB, {bytes_each} bytes per stream");
+    let with_streams_mb = resident_mb();
+    let bytes_each = (with_streams_mb.saturating_sub(baseline_mb) << 20) / streams as u64;
+    println!("rss/{streams}-streams: {with_streams_mb} MB, {bytes_each} bytes per stream");
     let started = Instant::now();
     let rest = WARMUP_RECORDS + streams..records.max(WARMUP_RECORDS + streams);
     let count = rest.len().max(1);
     fill(&store, rest, streams).await;
-    let bytes_each = (resident_mb().saturating_sub(with_streams) << 20) as f64 / count as f64;
+    let bytes_each = (resident_mb().saturating_sub(with_streams_mb) << 20) as f64 / count as f64;
     let rate = count as f64 / started.elapsed().as_secs_f64();
     println!(
         "rss/{records}-records: {} MB (peak {} MB), {bytes_each:.1} bytes per record, {rate:.0} \
@@ -66,18 +66,14 @@ pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
 pub(crate) async fn reopen(directory: &Path) {
     let started = Instant::now();
     let member = Member::open(MemberOptions::new(directory)).expect("reopen member");
-    let pick = RecordSelector::Stream { stream: stream_name(7).into(), after: Revision::ZERO };
-    let request = RecordsRequest {
-        keyspace: SYNOD,
-        selector: pick,
-        bytes_max: 1 << 20,
-        wait: Duration::ZERO,
-    };
-    let found = member.store().records(request, Consistency::Linearizable).await;
+    let selector = RecordSelector::Stream { stream: stream_name(7).into(), after: Revision::ZERO };
+    let request =
+        RecordsRequest { keyspace: SYNOD, selector, bytes_max: 1 << 20, wait: Duration::ZERO };
+    let page = member.store().records(request, Consistency::Linearizable).await;
     println!(
         "restart: {:.2} s until the first stream was read ({} records), {:.2} s of CPU, {} MB (peak {} MB)",
         started.elapsed().as_secs_f64(),
-        found.expect("readable").records.len(),
+        page.expect("readable").records.len(),
         cpu_seconds(),
         resident_mb(),
         peak_mb()
@@ -111,9 +107,9 @@ async fn append_one_by_one(store: &MemberStore, label: &str, first: usize, strea
         let store = store.clone();
         tokio::spawn(async move {
             let mut latencies = Vec::with_capacity(TIMED_APPENDS / IN_FLIGHT + 1);
-            for nth in (first..first + TIMED_APPENDS).skip(writer).step_by(IN_FLIGHT) {
+            for index in (first..first + TIMED_APPENDS).skip(writer).step_by(IN_FLIGHT) {
                 let started = Instant::now();
-                append(&store, nth..nth + 1, streams).await.expect("appended");
+                append(&store, index..index + 1, streams).await.expect("appended");
                 latencies.push(started.elapsed());
             }
             latencies
@@ -125,16 +121,16 @@ async fn append_one_by_one(store: &MemberStore, label: &str, first: usize, strea
     }
     let cpu = (cpu_seconds() - cpu) / TIMED_APPENDS as f64 * 1e6;
     println!("append/{label}: {cpu:.1} us of CPU each");
-    report(&format!("append/{label}/{IN_FLIGHT}-in-flight"), &mut latencies);
+    print_percentiles(&format!("append/{label}/{IN_FLIGHT}-in-flight"), &mut latencies);
 }
 
 async fn append(store: &MemberStore, records: Range<usize>, streams: usize) -> Result<(), Error> {
-    let ops = records.map(|nth| {
-        let stream = stream_name(nth % streams);
+    let ops = records.map(|index| {
+        let stream = stream_name(index % streams);
         let record = StreamRecord {
             kind: "order.placed".into(),
             tags: vec![stream.as_str().into()],
-            dedup_key: Some(format!("/orders\0{nth:032}").into()),
+            dedup_key: Some(format!("/orders\0{index:032}").into()),
             body: vec![b'x'; BODY_LEN].into(),
         };
         Op::Append(Append::new(SYNOD, stream, vec![record]))

@@ -39,7 +39,7 @@ const PEER_BYTES_MAX: usize = 64 << 20;
 /// The largest range read that runs on the caller's thread.
 const INLINE_READ_KEYS_MAX: usize = 100;
 
-const PANICKED: &str = "the member's core thread panicked";
+const PANIC_REASON: &str = "the member's core thread panicked";
 
 pub(crate) type Responder<T> = oneshot::Sender<Result<T, Error>>;
 
@@ -104,7 +104,7 @@ impl CoreMessage {
 #[derive(Debug)]
 pub(crate) struct WatchHandle {
     pub(crate) id: WatchId,
-    pub(crate) start: Revision,
+    pub(crate) start_revision: Revision,
     /// Yields one batch per credit, and possibly a final error.
     pub(crate) batches: tokio::sync::mpsc::Receiver<Result<WatchBatch, synod_store::Error>>,
     pub(crate) mailbox: Mailbox,
@@ -120,7 +120,7 @@ impl Drop for WatchHandle {
 #[derive(Clone, Debug)]
 pub(crate) struct Mailbox {
     sender: Sender<CoreMessage>,
-    shared: Arc<MailboxState>,
+    state: Arc<MailboxState>,
     combiner: Arc<Combiner<CoreThread>>,
 }
 
@@ -134,7 +134,7 @@ struct MailboxState {
     stop_reason: OnceLock<String>,
     stopped: watch::Sender<bool>,
     /// The failed operation, while the log waits for disk space.
-    disk_full: Mutex<Option<String>>,
+    disk_full_error: Mutex<Option<String>>,
 }
 
 /// Counts a request toward [`REQUESTS_MAX`] until it is dropped.
@@ -160,15 +160,15 @@ impl Drop for PeerBytesPermit {
 impl Mailbox {
     pub(crate) fn new() -> (Self, Receiver<CoreMessage>) {
         let (sender, receiver) = mpsc::channel();
-        let shared = MailboxState {
+        let state = MailboxState {
             pending_requests: AtomicUsize::new(0),
             peer_bytes: AtomicUsize::new(0),
             is_closed: AtomicBool::new(false),
             stop_reason: OnceLock::new(),
             stopped: watch::Sender::new(false),
-            disk_full: Mutex::default(),
+            disk_full_error: Mutex::default(),
         };
-        (Self { sender, shared: Arc::new(shared), combiner: Arc::default() }, receiver)
+        (Self { sender, state: Arc::new(state), combiner: Arc::default() }, receiver)
     }
 
     /// Queues a message and wakes the core thread. No [`RequestPermit`] is acquired, so the caller
@@ -196,7 +196,7 @@ impl Mailbox {
         &self,
         message: impl FnOnce(Responder<T>, RequestPermit) -> CoreMessage,
     ) -> Result<T, Error> {
-        if self.shared.is_closed.load(Ordering::Relaxed) {
+        if self.state.is_closed.load(Ordering::Relaxed) {
             return Err(Error::Stopped { reason: "it is shutting down".into() });
         }
         let permit = self.acquire_permit()?;
@@ -218,68 +218,71 @@ impl Mailbox {
 
     /// Records the operation for which the log lacks disk space, or `None` once it stops waiting.
     pub(crate) fn set_disk_full(&self, failure: Option<String>) {
-        *self.shared.disk_full.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+        *self.state.disk_full_error.lock().unwrap_or_else(PoisonError::into_inner) = failure;
     }
 
     /// Adds a full disk to the reason. The outcome stays unknown: the write commits if space is freed.
     fn unknown_outcome(&self, reason: String) -> Error {
-        let reason = match &*self.shared.disk_full.lock().unwrap_or_else(PoisonError::into_inner) {
-            Some(failure) => {
-                format!("{reason}; the store's disk is full ({failure}); free disk space and retry")
-            }
-            None => reason,
-        };
+        let reason =
+            match &*self.state.disk_full_error.lock().unwrap_or_else(PoisonError::into_inner) {
+                Some(failure) => {
+                    format!(
+                        "{reason}; the store's disk is full ({failure}); free disk space and retry"
+                    )
+                }
+                None => reason,
+            };
         Error::Unknown { reason }
     }
 
     /// Reserves queue space for a peer's messages. Returns `None` if the queue is full.
     pub(crate) fn reserve_peer_bytes(&self, bytes: usize) -> Option<PeerBytesPermit> {
-        let permit = PeerBytesPermit(Arc::clone(&self.shared), bytes);
-        let before = self.shared.peer_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let permit = PeerBytesPermit(Arc::clone(&self.state), bytes);
+        let queued_bytes = self.state.peer_bytes.fetch_add(bytes, Ordering::Relaxed);
         // An empty queue accepts any size, or an oversized message would never be delivered.
-        (before == 0 || before + bytes <= PEER_BYTES_MAX).then_some(permit)
+        (queued_bytes == 0 || queued_bytes + bytes <= PEER_BYTES_MAX).then_some(permit)
     }
 
     pub(crate) fn reject_new_requests(&self) {
-        self.shared.is_closed.store(true, Ordering::Relaxed);
+        self.state.is_closed.store(true, Ordering::Relaxed);
     }
 
     /// Records why the core thread is about to exit. The first reason wins.
     pub(crate) fn set_stop_reason(&self, reason: &str) {
-        let _ = self.shared.stop_reason.set(reason.to_owned());
+        let _ = self.state.stop_reason.set(reason.to_owned());
     }
 
     /// Wakes the callers of [`wait_for_stop`](Self::wait_for_stop).
     pub(crate) fn notify_stopped(&self) {
-        self.shared.stopped.send_replace(true);
+        self.state.stopped.send_replace(true);
     }
 
     /// Returns whether the core thread has exited, so that disk results are no longer needed.
     pub(crate) fn has_stopped(&self) -> bool {
-        *self.shared.stopped.borrow()
+        *self.state.stopped.borrow()
     }
 
     /// Completes with the reason once the core thread has exited. Cancel safe.
     pub(crate) async fn wait_for_stop(&self) -> String {
-        let mut stopped = self.shared.stopped.subscribe();
+        let mut stopped = self.state.stopped.subscribe();
         // The sender lives in `self`, so waiting can't fail.
         let _ = stopped.wait_for(|stopped| *stopped).await;
-        self.shared.stop_reason.get().map_or(PANICKED, String::as_str).to_owned()
+        self.state.stop_reason.get().map_or(PANIC_REASON, String::as_str).to_owned()
     }
 
     fn acquire_permit(&self) -> Result<RequestPermit, Error> {
-        let permit = RequestPermit(Arc::clone(&self.shared));
+        let permit = RequestPermit(Arc::clone(&self.state));
         // Dropping the permit undoes this increment, also if the request is rejected.
-        let before = self.shared.pending_requests.fetch_add(1, Ordering::Relaxed);
-        if before < REQUESTS_MAX { Ok(permit) } else { Err(Error::Busy) }
+        let pending_count = self.state.pending_requests.fetch_add(1, Ordering::Relaxed);
+        if pending_count < REQUESTS_MAX { Ok(permit) } else { Err(Error::Busy) }
     }
 
     /// Returns the error for a request that the core dropped. After an orderly stop the request was
     /// never processed. After a panic its outcome is unknown.
     fn dropped_request_error(&self) -> Error {
-        match self.shared.stop_reason.get() {
+        match self.state.stop_reason.get() {
             Some(reason) => Error::Stopped { reason: reason.clone() },
-            None => Error::Unknown { reason: PANICKED.into() },
+            None => Error::Unknown { reason: PANIC_REASON.into() },
         }
     }
 }

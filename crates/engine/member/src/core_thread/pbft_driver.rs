@@ -25,7 +25,7 @@ pub(crate) struct PbftDriver {
     peers: TransportHandle,
     group: GroupId,
     /// Clients that wait for a signed reply.
-    pending:
+    pending_replies:
         HashMap<RequestToken, (Responder<Result<SignedReply, PbftRequestError>>, RequestPermit)>,
     last_token: u64,
     /// Error replies to requests that PBFT does not support.
@@ -39,8 +39,9 @@ impl PbftDriver {
         peers: TransportHandle,
         group: GroupId,
     ) -> Self {
-        let (pending, rejections) = (HashMap::new(), ReplicaOutputs::new());
-        let driver = Self { replica, signer, peers, group, pending, last_token: 0, rejections };
+        let (pending_replies, rejections) = (HashMap::new(), ReplicaOutputs::new());
+        let driver =
+            Self { replica, signer, peers, group, pending_replies, last_token: 0, rejections };
         driver.apply_roster();
         driver
     }
@@ -53,7 +54,7 @@ impl PbftDriver {
         if let ReplicaInput::Timeout = input {
             self.replica.handle(now, PbftReplicaInput::Clock { wall: wall_clock() });
         }
-        match translate(input) {
+        match to_pbft_input(input) {
             Ok(translated) => self.replica.handle(now, translated),
             Err(token) => self.rejections.extend(token.map(|token| {
                 let reason = "a PBFT store has no streams, backups or leader".into();
@@ -67,7 +68,7 @@ impl PbftDriver {
             PbftCoreMessage::Order(request, responder, permit) => {
                 self.last_token += 1;
                 let token = RequestToken::new(self.last_token);
-                self.pending.insert(token, (responder, permit));
+                self.pending_replies.insert(token, (responder, permit));
                 self.replica.handle(now, PbftReplicaInput::Order { token, request });
             }
             PbftCoreMessage::Overview(responder, _permit) => {
@@ -99,7 +100,7 @@ impl PbftDriver {
                 },
                 PbftReplicaOutput::Signed { token, result } => {
                     let (responder, _permit) =
-                        self.pending.remove(&token).expect("each token gets one reply");
+                        self.pending_replies.remove(&token).expect("each token gets one reply");
                     let reason = || "this member has not seen the request executed".into();
                     let _ =
                         responder.send(result.ok_or_else(|| Error::Unknown { reason: reason() }));
@@ -195,7 +196,7 @@ impl PbftDriver {
 ///
 /// # Errors
 /// Fails with the request's token, if it has one, when PBFT does not support the input.
-fn translate(input: ReplicaInput) -> Result<PbftReplicaInput, Option<RequestToken>> {
+fn to_pbft_input(input: ReplicaInput) -> Result<PbftReplicaInput, Option<RequestToken>> {
     let linearizable_query = |token, query| PbftReplicaInput::Query {
         token,
         query,

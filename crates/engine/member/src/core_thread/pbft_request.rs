@@ -24,7 +24,7 @@ pub(crate) enum PbftCoreMessage {
 /// Counts bytes toward one peer's queue limit until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PeerQuotaPermit {
-    queued: Arc<AtomicUsize>,
+    queued_bytes: Arc<AtomicUsize>,
     bytes: usize,
 }
 
@@ -33,14 +33,14 @@ impl PeerQuotaPermit {
     const BYTES_MAX: usize = 32 << 20;
 
     /// Reserves `bytes` of a peer's quota. Returns `None` if the quota is used up.
-    pub(crate) fn reserve(queued: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
-        let permit = Self { queued: Arc::clone(queued), bytes };
-        (queued.fetch_add(bytes, Ordering::Relaxed) < Self::BYTES_MAX).then_some(permit)
+    pub(crate) fn reserve(queued_bytes: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
+        let permit = Self { queued_bytes: Arc::clone(queued_bytes), bytes };
+        (queued_bytes.fetch_add(bytes, Ordering::Relaxed) < Self::BYTES_MAX).then_some(permit)
     }
 }
 
 impl Drop for PeerQuotaPermit {
     fn drop(&mut self) {
-        self.queued.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.queued_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

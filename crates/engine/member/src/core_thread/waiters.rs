@@ -124,7 +124,7 @@ impl Waiters {
     fn open_watch(&mut self, id: WatchId, start: Revision, mailbox: &Mailbox) -> WatchHandle {
         let (sender, batches) = mpsc::channel(WATCH_CHANNEL_CAPACITY);
         self.watches.insert(id, sender);
-        WatchHandle { id, start, batches, mailbox: mailbox.clone() }
+        WatchHandle { id, start_revision: start, batches, mailbox: mailbox.clone() }
     }
 
     fn next_id(&mut self) -> u64 {

@@ -50,7 +50,7 @@ pub(super) async fn compare(
 /// Returns `None` if this member has no checksum at the peer's index.
 async fn compare_with(mailbox: &Mailbox, peer: &MemberStatus) -> Option<ChecksumComparison> {
     loop {
-        let request = |response, permit| CoreMessage::Checksum(peer.applied, response, permit);
+        let request = |responder, permit| CoreMessage::Checksum(peer.applied, responder, permit);
         match mailbox.request(request).await.ok()? {
             ChecksumLookup::Known(digest) if digest == peer.digest => {
                 return Some(ChecksumComparison::Match);

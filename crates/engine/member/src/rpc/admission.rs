@@ -49,10 +49,10 @@ async fn admit(rpc: &RpcHandler, request: WireJoinRequest) -> Result<JoinRespons
     let others = records.filter(|(id, _)| *id != member && members.contains(id));
     let addresses = others.map(|(id, record)| (id, record.peer_urls));
     let certificates = match (rpc.authority(), request.csr) {
-        (Some(authority), Some(key)) if rpc.requires_certificates => {
+        (Some(authority), Some(csr)) if rpc.requires_certificates => {
             let hosts: Vec<String> = request.peer_urls.iter().filter_map(|url| host(url)).collect();
             let identity = MemberIdentity { cluster: rpc.cluster, member };
-            authority.issue_to(identity, &key, &hosts).map_err(|error| error.to_string())?
+            authority.issue_to(identity, &csr, &hosts).map_err(|error| error.to_string())?
         }
         _ => Vec::new(),
     };
@@ -69,12 +69,12 @@ fn host(url: &str) -> Option<String> {
 }
 
 /// The id assigned to a joining member, and whether this request added it.
-enum MemberSlot {
+enum AssignedMember {
     Added(MemberId),
     Existing(MemberId),
 }
 
-impl MemberSlot {
+impl AssignedMember {
     fn member(&self) -> MemberId {
         let (Self::Added(member) | Self::Existing(member)) = self;
         *member
@@ -108,16 +108,16 @@ async fn find_or_add_with_token(
         tokens.redeem(&token, SystemTime::now()).map_err(|error| error.to_string())
     };
     redeem(&mut read_tokens(store).await?.0)?;
-    let slot = find_or_add(rpc, store, request).await?;
+    let assigned = find_or_add(rpc, store, request).await?;
     if let Err(rejection) = update_tokens(store, redeem).await {
-        if let MemberSlot::Added(member) = slot
+        if let AssignedMember::Added(member) = assigned
             && let Err(error) = rpc.leader.call(LeaderRequest::RemoveMember(member)).await
         {
             tracing::warn!(%member, %error, "failed to undo an incomplete join; remove the member");
         }
         return Err(rejection);
     }
-    Ok(slot.member())
+    Ok(assigned.member())
 }
 
 /// Returns the unstarted member with the requested peer URLs, or adds one.
@@ -125,19 +125,19 @@ async fn find_or_add(
     rpc: &RpcHandler,
     store: &MemberStore,
     requested: &WireJoinRequest,
-) -> Result<MemberSlot, JoinRejection> {
+) -> Result<AssignedMember, JoinRejection> {
     let WireJoinRequest { peer_urls, may_add, .. } = requested;
     let roster = MemberRoster::read(store, Consistency::Linearizable).await?;
     let membership = rpc.leader.view().await?.membership;
     let members: Vec<MemberId> = membership.members().collect();
-    let is_same = |urls: &[String]| {
+    let has_requested_urls = |urls: &[String]| {
         let is_requested =
             |url: &String| peer_urls.iter().any(|requested| is_same_address(requested, url));
         urls.len() == peer_urls.len() && urls.iter().all(is_requested)
     };
     let mut records = roster.records.into_iter().filter(|(id, _)| members.contains(id));
-    match records.find(|(_, record)| is_same(&record.peer_urls)) {
-        Some((id, record)) if record.name.is_empty() => return Ok(MemberSlot::Existing(id)),
+    match records.find(|(_, record)| has_requested_urls(&record.peer_urls)) {
+        Some((id, record)) if record.name.is_empty() => return Ok(AssignedMember::Existing(id)),
         Some((id, record)) => {
             return Err(format!(
                 "member {} ({id}) already uses {}; if its data is lost, remove it first: `synod \
@@ -155,9 +155,9 @@ async fn find_or_add(
         }
         None => {}
     }
-    let new = NewMember { peer_urls: peer_urls.to_vec(), is_learner: false };
-    match rpc.leader.call(LeaderRequest::AddMember(new)).await {
-        Ok(LeaderResponse::Member(member)) => Ok(MemberSlot::Added(member.id)),
+    let new_member = NewMember { peer_urls: peer_urls.to_vec(), is_learner: false };
+    match rpc.leader.call(LeaderRequest::AddMember(new_member)).await {
+        Ok(LeaderResponse::Member(member)) => Ok(AssignedMember::Added(member.id)),
         Ok(other) => Err(format!("unexpected response to adding a member: {other:?}").into()),
         Err(error) => Err(error.into()),
     }
@@ -168,9 +168,9 @@ pub(crate) async fn invite(
     rpc: &RpcHandler,
     valid_for: Duration,
 ) -> Result<String, ClusterChangeError> {
-    let what = "invitations on this member: use the member that was started with --init, or one that \
+    let feature = "invitations on this member: use the member that was started with --init, or one that \
          received the authority from `synod member share-authority`";
-    let authority = rpc.authority().ok_or(Error::Unsupported { feature: what.into() })?;
+    let authority = rpc.authority().ok_or(Error::Unsupported { feature: feature.into() })?;
     let create = |tokens: &mut JoinTokens| {
         let token = tokens.create(&authority, SystemTime::now(), valid_for);
         token.map(|token| token.to_string()).map_err(|error| error.to_string())
@@ -197,7 +197,7 @@ async fn update_tokens<T>(
 ) -> Result<T, JoinRejection> {
     loop {
         let (mut tokens, revision) = read_tokens(store).await?;
-        let changed = change(&mut tokens)?;
+        let output = change(&mut tokens)?;
         let check = KeyCheck::ModRevision(CompareOp::Less, revision.next());
         let put = Op::Put(Put::new(SYNOD, TOKENS_KEY, synod_base::encode_to_vec(&tokens)));
         let txn = Txn::new(vec![put]).when(Compare {
@@ -206,7 +206,7 @@ async fn update_tokens<T>(
             check,
         });
         if store.txn(txn).await?.succeeded {
-            return Ok(changed);
+            return Ok(output);
         }
     }
 }

@@ -26,26 +26,26 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct AuthorityStore {
     /// The digest of the authority that has signed this member's certificate.
-    trusted: watch::Sender<Option<Sha256Digest>>,
+    trusted_issuer: watch::Sender<Option<Sha256Digest>>,
     file: Option<PathBuf>,
 }
 
 impl AuthorityStore {
     pub(crate) fn new(security: Option<&PeerSecurity>, file: Option<PathBuf>) -> Self {
-        let trusted = security.and_then(issuer_digest);
-        Self { trusted: watch::Sender::new(trusted), file }
+        let trusted_issuer = security.and_then(issuer_digest);
+        Self { trusted_issuer: watch::Sender::new(trusted_issuer), file }
     }
 
     /// Updates the trusted issuer after the member's certificate was replaced.
-    pub(crate) fn trust(&self, issuer: Option<Sha256Digest>) {
-        self.trusted.send_replace(issuer);
+    pub(crate) fn set_trusted_issuer(&self, issuer: Option<Sha256Digest>) {
+        self.trusted_issuer.send_replace(issuer);
     }
 
     /// Checks the authority, and writes it durably.
     fn save(&self, pem: &[u8]) -> Result<ClusterCa, String> {
         let authority = ClusterCa::from_pem(&String::from_utf8_lossy(pem));
         let authority = authority.map_err(|error| error.to_string())?;
-        if *self.trusted.borrow() != Some(authority.digest()) {
+        if *self.trusted_issuer.borrow() != Some(authority.digest()) {
             return Err("it is not the authority that has signed the members' certificates".into());
         }
         let file = self.file.as_ref().ok_or("this member has no authority file configured")?;
@@ -60,7 +60,9 @@ impl AuthorityStore {
 /// Returns the digest of the authority that issued the member's certificate.
 pub(crate) fn issuer_digest(security: &PeerSecurity) -> Option<Sha256Digest> {
     match security {
-        PeerSecurity::MemberCertificates(own) => Some(sha256(own.authority_certificate())),
+        PeerSecurity::MemberCertificates(credentials) => {
+            Some(sha256(credentials.authority_certificate()))
+        }
         _ => None,
     }
 }
@@ -86,7 +88,7 @@ pub(crate) async fn handle_share(rpc: &RpcHandler, from: MemberId, pem: Vec<u8>)
 
 /// Sends the authority to the member `to`, and waits until that member has stored it durably.
 pub(crate) async fn share(rpc: &RpcHandler, to: MemberId) -> Result<(), ClusterChangeError> {
-    let unsupported = |what: &'static str| Error::Unsupported { feature: what.into() };
+    let unsupported = |feature: &'static str| Error::Unsupported { feature: feature.into() };
     let peers = rpc.leader.peers().filter(|_| rpc.requires_certificates);
     let peers = peers.ok_or(unsupported("an authority: its cluster was not made with --init"))?;
     let authority = rpc.authority().ok_or(unsupported(

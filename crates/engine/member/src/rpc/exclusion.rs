@@ -14,7 +14,7 @@ use crate::view::voters;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StartupInfo {
     /// The data directory was empty.
-    pub(crate) is_new: bool,
+    pub(crate) is_first_start: bool,
     /// The members from the configuration. A newly added member knows no others until it receives
     /// the log.
     pub(crate) configured_members: Vec<MemberId>,
@@ -32,7 +32,7 @@ impl RpcHandler {
             member,
             voters: &voters,
             is_log_empty,
-            is_first_start: self.startup.is_new,
+            is_first_start: self.startup.is_first_start,
         };
         let Some(reason) = self.leader.peers().and_then(|peers| peers.check_exclusion(&local))
         else {

@@ -41,7 +41,7 @@ impl HostInspector {
         let disk = synod_sys::file::disk_space(&self.data_dir).map(|space| DiskSpace {
             free: space.free,
             size: space.size,
-            needed: u64::from(self.segment_bytes) + largest_snapshot(&self.data_dir),
+            needed: u64::from(self.segment_bytes) + largest_snapshot_bytes(&self.data_dir),
         });
         (disk, self.certificates.get().map(|source| source()).unwrap_or_default())
     }
@@ -66,7 +66,7 @@ impl RpcHandler {
     }
 
     pub(crate) async fn local_health(&self) -> Result<MemberHealth, Error> {
-        let host = Arc::clone(&self.host);
+        let host = Arc::clone(&self.host_inspector);
         let inspection = tokio::task::spawn_blocking(move || host.inspect());
         let (disk, certificates) = inspection.await.unwrap_or_default();
         let peers = self.leader.peers().map(TransportHandle::peers).unwrap_or_default();
@@ -101,13 +101,13 @@ async fn peer_health(peers: &TransportHandle, member: MemberId) -> HealthCheckRe
     if !is_connected && request().await.is_err_and(|error| error != PeerRequestError::Declined) {
         return HealthCheckResult::NoResponse;
     }
-    let before = now_ms();
+    let sent_ms = now_ms();
     let bytes = match request().await {
         Ok(bytes) => bytes,
         Err(PeerRequestError::Declined) => return HealthCheckResult::Unsupported,
         Err(_) => return HealthCheckResult::NoResponse,
     };
-    let midpoint = u64::midpoint(before, now_ms());
+    let midpoint = u64::midpoint(sent_ms, now_ms());
     // A later release may append fields.
     let Ok(health) = MemberHealth::decode(&mut Reader::new(&bytes)) else {
         return HealthCheckResult::Unsupported;
@@ -122,7 +122,7 @@ fn now_ms() -> u64 {
 }
 
 /// Returns the size of the largest snapshot, as an estimate for the next one.
-fn largest_snapshot(data_dir: &Path) -> u64 {
+fn largest_snapshot_bytes(data_dir: &Path) -> u64 {
     let files = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
     let snapshots = files.filter(|file| {
         let name = file.file_name();

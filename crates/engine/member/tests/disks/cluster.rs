@@ -16,20 +16,29 @@ pub(crate) struct InProcessCluster {
     directories: [PathBuf; 3],
     addresses: [String; 3],
     members: Vec<Member>,
-    _others: tempfile::TempDir,
+    _healthy_root: tempfile::TempDir,
 }
 
 impl InProcessCluster {
-    pub(crate) async fn new(last: &Path) -> Self {
-        let others = tempfile::tempdir().unwrap();
+    pub(crate) async fn new(faulty_directory: &Path) -> Self {
+        let healthy_root = tempfile::tempdir().unwrap();
         // All of 127.0.0.0/8 is loopback, so a random subnet avoids port conflicts.
         let [high, low] = synod_sys::random::bytes::<2>().unwrap();
         let addresses = [1, 2, 3].map(|n| format!("127.{}.{low}.{n}:2380", high.max(1)));
         let pairs = [1, 2, 3].map(|n| format!("n{n}=http://{}", addresses[n - 1]));
         let initial = InitialCluster::parse("disks", &pairs.join(",")).unwrap();
-        let directories = [others.path().join("n1"), others.path().join("n2"), last.to_owned()];
-        let mut cluster =
-            Self { initial, directories, addresses, members: Vec::new(), _others: others };
+        let directories = [
+            healthy_root.path().join("n1"),
+            healthy_root.path().join("n2"),
+            faulty_directory.to_owned(),
+        ];
+        let mut cluster = Self {
+            initial,
+            directories,
+            addresses,
+            members: Vec::new(),
+            _healthy_root: healthy_root,
+        };
         (0..3).for_each(|index| cluster.start(index));
         cluster
     }

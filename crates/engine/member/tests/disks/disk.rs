@@ -101,17 +101,17 @@ impl LoopDisk {
     /// Makes writes to a range of the disk fail, by deallocating the range and filling the pool.
     pub(crate) fn exhaust_pool(&self, physical: u64, len: u64) {
         fallocate(&self.image(), "-p", physical, len).unwrap();
-        let mut ballast = File::create(self.ballast()).unwrap();
+        let mut ballast = File::create(self.ballast_path()).unwrap();
         let page = [1; 4096];
         while ballast.write_all(&page).is_ok() {}
     }
 
     /// Frees the pool, so that writes succeed again.
     pub(crate) fn free_pool(&self) {
-        fs::remove_file(self.ballast()).unwrap();
+        fs::remove_file(self.ballast_path()).unwrap();
     }
 
-    fn ballast(&self) -> PathBuf {
+    fn ballast_path(&self) -> PathBuf {
         self.root.path().join("ballast")
     }
 

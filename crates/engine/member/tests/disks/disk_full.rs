@@ -52,8 +52,12 @@ pub(crate) fn shuts_down_while_waiting_for_space(file_system: FileSystem) {
         disk.fill_except(0);
         let store = member.store();
         while tokio::time::timeout(STALL_TIMEOUT, put(&store, "next", VALUE_LEN)).await.is_ok() {}
-        let stopping = Instant::now();
+        let shutdown_started = Instant::now();
         member.shutdown().await;
-        assert!(stopping.elapsed() < Duration::from_secs(30), "it took {:?}", stopping.elapsed());
+        assert!(
+            shutdown_started.elapsed() < Duration::from_secs(30),
+            "it took {:?}",
+            shutdown_started.elapsed()
+        );
     });
 }

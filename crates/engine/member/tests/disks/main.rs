@@ -23,7 +23,7 @@ use crate::disk::FileSystem;
 
 /// Set once the program has re-executed itself in a private namespace.
 const IN_NAMESPACE_ENV: &str = "SYNOD_DISKS";
-const SKIPPED: u8 = 77;
+const SKIPPED_EXIT_CODE: u8 = 77;
 
 const TESTS: [(&str, fn(FileSystem)); 7] = [
     (
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
         let probe = Command::new("unshare").args(["--mount", "losetup", "--find"]).output();
         if !probe.is_ok_and(|probe| probe.status.success()) {
             println!("SKIPPED: the failing-disk tests need root and loop devices");
-            return ExitCode::from(SKIPPED);
+            return ExitCode::from(SKIPPED_EXIT_CODE);
         }
         let error =
             Command::new("unshare").arg("--mount").arg(program).env(IN_NAMESPACE_ENV, "1").exec();
@@ -68,7 +68,7 @@ fn main() -> ExitCode {
             println!("{file_system}: {name} ... ok");
         }
     }
-    ExitCode::from(if is_skipped { SKIPPED } else { 0 })
+    ExitCode::from(if is_skipped { SKIPPED_EXIT_CODE } else { 0 })
 }
 
 fn is_installed(tool: &str) -> bool {

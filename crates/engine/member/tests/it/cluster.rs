@@ -15,7 +15,7 @@ use synod_store::{
     NewMember, Op, Revision, SYNOD, Store, StreamRecord, Txn,
 };
 
-use crate::support::{options, put, value};
+use crate::support::{get_value, options, put};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -39,9 +39,8 @@ impl InProcessCluster {
     fn partly_started(started: usize, members: usize) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let [high, low] = synod_sys::random::bytes::<2>().unwrap();
-        let network = [high.max(1), low];
-        let mut cluster =
-            Self { directory, subnet: network, feature_level: 1, members: BTreeMap::new() };
+        let subnet = [high.max(1), low];
+        let mut cluster = Self { directory, subnet, feature_level: 1, members: BTreeMap::new() };
         let initial = cluster.initial_cluster(members);
         for name in (1..=started).map(|number| format!("n{number}")) {
             cluster.start(&name, Some(initial.bootstrap_config(&name).unwrap()));
@@ -146,7 +145,7 @@ impl InProcessCluster {
     }
 
     /// Waits until all members have the same applied index, and asserts that their digests match.
-    async fn converge(&self) {
+    async fn assert_converges(&self) {
         eventually("the members converge", async || {
             let mut states = Vec::new();
             for member in self.members.values() {
@@ -182,9 +181,13 @@ async fn replicates_writes_to_all_members() {
     for n in 0..50 {
         cluster.write(&format!("key-{n}"), "value").await;
     }
-    cluster.converge().await;
+    cluster.assert_converges().await;
     for name in cluster.members.keys() {
-        assert_eq!(value(&cluster.store(name), "key-49").await.as_deref(), Some("value"), "{name}");
+        assert_eq!(
+            get_value(&cluster.store(name), "key-49").await.as_deref(),
+            Some("value"),
+            "{name}"
+        );
     }
 }
 
@@ -232,9 +235,9 @@ async fn transfers_leadership_on_request_and_shutdown() {
     let mut cluster = InProcessCluster::new(3);
     let successor = cluster.follower().await;
     // The successor is a follower, so it has to forward the request.
-    let to =
+    let new_leader =
         cluster.admin(&successor).transfer_leadership(Some(cluster.id(&successor))).await.unwrap();
-    assert_eq!(to, cluster.id(&successor));
+    assert_eq!(new_leader, cluster.id(&successor));
     assert_eq!(cluster.leader().await, successor);
     let unknown = MemberId::new(1);
     let rejected = cluster.admin(&successor).transfer_leadership(Some(unknown)).await;
@@ -257,8 +260,8 @@ async fn restarted_member_catches_up() {
     }
     // The leader's log no longer reaches back far enough, so this needs a snapshot.
     cluster.start(&stopped, None);
-    cluster.converge().await;
-    assert_eq!(value(&cluster.store(&stopped), "key-299").await, Some(body));
+    cluster.assert_converges().await;
+    assert_eq!(get_value(&cluster.store(&stopped), "key-299").await, Some(body));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -299,8 +302,8 @@ async fn bootstraps_again_after_all_disks_are_lost() {
         assert_eq!(cluster.id(name), id);
     }
     cluster.write("other", "value").await;
-    cluster.converge().await;
-    assert_eq!(value(&cluster.store("n1"), "key").await, None);
+    cluster.assert_converges().await;
+    assert_eq!(get_value(&cluster.store("n1"), "key").await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -353,7 +356,7 @@ async fn replaces_member() {
         (!status.is_learner).then_some(())
     })
     .await;
-    cluster.converge().await;
+    cluster.assert_converges().await;
 }
 
 /// The leader no longer contacts a removed member, which would otherwise wait for a quorum forever.
@@ -392,11 +395,11 @@ async fn removed_member_stops_permanently() {
 impl InProcessCluster {
     /// Corrupts the peer incarnations of a stopped member, and restores its `own` line to undo any
     /// tombstone.
-    fn forge_incarnations(&self, name: &str, own: &str) {
+    fn forge_incarnations(&self, name: &str, own_line: &str) {
         let file = self.path(name).join("data/incarnations");
         let text = std::fs::read_to_string(&file).unwrap();
         let forge = |line: &str| match line.split_once(' ') {
-            Some((id, _)) if own.starts_with(id) => format!("{own}\n"),
+            Some((id, _)) if own_line.starts_with(id) => format!("{own_line}\n"),
             Some((id, incarnation)) => {
                 let incarnation = u64::from_str_radix(incarnation, 16).unwrap().wrapping_add(5);
                 format!("{id} {incarnation:016x}\n")
@@ -436,7 +439,7 @@ async fn removed_member_with_forged_incarnations_stops_only_itself() {
     let mut cluster = InProcessCluster::new(4);
     cluster.wait_for_handshakes().await;
     let removed = cluster.follower().await;
-    let (id, own) = (cluster.id(&removed), cluster.own_incarnation(&removed));
+    let (id, own_line) = (cluster.id(&removed), cluster.own_incarnation(&removed));
     let leader = cluster.leader().await;
     eventually("the removal succeeds", async || {
         match cluster.admin(&leader).remove_member(id).await {
@@ -451,12 +454,12 @@ async fn removed_member_with_forged_incarnations_stops_only_itself() {
         let reason = stopped.expect("removed member stops");
         assert!(reason.contains(&format!("member {id} was removed from the cluster")), "{reason}");
         cluster.stop(&removed).await;
-        cluster.forge_incarnations(&removed, &own);
+        cluster.forge_incarnations(&removed, &own_line);
         cluster.start(&removed, None);
     }
     cluster.stop(&removed).await;
     cluster.write("key", "value").await;
-    cluster.converge().await;
+    cluster.assert_converges().await;
     for name in cluster.members.keys().cloned().collect::<Vec<_>>() {
         cluster.stop(&name).await;
         cluster.start(&name, None);
@@ -492,9 +495,9 @@ async fn forged_incarnations_do_not_stop_peers() {
     let mut cluster = InProcessCluster::new(3);
     cluster.wait_for_handshakes().await;
     let forged = cluster.follower().await;
-    let own = cluster.own_incarnation(&forged);
+    let own_line = cluster.own_incarnation(&forged);
     cluster.stop(&forged).await;
-    cluster.forge_incarnations(&forged, &own);
+    cluster.forge_incarnations(&forged, &own_line);
     cluster.start(&forged, None);
     // The reconnect backoff is at most two seconds, so its claims arrive within this window.
     let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
@@ -503,7 +506,7 @@ async fn forged_incarnations_do_not_stop_peers() {
     }
     cluster.stop(&forged).await;
     cluster.write("key", "value").await;
-    cluster.converge().await;
+    cluster.assert_converges().await;
 }
 
 /// A tombstone whose removal was then rejected does not remove a member, nor does an addition that
@@ -513,12 +516,12 @@ async fn tombstone_alone_does_not_remove_member() {
     let mut cluster = InProcessCluster::new(3);
     let follower = cluster.follower().await;
     cluster.write(&format!("members/removed/{}", cluster.id(&follower)), "").await;
-    cluster.converge().await;
+    cluster.assert_converges().await;
     cluster.stop(&follower).await;
     cluster.start(&follower, None);
     cluster.write("key", "value").await;
-    cluster.converge().await;
-    assert_eq!(value(&cluster.store(&follower), "key").await.as_deref(), Some("value"));
+    cluster.assert_converges().await;
+    assert_eq!(get_value(&cluster.store(&follower), "key").await.as_deref(), Some("value"));
 }
 
 /// E17, etcd #21694 and #21667: updating a learner's address listed it as a voter, and no member
@@ -653,7 +656,7 @@ async fn rejects_appends_until_all_members_are_upgraded() {
     cluster.stop("n3").await;
     cluster.start("n3", None);
     for name in ["n1", "n2", "n3"] {
-        let done = async || append(&cluster, name).await.ok();
-        eventually("the level has risen everywhere", done).await;
+        let try_append = async || append(&cluster, name).await.ok();
+        eventually("the level has risen everywhere", try_append).await;
     }
 }

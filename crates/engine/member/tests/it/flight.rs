@@ -3,7 +3,7 @@
 use synod_member::Member;
 use synod_replica::FlightRecording;
 
-use crate::support::{open, options, put, value};
+use crate::support::{get_value, open, options, put};
 
 #[tokio::test]
 async fn recording_replays() {
@@ -20,7 +20,7 @@ async fn recording_replays() {
     for n in 0..50 {
         put(&store, "key", &n.to_string()).await.unwrap();
     }
-    assert_eq!(value(&store, "before").await.as_deref(), Some("x"));
+    assert_eq!(get_value(&store, "before").await.as_deref(), Some("x"));
     let bytes = member.flight_recording().await.unwrap().expect("recorder is enabled");
     let recording = FlightRecording::read(&bytes).expect("decode recording");
     let replica = recording

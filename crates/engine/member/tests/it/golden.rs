@@ -10,7 +10,7 @@ use std::time::Duration;
 use synod_member::{InitialCluster, Member, MemberOptions};
 use synod_store::{Cluster, DeleteRange, KeyRange, LeaseId, Op, SYNOD, Store, Txn};
 
-use crate::support::{put, value};
+use crate::support::{get_value, put};
 
 /// Directories by format, each with the digest of its state.
 const FORMATS: &[&str] = &["format-3"];
@@ -61,9 +61,9 @@ async fn directories_of_all_formats_open() {
         }
         let member = Member::open(small_options(directory.path())).expect(format);
         let store = member.store();
-        assert_eq!(value(&store, "key-0").await.as_deref(), Some("before the snapshot"));
-        assert_eq!(value(&store, "key-1").await.as_deref(), Some("after it"));
-        assert_eq!(value(&store, "key-2").await, None);
+        assert_eq!(get_value(&store, "key-0").await.as_deref(), Some("before the snapshot"));
+        assert_eq!(get_value(&store, "key-1").await.as_deref(), Some("after it"));
+        assert_eq!(get_value(&store, "key-2").await, None);
         assert_eq!(store.lease_status(LeaseId::new(7)).await.unwrap().ttl.as_secs(), 3600);
         let digest = member.cluster().status().await.unwrap().digest.to_string();
         assert_eq!(digest, fs::read_to_string(directory.path().join("digest")).unwrap());

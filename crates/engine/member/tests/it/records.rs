@@ -36,16 +36,12 @@ async fn append(member: &Member, stream: &str, body: String) {
 }
 
 /// Reads all pages, starting at `pick`.
-async fn read_all(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord> {
+async fn read_all(member: &Member, mut selector: RecordSelector) -> Vec<StoredRecord> {
     let mut all = Vec::new();
     loop {
-        let is_back = !matches!(pick, RecordSelector::After(_));
-        let request = RecordsRequest {
-            keyspace: SYNOD,
-            selector: pick,
-            bytes_max: 20_000,
-            wait: Duration::ZERO,
-        };
+        let is_backward = !matches!(selector, RecordSelector::After(_));
+        let request =
+            RecordsRequest { keyspace: SYNOD, selector, bytes_max: 20_000, wait: Duration::ZERO };
         let page = member.store().records(request, Consistency::Linearizable).await;
         let page = page.expect("read records");
         let is_end = page.records.is_empty() || page.next == Position::ZERO;
@@ -53,7 +49,7 @@ async fn read_all(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord
         if is_end {
             return all;
         }
-        pick = if is_back {
+        selector = if is_backward {
             RecordSelector::BackwardFrom(page.next)
         } else {
             RecordSelector::After(page.next)
@@ -65,8 +61,8 @@ async fn read_all(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord
 async fn records_survive_restart_and_restore() {
     let directory = tempfile::tempdir().expect("a directory");
     let member = open(directory.path()).await;
-    for nth in 0..60 {
-        append(&member, ["a", "b"][nth % 2], format!("{nth:03000}")).await;
+    for index in 0..60 {
+        append(&member, ["a", "b"][index % 2], format!("{index:03000}")).await;
     }
     let all = read_all(&member, RecordSelector::After(Position::ZERO)).await;
     assert_eq!(all.len(), 60);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use synod_store::{LeaseId, Store};
 
-use crate::support::{open, put, value};
+use crate::support::{get_value, open, put};
 
 #[tokio::test]
 async fn keys_leases_and_keyspaces_survive_restart() {
@@ -23,7 +23,7 @@ async fn keys_leases_and_keyspaces_survive_restart() {
     assert_eq!(member.identity(), identity);
     assert_eq!(store.create_keyspace("other", 0).await.unwrap(), keyspace);
     assert_eq!(store.lease_status(lease).await.unwrap().ttl, Duration::from_secs(600));
-    assert_eq!(value(&store, "key").await.as_deref(), Some("value"));
+    assert_eq!(get_value(&store, "key").await.as_deref(), Some("value"));
     assert_eq!(put(&store, "next", "value").await.unwrap(), revision.next());
 }
 
@@ -50,6 +50,6 @@ async fn restart_loads_snapshot_and_replays_tail() {
     assert_eq!(report.snapshot, snapshot_index);
     assert_eq!(report.replayed, 10);
     let store = member.store();
-    assert!(value(&store, "key-299").await.unwrap().starts_with("899 "));
-    assert_eq!(value(&store, "tail-9").await.as_deref(), Some("value"));
+    assert!(get_value(&store, "key-299").await.unwrap().starts_with("899 "));
+    assert_eq!(get_value(&store, "tail-9").await.as_deref(), Some("value"));
 }

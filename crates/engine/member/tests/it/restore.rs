@@ -7,7 +7,7 @@ use synod_member::{
 };
 use synod_store::{Cluster, Consistency, NewMember};
 
-use crate::support::{open, options, put, value};
+use crate::support::{get_value, open, options, put};
 
 /// E17, etcd #20071 and #20896: a restored cluster kept its old members.
 #[tokio::test(flavor = "multi_thread")]
@@ -18,9 +18,9 @@ async fn restore_creates_new_cluster() {
     while old.cluster().members(Consistency::Linearizable).await.unwrap()[0].name.is_empty() {
         tokio::task::yield_now().await;
     }
-    let mut newest = put(&old.store(), "key", "value").await.unwrap();
+    let mut last_revision = put(&old.store(), "key", "value").await.unwrap();
     for n in 0..100 {
-        newest = put(&old.store(), &format!("key-{n}"), &"x".repeat(1000)).await.unwrap();
+        last_revision = put(&old.store(), &format!("key-{n}"), &"x".repeat(1000)).await.unwrap();
     }
     // This learner never starts.
     let learner = NewMember { peer_urls: vec!["http://127.0.0.1:3".into()], is_learner: true };
@@ -55,27 +55,31 @@ async fn restore_creates_new_cluster() {
     let again = restore(&path, backup(0), bootstrap.clone());
     assert!(matches!(again, Err(RestoreError::NotEmpty)), "{again:?}");
 
-    let moved = "http://127.0.0.1:2";
+    let new_peer_url = "http://127.0.0.1:2";
     for _ in 0..2 {
         let new = Member::open(options(&directory.path().join("new"))).unwrap();
         new.announce(MemberAnnouncement {
             name: "n1".into(),
-            peer_urls: vec![moved.into()],
+            peer_urls: vec![new_peer_url.into()],
             ..MemberAnnouncement::default()
         });
         assert_eq!(new.identity(), bootstrap.identity());
         let members = new.cluster().members(Consistency::Linearizable).await.unwrap();
         let ids: Vec<_> = members.iter().map(|info| info.id).collect();
         assert_eq!(ids, [bootstrap.identity().member]);
-        assert_eq!(value(&new.store(), "key").await.as_deref(), Some("value"));
+        assert_eq!(get_value(&new.store(), "key").await.as_deref(), Some("value"));
         let next = put(&new.store(), "next", "value").await.unwrap();
-        assert!(next.get() > newest.get() + 1000, "{next} comes after {newest}");
-        let known = || fs::read_to_string(path.join("peers.json")).unwrap();
-        while !known().contains(moved) {
+        assert!(next.get() > last_revision.get() + 1000, "{next} comes after {last_revision}");
+        let read_peers_file = || fs::read_to_string(path.join("peers.json")).unwrap();
+        while !read_peers_file().contains(new_peer_url) {
             tokio::task::yield_now().await;
         }
         for old in [old.identity().member, learner].map(|id| id.to_string()) {
-            assert!(!known().contains(&old), "{old} is still in peers.json: {}", known());
+            assert!(
+                !read_peers_file().contains(&old),
+                "{old} is still in peers.json: {}",
+                read_peers_file()
+            );
         }
         new.shutdown().await;
     }

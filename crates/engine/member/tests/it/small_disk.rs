@@ -11,10 +11,10 @@ use synod_keyspace::HistoryBudget;
 use synod_member::{Member, MemberOptions, OpenMemberError};
 use synod_store::{Error, SYNOD, Store};
 
-use crate::support::{put, value};
+use crate::support::{get_value, put};
 
 /// Holds the disk's mount point inside the namespace.
-const DISK: &str = "SYNOD_TEST_SMALL_DISK";
+const DISK_ENV: &str = "SYNOD_TEST_SMALL_DISK";
 
 /// The longest that a write may wait for disk space.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(45);
@@ -62,16 +62,16 @@ fn write_timeout_reports_full_disk() {
 
 /// Re-executes the test `name` in a namespace, where it runs `body` on a disk of size `bytes`.
 fn with_small_disk(bytes: u64, name: &str, body: impl AsyncFnOnce(&Path)) {
-    if let Some(disk) = std::env::var_os(DISK) {
+    if let Some(disk) = std::env::var_os(DISK_ENV) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         return runtime.block_on(body(Path::new(&disk)));
     }
-    let mount = format!(r#"mount -t tmpfs -o size={bytes} tmpfs "${DISK}" && exec "$0" "$@""#);
+    let mount = format!(r#"mount -t tmpfs -o size={bytes} tmpfs "${DISK_ENV}" && exec "$0" "$@""#);
     let directory = tempfile::tempdir().unwrap();
     let unshare = |program: &Path, arguments: &[&str]| {
         let mut command = Command::new("unshare");
         command.args(["--mount", "--map-root-user", "sh", "-c", &mount]).arg(program);
-        command.args(arguments).env(DISK, directory.path()).stdin(Stdio::null()).output()
+        command.args(arguments).env(DISK_ENV, directory.path()).stdin(Stdio::null()).output()
     };
     if !unshare(Path::new("true"), &[]).is_ok_and(|probe| probe.status.success()) {
         // Bypass `eprintln!`, whose output is captured when a test passes.
@@ -80,9 +80,9 @@ fn with_small_disk(bytes: u64, name: &str, body: impl AsyncFnOnce(&Path)) {
     let test = format!("small_disk::{name}");
     let output = unshare(&std::env::current_exe().unwrap(), &["--exact", &test, "--nocapture"]);
     let output = output.unwrap();
-    let (out, error) =
+    let (stdout, stderr) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && out.contains("1 passed"), "{out}{error}");
+    assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}{stderr}");
 }
 
 async fn write_and_restart(disk: &Path) {
@@ -144,7 +144,7 @@ async fn fill_and_empty(disk: &Path) {
         let member = Member::open(options.clone()).expect("a start on a disk that was emptied");
         let store = member.store();
         if round > 0 {
-            assert_eq!(value(&store, "round").await, Some((round - 1).to_string()));
+            assert_eq!(get_value(&store, "round").await, Some((round - 1).to_string()));
         }
         for n in 0..560 {
             let revision = put(&store, &format!("key-{}", n % 24), &body).await.expect("write key");

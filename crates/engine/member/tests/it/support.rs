@@ -25,7 +25,7 @@ pub(crate) async fn put(store: &MemberStore, key: &str, value: &str) -> Result<R
     Ok(store.txn(txn).await?.changed[0].1)
 }
 
-pub(crate) async fn value(store: &MemberStore, key: &str) -> Option<String> {
+pub(crate) async fn get_value(store: &MemberStore, key: &str) -> Option<String> {
     let request = RangeRequest::new(SYNOD, KeyRange::key(key));
     let range = store.range(request, Consistency::Linearizable).await.expect("read key");
     range.kvs.first().map(|kv| kv.value.to_text_lossy())

@@ -49,10 +49,10 @@ fn every_acknowledged_write_survives_sigkill() {
     for round in 0..rounds {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         // Every fourth child is killed during startup.
-        let lines = if round % 4 == 0 { 0 } else { (random >> 33) % 1500 };
+        let acks_before_kill = if round % 4 == 0 { 0 } else { (random >> 33) % 1500 };
         let mut child = spawn_child("child-writer", directory.path(), &round.to_string());
         let mut output = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
-        for _ in 0..lines {
+        for _ in 0..acks_before_kill {
             record_ack(
                 &mut acknowledged,
                 &output.next().expect("child keeps writing").expect("text"),
@@ -75,8 +75,8 @@ fn every_acknowledged_write_survives_sigkill() {
 fn full_disk_stops_member_without_data_loss() {
     // The limit is too small for the second segment.
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (acknowledged, stopped) = run_with_size_limit(directory.path(), 40 << 10);
-    let reason = stopped.expect("child printed its stop reason");
+    let (acknowledged, stop_reason) = run_with_size_limit(directory.path(), 40 << 10);
+    let reason = stop_reason.expect("child printed its stop reason");
     assert!(reason.contains("wal-") && reason.contains("File too large"), "{reason}");
     assert!(acknowledged.len() > 20, "{} writes before: {reason}", acknowledged.len());
     assert_recovers(directory.path(), &acknowledged);
@@ -85,8 +85,8 @@ fn full_disk_stops_member_without_data_loss() {
 fn member_survives_failed_snapshot() {
     // The limit fits a segment, but not a snapshot of all data.
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (acknowledged, stopped) = run_with_size_limit(directory.path(), 65 << 10);
-    assert_eq!((acknowledged.len() as u64, stopped), (1 + SIZE_LIMITED_WRITES, None));
+    let (acknowledged, stop_reason) = run_with_size_limit(directory.path(), 65 << 10);
+    assert_eq!((acknowledged.len() as u64, stop_reason), (1 + SIZE_LIMITED_WRITES, None));
     assert_recovers(directory.path(), &acknowledged);
 }
 
@@ -95,16 +95,16 @@ fn member_survives_failed_snapshot() {
 fn run_with_size_limit(directory: &Path, limit: u64) -> (BTreeMap<String, u64>, Option<String>) {
     let mut child = spawn_child("child-starved", directory, &limit.to_string());
     let mut acknowledged = BTreeMap::new();
-    let mut stopped = None;
+    let mut stop_reason = None;
     for line in BufReader::new(child.stdout.take().expect("stdout is piped")).lines() {
         let line = line.expect("text");
         match line.strip_prefix("stopped ") {
-            Some(text) => stopped = Some(text.to_owned()),
+            Some(text) => stop_reason = Some(text.to_owned()),
             None => record_ack(&mut acknowledged, &line),
         }
     }
     assert!(child.wait().expect("wait for child").success());
-    (acknowledged, stopped)
+    (acknowledged, stop_reason)
 }
 
 fn spawn_child(role: &str, directory: &Path, argument: &str) -> Child {
@@ -161,7 +161,9 @@ fn write_until_killed(directory: &str, round: &str) {
             let (store, round) = (member.store(), round.to_owned());
             tokio::spawn(async move {
                 for n in 0_u64.. {
-                    write(&store, &format!("{round}-{writer}-{n}")).await.expect("written");
+                    put_and_print_ack(&store, &format!("{round}-{writer}-{n}"))
+                        .await
+                        .expect("written");
                 }
             })
         });
@@ -177,11 +179,11 @@ fn write_until_full(directory: &str, limit: u64) {
     runtime().block_on(async {
         let store = member.store();
         // The first write ensures that the first segment exists.
-        write(&store, "first").await.expect("there is space at first");
+        put_and_print_ack(&store, "first").await.expect("there is space at first");
         synod_sys::limit::limit_file_size(Some(limit)).expect("lowering is allowed");
         let mut first_error = None;
         for n in 0..SIZE_LIMITED_WRITES {
-            if let Err(error) = write(&store, &format!("key-{n}")).await {
+            if let Err(error) = put_and_print_ack(&store, &format!("key-{n}")).await {
                 first_error = Some(error);
                 break;
             }
@@ -189,7 +191,7 @@ fn write_until_full(directory: &str, limit: u64) {
         let Some(first_error) = first_error else { return };
         let is_disk_error = matches!(first_error, Error::Unknown { .. } | Error::Stopped { .. });
         assert!(is_disk_error, "the disk was full: {first_error}");
-        let Err(Error::Stopped { reason }) = write(&store, "later").await else {
+        let Err(Error::Stopped { reason }) = put_and_print_ack(&store, "later").await else {
             panic!("a stopped member must reject writes")
         };
         assert_eq!(member.stopped().await, reason);
@@ -197,7 +199,7 @@ fn write_until_full(directory: &str, limit: u64) {
     });
 }
 
-async fn write(store: &MemberStore, key: &str) -> Result<(), Error> {
+async fn put_and_print_ack(store: &MemberStore, key: &str) -> Result<(), Error> {
     let put = Put::new(SYNOD, key, "x".repeat(150));
     let response = store.txn(Txn::new(vec![Op::Put(put)])).await?;
     let mut out = std::io::stdout().lock();

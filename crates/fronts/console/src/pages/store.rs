@@ -66,7 +66,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     let (membership, reports, keyspaces, leases) =
         tokio::join!(membership, (deps.member_reports)(), keyspaces(&console), leases(&console));
     // Members on other machines are not queried, so their status is unknown.
-    let queried_all = deps.cluster.watch_revisions().is_some()
+    let queried_all = deps.cluster.watched_ranges().is_some()
         || reports.iter().any(|report| report.watched.is_some());
     let mut members: Vec<_> =
         membership.iter().map(|info| StoreMemberRow::new(info, &reports, queried_all)).collect();

@@ -10,7 +10,7 @@ use synod_etcd_proto::etcdserverpb::kv_client::KvClient;
 use synod_etcd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use synod_etcd_proto::etcdserverpb::{MemberListRequest, PutRequest, StatusRequest};
 use synod_etcd_store::EtcdStore;
-use synod_member::party::{PbftMember, PbftMemberOptions};
+use synod_member::pbft::{PbftMember, PbftMemberOptions};
 use synod_pbft::{EpochChain, Roster, RosterMember, Signer};
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::Error;

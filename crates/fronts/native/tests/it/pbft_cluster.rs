@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_base::encode_to_vec;
 use synod_byzantine::PbftCall;
-use synod_member::party::{PbftMember, PbftMemberOptions};
+use synod_member::pbft::{PbftMember, PbftMemberOptions};
 use synod_pbft::{Epoch, EpochChain, RosterMember, SignedReply, Signer};
 use synod_pbft_client::receipt::{self, Receipt};
 use synod_pbft_client::{EndorsementCount, PbftClient, status};

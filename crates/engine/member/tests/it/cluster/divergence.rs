@@ -27,13 +27,14 @@ async fn diverged_cluster() -> InProcessCluster {
 async fn expect_only_n1_to_stop(cluster: &mut InProcessCluster) {
     let stopped = tokio::time::timeout(TIMEOUT, cluster.members["n1"].stopped()).await.unwrap();
     assert!(stopped.contains("[SYN-0020]"), "{stopped}");
-    let verified = tokio::time::timeout(Duration::ZERO, cluster.members["n1"].verified()).await;
+    let verified =
+        tokio::time::timeout(Duration::ZERO, cluster.members["n1"].wait_until_verified()).await;
     assert!(verified.is_err(), "n1 was allowed to serve");
     cluster.members.remove("n1");
     for name in ["n2", "n3"] {
         let store = cluster.store(name);
         eventually("the majority serves", async || put(&store, "after", name).await.ok()).await;
-        assert_eq!(value(&store, "owner").await.as_deref(), Some("bob"));
+        assert_eq!(get_value(&store, "owner").await.as_deref(), Some("bob"));
     }
 }
 

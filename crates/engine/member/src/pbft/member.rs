@@ -18,9 +18,9 @@ use super::cluster::PbftCluster;
 use super::inbound::PbftPeerHandler;
 use crate::clock::{MonotonicClock, wall_clock};
 use crate::core_thread::CoreThread;
+use crate::core_thread::any_replica::AnyReplica;
 use crate::core_thread::mailbox::Mailbox;
 use crate::core_thread::pbft_driver::PbftDriver;
-use crate::core_thread::protocol::AnyReplica;
 use crate::key_reuse::TrackingSigner;
 use crate::leader::LeaderClient;
 use crate::member::{OpenMemberError, lock_directory, log_recovery_warnings, random_seed};
@@ -91,9 +91,9 @@ impl PbftMember {
         let (clock, group) = (MonotonicClock::new(), replica.machine.group);
         let seed = random_seed().map_err(OpenMemberError::System)?;
         let signer = TrackingSigner::new(key.clone());
-        let party = PbftCredentials { epochs, signer: Box::new(signer.clone()) };
+        let credentials = PbftCredentials { epochs, signer: Box::new(signer.clone()) };
         let replica =
-            PbftReplica::open((clock.now(), wall_clock()), replica, party, seed, &directory)
+            PbftReplica::open((clock.now(), wall_clock()), replica, credentials, seed, &directory)
                 .map_err(|source| OpenMemberError::PbftData { path: data_dir.clone(), source })?;
         log_recovery_warnings(replica.recovery_report());
         if !replica.recovery_report().is_new {
@@ -109,14 +109,20 @@ impl PbftMember {
         options.tasks = tasks.clone();
         let transport = PeerTransport::bind(options, PbftPeerHandler::new(mailbox.clone()))?;
         let peers = transport.handle();
-        let protocol =
+        let any_replica =
             AnyReplica::Pbft(Box::new(PbftDriver::new(replica, signer, peers.clone(), group)));
         let outbox = RaftOutbox::new(None, group);
-        let core =
-            |disk| CoreThread::new(protocol, None, clock, mailbox.clone(), messages, disk, outbox);
-        let (threads, metrics) =
-            MemberThreads::start(&data_dir, &mailbox, Some(peers), ReplicaOutputs::new(), core)
-                .map_err(OpenMemberError::System)?;
+        let build_core = |disk| {
+            CoreThread::new(any_replica, None, clock, mailbox.clone(), messages, disk, outbox)
+        };
+        let (threads, metrics) = MemberThreads::start(
+            &data_dir,
+            &mailbox,
+            Some(peers),
+            ReplicaOutputs::new(),
+            build_core,
+        )
+        .map_err(OpenMemberError::System)?;
         let leader = LeaderClient::new(mailbox, None, tasks.clone());
         let cluster = PbftCluster { leader, metrics, client_urls };
         Ok(Self { threads, cluster, transport, tasks, identity, _lock: lock })

@@ -75,8 +75,8 @@ impl Cluster for PbftCluster {
         Some(self.metrics.read())
     }
 
-    fn watch_revisions(&self) -> Option<Vec<WatchedRange>> {
-        Some(self.leader.watchers.read())
+    fn watched_ranges(&self) -> Option<Vec<WatchedRange>> {
+        Some(self.leader.watch_registry.read())
     }
 
     fn members(&self, _consistency: Consistency) -> BoxFuture<'_, Result<Vec<MemberInfo>, Error>> {
@@ -143,7 +143,7 @@ fn unsupported_change<T: Send + 'static>() -> BoxFuture<'static, Result<T, Clust
 }
 
 fn unsupported<T: Send + 'static, E: From<Error> + Send + 'static>(
-    what: &'static str,
+    feature: &'static str,
 ) -> BoxFuture<'static, Result<T, E>> {
-    Box::pin(std::future::ready(Err(Error::Unsupported { feature: what.into() }.into())))
+    Box::pin(std::future::ready(Err(Error::Unsupported { feature: feature.into() }.into())))
 }

@@ -82,10 +82,10 @@ impl AnyReplica {
         }
     }
 
-    pub(crate) fn consistency(&self, requested: ReadConsistency) -> ReadConsistency {
+    pub(crate) fn effective_consistency(&self, requested: ReadConsistency) -> ReadConsistency {
         match self {
             Self::Pbft(_) => requested,
-            Self::Raft(replica) => raft::consistency(replica, requested),
+            Self::Raft(replica) => raft::effective_consistency(replica, requested),
         }
     }
 
