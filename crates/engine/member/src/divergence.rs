@@ -174,5 +174,5 @@ impl DivergenceMonitor {
 }
 
 fn connected_peers(peers: &TransportHandle) -> impl Iterator<Item = MemberId> {
-    peers.peers().into_iter().filter(|peer| peer.connected.is_some()).map(|peer| peer.member)
+    peers.peers().into_iter().filter(|peer| peer.feature_level.is_some()).map(|peer| peer.member)
 }

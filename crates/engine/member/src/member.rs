@@ -384,7 +384,7 @@ impl Member {
     pub fn renew_certificates(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
         if let Some(transport) = &self.transport {
             let issuer = issuer_digest(&security);
-            transport.handle().renew(security)?;
+            transport.handle().renew_certificates(security)?;
             self.rpc.authority_store.set_trusted_issuer(issuer);
         }
         Ok(())

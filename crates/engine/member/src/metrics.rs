@@ -23,8 +23,8 @@ impl MetricsHandle {
         let peers = peers.map(|peer| PeerTraffic {
             member: peer.member,
             sent_bytes: peer.sent_bytes,
-            dropped: peer.dropped,
-            is_connected: peer.connected.is_some(),
+            dropped: peer.dropped_messages,
+            is_connected: peer.feature_level.is_some(),
             is_seen_twice: peer.is_cloned,
         });
         MemberMetrics {

@@ -132,7 +132,7 @@ impl RosterSync {
             let is_known = |id: &MemberId| members.contains(id) || is_joining(id);
             self.known_peers.retain(|id, _| is_known(id) && !removed.contains(id));
         }
-        self.peers.iter().for_each(|peers| peers.remove(&removed));
+        self.peers.iter().for_each(|peers| peers.remove_members(&removed));
         if self.known_peers == old_peers {
             return Ok(());
         }

@@ -12,7 +12,7 @@ use synod_net::{
     TransportOptions,
 };
 
-const LEN: usize = 300;
+const MESSAGE_LEN: usize = 300;
 const ROUND_TRIPS: usize = 50_000;
 const ONE_WAY_MESSAGES: usize = 1_000_000;
 /// The number of messages in flight. It is below the send queue's limit, so that none is dropped.
@@ -71,11 +71,11 @@ fn measure(name: &str, security: impl Fn(MemberId) -> PeerSecurity) {
         one_received.recv().expect("receive echo");
     };
     round_trip();
-    report(&format!("{name}/round-trip/{LEN}"), ROUND_TRIPS, || {
+    report(&format!("{name}/round-trip/{MESSAGE_LEN}"), ROUND_TRIPS, || {
         (0..ROUND_TRIPS).for_each(|_| round_trip());
     });
     let received = echo.join().expect("echo thread panicked");
-    report(&format!("{name}/one-way/{LEN}"), ONE_WAY_MESSAGES, || {
+    report(&format!("{name}/one-way/{MESSAGE_LEN}"), ONE_WAY_MESSAGES, || {
         let mut in_flight = 0;
         for _ in 0..ONE_WAY_MESSAGES {
             while in_flight >= WINDOW {
@@ -92,7 +92,7 @@ fn measure(name: &str, security: impl Fn(MemberId) -> PeerSecurity) {
 
 fn send(handle: &synod_net::TransportHandle, to: u64) {
     let mut frame = PeerFrame::new();
-    frame.extend_from_slice(&[7; LEN]);
+    frame.extend_from_slice(&[7; MESSAGE_LEN]);
     assert!(handle.send(MemberId::new(to), GroupId::new(1), frame), "frame was dropped");
 }
 

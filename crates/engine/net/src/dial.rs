@@ -14,7 +14,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, ClientConfig};
 
 use crate::frame::{
-    KEYED_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX, PeerFrame, PeerFrameKind, WrongProtocolError,
+    PAYLOAD_BYTES_MAX, PeerFrame, PeerFrameKind, UNTRUSTED_PAYLOAD_BYTES_MAX, WrongProtocolError,
 };
 use crate::frame_reader::PeerFrameReader;
 use crate::handshake::{
@@ -106,10 +106,10 @@ pub(crate) async fn dial_with_topic(
 ) -> Result<OutboundConnection, DialError> {
     let stream = connect(address, auth).await?;
     synod_sys::socket::set_nodelay_and_timeout(&stream, ACK_TIMEOUT)?;
-    with_timeout(handshake(stream, address, auth, hello, topic)).await
+    with_handshake_timeout(handshake(stream, address, auth, hello, topic)).await
 }
 
-pub(crate) async fn with_timeout<T>(
+pub(crate) async fn with_handshake_timeout<T>(
     step: impl Future<Output = Result<T, DialError>>,
 ) -> Result<T, DialError> {
     timeout(HANDSHAKE_TIMEOUT, step).await.unwrap_or(Err(DialError::TimedOut))
@@ -168,26 +168,26 @@ async fn handshake(
     frame.seal(PeerFrameKind::Hello, topic, GroupId::default());
     writer.write_all(&frame.into_vec()).await?;
     writer.flush().await?;
-    let mut inbox = PeerFrameReader::new(reader, HELLO_BYTES_MAX);
-    let (header, payload) = inbox.next().await?;
+    let mut frame_reader = PeerFrameReader::new(reader, HELLO_BYTES_MAX);
+    let (header, payload) = frame_reader.next().await?;
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     if header.kind != PeerFrameKind::Welcome {
         return Err(invalid("expected a welcome frame".to_owned()).into());
     }
-    let response = decode_response(&inbox.bytes()[payload]);
+    let response = decode_response(&frame_reader.bytes()[payload]);
     let response = response.map_err(|error| invalid(error.to_string()))?;
-    let (welcome, len_max) = match auth {
+    let (welcome, payload_bytes_max) = match auth {
         OutboundAuth::PinnedKeys(_) => {
-            (response.map_err(HandshakeRejection::into_untrusted)?, KEYED_PAYLOAD_BYTES_MAX)
+            (response.map_err(HandshakeRejection::into_untrusted)?, UNTRUSTED_PAYLOAD_BYTES_MAX)
         }
         _ if response.as_ref().is_err_and(HandshakeRejection::is_other_cluster) => {
             return Err(DialError::OtherCluster);
         }
         _ => (response?, PAYLOAD_BYTES_MAX),
     };
-    inbox.set_payload_limit(len_max);
+    frame_reader.set_payload_limit(payload_bytes_max);
     Ok(OutboundConnection {
-        reader: inbox,
+        reader: frame_reader,
         writer,
         welcome,
         exchanges_reports: header.topic == REPORTS_TOPIC,

@@ -18,15 +18,20 @@ pub(crate) fn find_running(
     addresses: &[String],
     auth: &OutboundAuth,
     identity: MemberIdentity,
-    own: Incarnation,
+    own_incarnation: Incarnation,
 ) -> Option<String> {
     let find = || {
         let runtime = runtime::Builder::new_current_thread().enable_all().build().ok()?;
         // Connect anonymously, because a member rejects its own id.
-        let hello =
-            PeerHello { from: None, to: Some((identity.member, Some(own))), feature_level: 0 };
+        let hello = PeerHello {
+            from: None,
+            to: Some((identity.member, Some(own_incarnation))),
+            feature_level: 0,
+        };
         let is_duplicate = async |address: &String| {
-            dial(address, auth, &hello).await.is_ok_and(|link| link.welcome.incarnation == own)
+            dial(address, auth, &hello)
+                .await
+                .is_ok_and(|connection| connection.welcome.incarnation == own_incarnation)
         };
         let found = synod_task::block_on(&runtime, async {
             for address in addresses {

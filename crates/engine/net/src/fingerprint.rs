@@ -35,13 +35,13 @@ pub(crate) fn read(directory: &Path) -> io::Result<DirectoryOrigin> {
         }
         file => file?,
     };
-    let (birth, mut bytes) = (FileIdentity::from_file(&file)?, Vec::new());
+    let (file_identity, mut bytes) = (FileIdentity::from_file(&file)?, Vec::new());
     let stored = file.read_to_end(&mut bytes).ok().and_then(|_| decode_all(&bytes).ok());
     if let Some(end) = bytes.strip_prefix(SOLE_COPY_PREFIX).and_then(|end| decode_all(end).ok()) {
         return Ok(DirectoryOrigin::SoleCopy(end));
     }
-    let is_original =
-        stored.is_some_and(|(inode, time_ns)| birth.matches(FileIdentity { inode, time_ns }));
+    let is_original = stored
+        .is_some_and(|(inode, time_ns)| file_identity.matches(FileIdentity { inode, time_ns }));
     Ok(if is_original { DirectoryOrigin::Original } else { DirectoryOrigin::Copy })
 }
 

@@ -25,11 +25,11 @@ pub(crate) struct ForeignMembers(Mutex<BTreeMap<(ClusterId, MemberId), (IpAddr, 
 impl ForeignMembers {
     /// Records `peer` if it does not belong to the cluster `own`. Logs only once while it keeps
     /// reconnecting.
-    pub(crate) fn on_connect(&self, own: ClusterId, peer: MemberIdentity, host: IpAddr) {
+    pub(crate) fn on_connect(&self, own_cluster: ClusterId, peer: MemberIdentity, host: IpAddr) {
         let MemberIdentity { cluster, member } = peer;
         let mut seen = self.0.lock().expect("lock poisoned");
         seen.retain(|_, (_, last_seen)| last_seen.elapsed() < ENTRY_TTL);
-        if cluster != own
+        if cluster != own_cluster
             && seen.len() < ENTRIES_MAX
             && seen.insert((cluster, member), (host, Instant::now())).is_none()
         {

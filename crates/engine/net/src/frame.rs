@@ -26,7 +26,7 @@ pub(crate) const PAYLOAD_BYTES_MAX: usize = 32 << 20;
 
 /// The limit under pinned keys, where a peer may fill the buffer on purpose. An 8 MiB request fits
 /// with its signatures, and no buffer grows beyond 16 MiB.
-pub(crate) const KEYED_PAYLOAD_BYTES_MAX: usize = 15 << 20;
+pub(crate) const UNTRUSTED_PAYLOAD_BYTES_MAX: usize = 15 << 20;
 
 /// The length from which sharing is cheaper than copying. A shared part costs a slot in the
 /// vectored write and a contended reference count.
@@ -203,7 +203,10 @@ pub(crate) struct PeerFrameHeader {
 
 impl PeerFrameHeader {
     /// Parses a header, and rejects a payload longer than `len_max`.
-    pub(crate) fn parse(bytes: &[u8; HEADER_BYTES], len_max: usize) -> Result<Self, &'static str> {
+    pub(crate) fn parse(
+        bytes: &[u8; HEADER_BYTES],
+        payload_bytes_max: usize,
+    ) -> Result<Self, &'static str> {
         let read_u32 = |offset: usize| {
             u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
         };
@@ -219,10 +222,10 @@ impl PeerFrameHeader {
             seed: read_u64(4),
             checksum: read_u64(12),
         };
-        if header.len > len_max { Err("frame is too long") } else { Ok(header) }
+        if header.len > payload_bytes_max { Err("frame is too long") } else { Ok(header) }
     }
 
-    pub(crate) fn check(&self, payload: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn verify_checksum(&self, payload: &[u8]) -> Result<(), &'static str> {
         let is_intact = checksum(self.seed, payload) == self.checksum;
         if is_intact { Ok(()) } else { Err("frame checksum mismatch") }
     }
@@ -263,8 +266,9 @@ mod tests {
         for written in [0, 1, 27, 28, 29, whole.len() - 3, whole.len() - 1] {
             let mut slices = [IoSlice::new(&[]); 8];
             let count = gather(&frames, written, &mut slices);
-            let left: Vec<u8> = slices[..count].iter().flat_map(|s| s.iter()).copied().collect();
-            assert_eq!(left, whole[written..], "from {written}");
+            let remaining: Vec<u8> =
+                slices[..count].iter().flat_map(|s| s.iter()).copied().collect();
+            assert_eq!(remaining, whole[written..], "from {written}");
         }
     }
 }

@@ -22,16 +22,16 @@ pub(crate) struct PeerFrameReader<R> {
     buffer: Vec<u8>,
     /// The part of `buffer` that has not been parsed yet.
     unread: Range<usize>,
-    len_max: usize,
+    payload_bytes_max: usize,
 }
 
 impl<R: AsyncRead + Unpin> PeerFrameReader<R> {
-    pub(crate) fn new(reader: R, len_max: usize) -> Self {
-        Self { reader, buffer: vec![0; BUFFER_BYTES], unread: 0..0, len_max }
+    pub(crate) fn new(reader: R, payload_bytes_max: usize) -> Self {
+        Self { reader, buffer: vec![0; BUFFER_BYTES], unread: 0..0, payload_bytes_max }
     }
 
-    pub(crate) fn set_payload_limit(&mut self, len_max: usize) {
-        self.len_max = len_max;
+    pub(crate) fn set_payload_limit(&mut self, payload_bytes_max: usize) {
+        self.payload_bytes_max = payload_bytes_max;
     }
 
     /// Reads once from the connection, which invalidates earlier payload ranges. Cancel safe.
@@ -54,9 +54,9 @@ impl<R: AsyncRead + Unpin> PeerFrameReader<R> {
         check_version(unread).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let Some(header) = unread.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let invalid = |message| io::Error::new(io::ErrorKind::InvalidData, message);
-        let header = PeerFrameHeader::parse(header, self.len_max).map_err(invalid)?;
+        let header = PeerFrameHeader::parse(header, self.payload_bytes_max).map_err(invalid)?;
         let Some(payload) = unread[HEADER_BYTES..].get(..header.len) else { return Ok(None) };
-        header.check(payload).map_err(invalid)?;
+        header.verify_checksum(payload).map_err(invalid)?;
         let start = self.unread.start + HEADER_BYTES;
         self.unread.start = start + header.len;
         Ok(Some((header, start..self.unread.start)))

@@ -41,7 +41,7 @@ pub fn samples() -> Vec<Vec<u8>> {
             expected: progress,
         }))),
         encode_response(&Err(HandshakeRejection::Cloned(member))),
-        encode_to_vec(&ReportMessage { run: 7, report }),
+        encode_to_vec(&ReportMessage { run_id: 7, report }),
     ]
 }
 
@@ -53,7 +53,7 @@ pub fn read(bytes: &[u8]) {
     if let Some((header, payload)) = bytes.split_first_chunk::<HEADER_BYTES>()
         && let Ok(header) = PeerFrameHeader::parse(header, PAYLOAD_BYTES_MAX)
     {
-        let _ = header.check(payload);
+        let _ = header.verify_checksum(payload);
     }
     if let Ok(hello) = decode_all::<PeerHello>(bytes) {
         assert!(encode_to_vec(&hello) == bytes, "{hello:?} does not round-trip");

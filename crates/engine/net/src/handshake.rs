@@ -129,15 +129,15 @@ impl PeerHello {
     pub(crate) fn check(
         &self,
         own: MemberIdentity,
-        certified: Option<Option<MemberIdentity>>,
+        certificate_identity: Option<Option<MemberIdentity>>,
     ) -> Result<(), HandshakeRejection> {
-        self.check_identity(own, certified).map_err(HandshakeRejection::Other)
+        self.check_identity(own, certificate_identity).map_err(HandshakeRejection::Other)
     }
 
     fn check_identity(
         &self,
         own: MemberIdentity,
-        certified: Option<Option<MemberIdentity>>,
+        certificate_identity: Option<Option<MemberIdentity>>,
     ) -> Result<(), String> {
         if let Some((from, _)) = self.from.filter(|(from, _)| from.cluster != own.cluster) {
             let (own, from) = (own.cluster, from.cluster);
@@ -150,7 +150,7 @@ impl PeerHello {
         if from.member == own.member {
             return Err(format!("both sides are member {}: one has the other's data", own.member));
         }
-        match certified {
+        match certificate_identity {
             Some(None) => Err("a member must present its certificate".into()),
             Some(Some(presented)) if presented != from => Err(format!(
                 "your certificate is member {}'s, not {}'s",
@@ -261,14 +261,15 @@ mod tests {
             to: Some((MemberId::new(to), expected)),
             feature_level: 1,
         };
-        let check = |hello: PeerHello, certified, expect: Option<&str>| {
-            let found = hello.check(own, certified).err().map(|rejection| rejection.to_string());
-            let is_match = match (&found, expect) {
+        let check = |hello: PeerHello, certificate_identity, expected_error: Option<&str>| {
+            let actual_error =
+                hello.check(own, certificate_identity).err().map(|rejection| rejection.to_string());
+            let is_match = match (&actual_error, expected_error) {
                 (None, None) => true,
-                (Some(found), Some(expect)) => found.contains(expect),
+                (Some(actual_error), Some(expected_error)) => actual_error.contains(expected_error),
                 _ => false,
             };
-            assert!(is_match, "{found:?}, not {expect:?}");
+            assert!(is_match, "{actual_error:?}, not {expected_error:?}");
         };
         let two = Some(identity(1, 2));
         check(hello(two, 1, None), None, None);

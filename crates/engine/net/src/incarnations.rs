@@ -22,13 +22,13 @@ const FILE_NAME: &str = "incarnations";
 #[derive(Debug)]
 pub(crate) struct IncarnationStore {
     member: MemberId,
-    own: Incarnation,
+    own_incarnation: Incarnation,
     file: Option<PathBuf>,
     /// Mirrors the file.
     known: Mutex<KnownIncarnations>,
     reports: Mutex<ExclusionReports>,
     /// Peers that were rejected for missing data, and have not been accepted since.
-    rejected: Mutex<BTreeSet<MemberId>>,
+    rejected_peers: Mutex<BTreeSet<MemberId>>,
 }
 
 impl IncarnationStore {
@@ -49,11 +49,11 @@ impl IncarnationStore {
         }
         Ok(Self {
             member,
-            own,
+            own_incarnation: own,
             file,
             known: Mutex::new(known),
             reports: Mutex::default(),
-            rejected: Mutex::default(),
+            rejected_peers: Mutex::default(),
         })
     }
 
@@ -63,8 +63,8 @@ impl IncarnationStore {
     }
 
     /// Returns the local member's incarnation.
-    pub(crate) fn own(&self) -> Incarnation {
-        self.own
+    pub(crate) fn own_incarnation(&self) -> Incarnation {
+        self.own_incarnation
     }
 
     pub(crate) fn get(&self, member: MemberId) -> Option<Incarnation> {
@@ -122,12 +122,12 @@ impl IncarnationStore {
         | HandshakeRejection::Replaced(member) = rejection
             && *member != self.member
         {
-            self.rejected().insert(*member);
+            self.rejected_peers().insert(*member);
         }
     }
 
-    pub(crate) fn rejected(&self) -> MutexGuard<'_, BTreeSet<MemberId>> {
-        self.rejected.lock().expect("lock poisoned")
+    pub(crate) fn rejected_peers(&self) -> MutexGuard<'_, BTreeSet<MemberId>> {
+        self.rejected_peers.lock().expect("lock poisoned")
     }
 
     /// Marks `members` as removed, except the local member, which learns of its removal only from
@@ -148,8 +148,8 @@ impl IncarnationStore {
     }
 
     /// Records whether a dialed `peer` considers this member excluded.
-    pub(crate) fn on_response(&self, peer: MemberId, response: Option<ExclusionReason>) {
-        self.reports().on_response(peer, response);
+    pub(crate) fn on_response(&self, peer: MemberId, exclusion: Option<ExclusionReason>) {
+        self.reports().on_response(peer, exclusion);
     }
 
     /// Returns a rejection if the reports prove that this member is excluded. Its directory then
@@ -206,10 +206,10 @@ fn read(file: &Path) -> io::Result<BTreeMap<MemberId, Incarnation>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         Err(error) => return Err(error),
     };
-    let number = |text: &str| u64::from_str_radix(text, 16).ok();
+    let parse_hex = |text: &str| u64::from_str_radix(text, 16).ok();
     let parse = |line: &str| {
         let (member, incarnation) = line.split_once(' ')?;
-        Some((MemberId::new(number(member)?), Incarnation::new(number(incarnation)?)))
+        Some((MemberId::new(parse_hex(member)?), Incarnation::new(parse_hex(incarnation)?)))
     };
     let invalid = |line| {
         io::Error::other(format!("invalid line {line:?}: expected a member id and an incarnation"))
@@ -242,20 +242,23 @@ mod tests {
         let first = open().unwrap();
         assert_eq!(first.get(OTHER), None);
         first.verify_or_record(OTHER, FIRST).unwrap();
-        for known in [&first, &open().unwrap()] {
-            assert_eq!((known.own(), known.get(OTHER)), (first.own(), Some(FIRST)));
-            assert_eq!(known.verify_or_record(OTHER, FIRST), Ok(()));
+        for store in [&first, &open().unwrap()] {
             assert_eq!(
-                known.verify_or_record(OTHER, SECOND),
+                (store.own_incarnation(), store.get(OTHER)),
+                (first.own_incarnation(), Some(FIRST))
+            );
+            assert_eq!(store.verify_or_record(OTHER, FIRST), Ok(()));
+            assert_eq!(
+                store.verify_or_record(OTHER, SECOND),
                 Err(HandshakeRejection::Replaced(OTHER))
             );
-            assert_eq!(*known.rejected(), BTreeSet::from([OTHER]));
+            assert_eq!(*store.rejected_peers(), BTreeSet::from([OTHER]));
         }
         first.mark_removed(&BTreeSet::from([OWN, OTHER]));
-        for known in [&first, &open().unwrap()] {
+        for store in [&first, &open().unwrap()] {
             for incarnation in [FIRST, Incarnation::tombstone(ExclusionReason::Removed)] {
                 assert_eq!(
-                    known.verify_or_record(OTHER, incarnation),
+                    store.verify_or_record(OTHER, incarnation),
                     Err(HandshakeRejection::Removed(OTHER))
                 );
             }
@@ -280,7 +283,7 @@ mod tests {
             assert!(open().unwrap_err().to_string().contains(reason));
         }
         fs::remove_file(directory.path().join(FILE_NAME)).unwrap();
-        assert_ne!(open().unwrap().own(), first.own());
+        assert_ne!(open().unwrap().own_incarnation(), first.own_incarnation());
         fs::write(directory.path().join(FILE_NAME), "1 x").unwrap();
         assert!(open().is_err());
     }
@@ -288,9 +291,9 @@ mod tests {
     #[test]
     fn rejects_peer_if_save_fails() {
         let directory = tempfile::tempdir().unwrap();
-        let known = IncarnationStore::open(OWN, Some(directory.path())).unwrap();
+        let store = IncarnationStore::open(OWN, Some(directory.path())).unwrap();
         directory.close().unwrap();
-        assert!(matches!(known.verify_or_record(OTHER, FIRST), Err(HandshakeRejection::Other(_))));
-        assert_eq!(known.get(OTHER), None);
+        assert!(matches!(store.verify_or_record(OTHER, FIRST), Err(HandshakeRejection::Other(_))));
+        assert_eq!(store.get(OTHER), None);
     }
 }

@@ -101,13 +101,13 @@ async fn send_request(
     topic: u16,
     request: &[u8],
 ) -> Result<Option<Vec<u8>>, DialError> {
-    let mut link = dial_anonymously(address, security, None).await?;
-    link.writer.write_all(&request_frame(1, topic, request).into_vec()).await?;
-    link.writer.flush().await?;
-    let (header, payload) = link.reader.next().await?;
+    let mut connection = dial_anonymously(address, security, None).await?;
+    connection.writer.write_all(&request_frame(1, topic, request).into_vec()).await?;
+    connection.writer.flush().await?;
+    let (header, payload) = connection.reader.next().await?;
     if header.kind != PeerFrameKind::Response {
         return Err(std::io::Error::other("expected a response frame").into());
     }
-    let (_, response) = parse_response(&link.reader.bytes()[payload])?;
+    let (_, response) = parse_response(&connection.reader.bytes()[payload])?;
     Ok(response.map(<[u8]>::to_vec))
 }

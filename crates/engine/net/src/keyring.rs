@@ -20,7 +20,7 @@ const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 /// The keys that authenticate inbound and outbound connections.
 pub(crate) struct Keyring {
-    own: Mutex<(TlsAcceptor, TlsConnector)>,
+    own_tls: Mutex<(TlsAcceptor, TlsConnector)>,
     pins: Mutex<BTreeMap<MemberId, Arc<PinnedKey>>>,
     /// Rate-limits warnings about ids that have no pin.
     warnings: LogThrottle,
@@ -45,19 +45,23 @@ pub(crate) struct WrongKeyError {
 impl Keyring {
     pub(crate) fn new(key: &SigningKey, pins: &BTreeMap<MemberId, PublicKey>) -> Self {
         let pins = pins.iter().map(|(member, key)| (*member, PinnedKey::new(*key))).collect();
-        Self { own: Mutex::new(tls(key)), pins: Mutex::new(pins), warnings: LogThrottle::default() }
+        Self {
+            own_tls: Mutex::new(build_tls(key)),
+            pins: Mutex::new(pins),
+            warnings: LogThrottle::default(),
+        }
     }
 
     pub(crate) fn set_key(&self, key: &SigningKey) {
-        *self.own() = tls(key);
+        *self.own_tls() = build_tls(key);
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        self.own().0.clone()
+        self.own_tls().0.clone()
     }
 
     pub(crate) fn connector(&self) -> TlsConnector {
-        self.own().1.clone()
+        self.own_tls().1.clone()
     }
 
     /// Returns the pin of `member` if it matches the `presented` key.
@@ -95,16 +99,16 @@ impl Keyring {
 
     /// Logs a wrong key. The rate limit is per member, so that warnings about one do not hide those
     /// about another.
-    pub(crate) fn warn(&self, address: SocketAddr, error: &WrongKeyError) {
+    pub(crate) fn log_wrong_key(&self, address: SocketAddr, error: &WrongKeyError) {
         let pin = self.pins().get(&error.member).cloned();
-        let limit = pin.as_ref().map_or(&self.warnings, |pin| &pin.warnings);
-        if let Some(more) = limit.allow(Instant::now()) {
+        let throttle = pin.as_ref().map_or(&self.warnings, |pin| &pin.warnings);
+        if let Some(more) = throttle.allow(Instant::now()) {
             tracing::warn!(peer = %error.member, %address, %error, more, "a peer was refused");
         }
     }
 
-    fn own(&self) -> MutexGuard<'_, (TlsAcceptor, TlsConnector)> {
-        self.own.lock().expect("lock poisoned")
+    fn own_tls(&self) -> MutexGuard<'_, (TlsAcceptor, TlsConnector)> {
+        self.own_tls.lock().expect("lock poisoned")
     }
 
     fn pins(&self) -> MutexGuard<'_, BTreeMap<MemberId, Arc<PinnedKey>>> {
@@ -112,7 +116,7 @@ impl Keyring {
     }
 }
 
-fn tls(key: &SigningKey) -> (TlsAcceptor, TlsConnector) {
+fn build_tls(key: &SigningKey) -> (TlsAcceptor, TlsConnector) {
     (raw_key_server_config(key).into(), raw_key_client_config(key).into())
 }
 

@@ -171,14 +171,14 @@ impl PeerAcceptor {
         synod_sys::socket::set_nodelay_and_timeout(&stream, ACK_TIMEOUT)?;
         let mut session = self.admit(stream).await?;
         let pin = session.pin.clone();
-        let (keep, superseded) = oneshot::channel();
-        let _keep = match session.from {
+        let (close_guard, superseded) = oneshot::channel();
+        let _close_guard = match session.from {
             // Close the member's previous connection, which may still hold older messages.
             Some(from) => {
-                self.connections.lock().expect("lock poisoned").insert(from, keep);
+                self.connections.lock().expect("lock poisoned").insert(from, close_guard);
                 None
             }
-            None => Some(keep),
+            None => Some(close_guard),
         };
         tokio::select! {
             biased;
@@ -196,27 +196,28 @@ impl PeerAcceptor {
         let address = stream.peer_addr()?;
         let handshake = async {
             let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream));
-            handshake.await.map_err(|_| invalid("handshake timed out"))?
+            handshake.await.map_err(|_| invalid_data("handshake timed out"))?
         };
         let InboundAuth::PinnedKeys(_, pending) = &self.auth else { return handshake.await };
         let mut slot = pending.register(address.ip());
         tokio::select! {
             biased;
             // A connection that is evicted gets no more work.
-            () = slot.evicted() => Err(invalid("too many pending handshakes")),
+            () = slot.evicted() => Err(invalid_data("too many pending handshakes")),
             session = handshake => session,
         }
     }
 
     /// Negotiates TLS, reads the hello, and responds to it.
     async fn handshake(&self, stream: TcpStream) -> io::Result<InboundSession> {
-        let (mut first, address) = ([0], stream.peer_addr()?);
+        let (mut first_byte, address) = ([0], stream.peer_addr()?);
         let is_plaintext = matches!(self.auth, InboundAuth::None);
         // A peer that omits the required TLS is rejected in plaintext, so that it can read the
         // reason.
-        let lacks_tls =
-            !is_plaintext && stream.peek(&mut first).await? == 1 && first != [TLS_FIRST_BYTE];
-        let (reader, writer, credential): (BoxedReader, BoxedWriter, _) = match &self.auth {
+        let lacks_tls = !is_plaintext
+            && stream.peek(&mut first_byte).await? == 1
+            && first_byte != [TLS_FIRST_BYTE];
+        let (reader, writer, tls_identity): (BoxedReader, BoxedWriter, _) = match &self.auth {
             InboundAuth::HostCertificates(tls) if !lacks_tls => {
                 let (reader, writer) = tokio::io::split(tls.accept(stream).await?);
                 (Box::new(reader), Box::new(writer), TlsIdentity::None)
@@ -224,7 +225,7 @@ impl PeerAcceptor {
             InboundAuth::PinnedKeys(keyring, _) if !lacks_tls => {
                 let stream = keyring.acceptor().accept(stream).await?;
                 let presented =
-                    peer_key(stream.get_ref().1).ok_or_else(|| invalid(KEY_REQUIRED))?;
+                    peer_key(stream.get_ref().1).ok_or_else(|| invalid_data(KEY_REQUIRED))?;
                 let (reader, writer) = tokio::io::split(stream);
                 (Box::new(reader), Box::new(writer), TlsIdentity::Key(presented))
             }
@@ -232,7 +233,7 @@ impl PeerAcceptor {
                 let stream = tls.accept(stream).await?;
                 let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 let presented = presented.map(MemberIdentity::from_certificate).transpose();
-                let presented = presented.map_err(|error| invalid(error.to_string()))?;
+                let presented = presented.map_err(|error| invalid_data(error.to_string()))?;
                 // Record it now: a member of another cluster disconnects once it sees this member's
                 // certificate.
                 self.record_if_foreign(presented, address);
@@ -247,27 +248,28 @@ impl PeerAcceptor {
         let (mut reader, mut writer) = (PeerFrameReader::new(reader, HELLO_BYTES_MAX), writer);
         let (header, payload) = reader.next().await?;
         if header.kind != PeerFrameKind::Hello {
-            return Err(invalid("expected a hello frame"));
+            return Err(invalid_data("expected a hello frame"));
         }
         let hello: PeerHello =
-            decode_all(&reader.bytes()[payload]).map_err(|e| invalid(e.to_string()))?;
-        if !lacks_tls && matches!(credential, TlsIdentity::None) {
+            decode_all(&reader.bytes()[payload]).map_err(|e| invalid_data(e.to_string()))?;
+        if !lacks_tls && matches!(tls_identity, TlsIdentity::None) {
             self.record_if_foreign(hello.from.map(|(from, _)| from), address);
         }
         let result = match lacks_tls {
             true => Err(PeerAuthError::Rejected(HandshakeRejection::Other(
                 self.auth.plaintext_rejection(&hello).to_owned(),
             ))),
-            false => self.authenticate(&hello, credential),
+            false => self.authenticate(&hello, tls_identity),
         };
-        let incarnation = self.incarnations.as_ref().map_or(NO_INCARNATION, |known| known.own());
+        let incarnation =
+            self.incarnations.as_ref().map_or(NO_INCARNATION, |store| store.own_incarnation());
         let welcome = PeerWelcome { incarnation, feature_level: self.feature_level };
         let response = result.as_ref().map(|_| welcome).map_err(PeerAuthError::to_rejection);
         let from = hello.from.map(|(from, _)| from.member);
         let reporting =
             self.report_exchange.as_ref().zip(from).filter(|_| header.topic == REPORTS_TOPIC);
         let topic = if reporting.is_some() { REPORTS_TOPIC } else { 0 };
-        write(&mut writer, welcome_frame(&response, topic)).await?;
+        write_frame(&mut writer, welcome_frame(&response, topic)).await?;
         let pin = result?;
         reader.set_payload_limit(if from.is_some() {
             self.payload_bytes_max
@@ -301,7 +303,7 @@ impl PeerAcceptor {
             Some(ReportSubscription { updates: progress_store.subscribe(), progress_store });
         let result = exchange.run_inbound(member, &mut session.reader, &mut session.writer).await?;
         let response = result.clone().map(|_| welcome);
-        write(&mut session.writer, welcome_frame(&response, 0)).await?;
+        write_frame(&mut session.writer, welcome_frame(&response, 0)).await?;
         let has_clone = result.map_err(PeerAuthError::Rejected)?;
         if has_clone && let Some(more) = self.clone_warnings.allow(Instant::now()) {
             tracing::error!(%member, %address, more, "a member runs twice [SYN-0017]");
@@ -313,19 +315,19 @@ impl PeerAcceptor {
     fn authenticate(
         &self,
         hello: &PeerHello,
-        credential: TlsIdentity,
+        tls_identity: TlsIdentity,
     ) -> Result<Option<Arc<PinnedKey>>, PeerAuthError> {
-        let certified = if let TlsIdentity::Certificate(presented) = credential {
+        let certificate_identity = if let TlsIdentity::Certificate(presented) = tls_identity {
             Some(presented)
         } else {
             None
         };
-        hello.check(self.identity, certified)?;
+        hello.check(self.identity, certificate_identity)?;
         let InboundAuth::PinnedKeys(keyring, _) = &self.auth else {
             self.check_incarnations(hello)?;
             return Ok(None);
         };
-        match (hello.from, credential) {
+        match (hello.from, tls_identity) {
             (Some((from, _)), TlsIdentity::Key(presented)) => {
                 Ok(Some(keyring.check(from.member, presented)?))
             }
@@ -356,7 +358,7 @@ impl PeerAcceptor {
             self.dispatch_frames(session, &responses, &mut messages).await?;
             tokio::select! {
                 biased;
-                Some(response) = response_queue.recv() => write(&mut session.writer, response).await?,
+                Some(response) = response_queue.recv() => write_frame(&mut session.writer, response).await?,
                 progress_store = next_update(session.subscription.as_mut()) => {
                     progress_store.report_message().send(&mut session.writer).await?;
                 }
@@ -389,29 +391,29 @@ impl PeerAcceptor {
                 (PeerFrameKind::Request, from) => {
                     let mut reader = ByteReader::new(&session.reader.bytes()[payload]);
                     let id = reader.array().map(u64::from_le_bytes);
-                    let id = id.map_err(|error| invalid(error.to_string()))?;
-                    let bytes =
+                    let id = id.map_err(|error| invalid_data(error.to_string()))?;
+                    let body =
                         reader.take(reader.remaining()).expect("length is in bounds").to_vec();
                     let quota_permit =
-                        session.pin.as_ref().map(|pin| pin.reserve(bytes.len())).transpose();
+                        session.pin.as_ref().map(|pin| pin.reserve(body.len())).transpose();
                     let (Ok(slot), Ok(quota_permit)) =
                         (responses.clone().try_reserve_owned(), quota_permit)
                     else {
-                        write(&mut session.writer, response_frame(id, None)).await?;
+                        write_frame(&mut session.writer, response_frame(id, None)).await?;
                         continue;
                     };
                     let slot = Some(slot);
                     self.handler.on_request(PeerRequest {
                         from,
                         topic: header.topic,
-                        body: bytes,
+                        body,
                         id,
                         response_slot: slot,
                         _quota_permit: quota_permit,
                     });
                 }
                 (kind, _) => {
-                    result = Err(invalid(format!("unexpected {kind:?} frame")));
+                    result = Err(invalid_data(format!("unexpected {kind:?} frame")));
                     break;
                 }
             }
@@ -431,7 +433,7 @@ impl PeerAcceptor {
             && let Some(wrong_key) =
                 error.get_ref().and_then(|error| error.downcast_ref::<WrongKeyError>())
         {
-            return keyring.warn(address, wrong_key);
+            return keyring.log_wrong_key(address, wrong_key);
         }
         let message =
             match error.get_ref().and_then(|error| error.downcast_ref::<HandshakeRejection>()) {
@@ -519,11 +521,11 @@ fn welcome_frame(response: &Result<PeerWelcome, HandshakeRejection>, topic: u16)
     frame
 }
 
-async fn write(writer: &mut BoxedWriter, frame: PeerFrame) -> io::Result<()> {
+async fn write_frame(writer: &mut BoxedWriter, frame: PeerFrame) -> io::Result<()> {
     writer.write_all(&frame.into_vec()).await?;
     writer.flush().await
 }
 
-fn invalid(message: impl Into<String>) -> io::Error {
+fn invalid_data(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }

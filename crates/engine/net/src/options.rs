@@ -10,7 +10,7 @@ use synod_crypto::ed25519::{PublicKey, SigningKey};
 use synod_crypto::{HostCredentials, MemberCredentials, MemberIdentity};
 use synod_task::Tasks;
 
-use crate::frame::{KEYED_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::frame::{PAYLOAD_BYTES_MAX, UNTRUSTED_PAYLOAD_BYTES_MAX};
 use crate::progress_store::PeerProgressStore;
 
 /// The way members authenticate each other.
@@ -41,7 +41,7 @@ impl PeerSecurity {
     /// Returns the payload limit for frames from members.
     pub(crate) fn payload_bytes_max(&self) -> usize {
         match self {
-            Self::PinnedKeys { .. } => KEYED_PAYLOAD_BYTES_MAX,
+            Self::PinnedKeys { .. } => UNTRUSTED_PAYLOAD_BYTES_MAX,
             _ => PAYLOAD_BYTES_MAX,
         }
     }

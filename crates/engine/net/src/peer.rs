@@ -37,11 +37,11 @@ const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 pub struct PeerStatus {
     pub member: MemberId,
     /// The peer's feature level, or `None` while it is disconnected.
-    pub connected: Option<u32>,
+    pub feature_level: Option<u32>,
     /// Bytes sent, since it became a peer.
     pub sent_bytes: u64,
     /// Messages that were dropped instead of sent, since it became a peer.
-    pub dropped: u64,
+    pub dropped_messages: u64,
     pub queued_bytes: usize,
     /// Two processes have connected as this member within the last ten minutes.
     pub is_cloned: bool,
@@ -53,8 +53,8 @@ pub struct PeerStatus {
 pub(crate) struct OutboundPeer {
     pub(crate) member: MemberId,
     pub(crate) addresses: Vec<String>,
-    bytes_max: usize,
-    frames_max: usize,
+    queue_bytes_max: usize,
+    queue_frames_max: usize,
     frame_bytes_max: usize,
     report_exchange: Option<ReportExchange>,
     queue: Mutex<PeerSendQueue>,
@@ -62,9 +62,9 @@ pub(crate) struct OutboundPeer {
     wake: Notify,
     pending_requests: Mutex<HashMap<u64, oneshot::Sender<Option<Vec<u8>>>>>,
     last_request_id: AtomicU64,
-    connected: Mutex<Option<u32>>,
+    feature_level: Mutex<Option<u32>>,
     is_displaced: AtomicBool,
-    dropped: AtomicU64,
+    dropped_messages: AtomicU64,
     drop_warnings: LogThrottle,
     dial_warnings: LogThrottle,
 }
@@ -79,34 +79,34 @@ impl OutboundPeer {
         Arc::new(Self {
             member,
             addresses,
-            bytes_max: options.queue_bytes_max,
-            frames_max: options.queue_frames_max,
+            queue_bytes_max: options.queue_bytes_max,
+            queue_frames_max: options.queue_frames_max,
             frame_bytes_max: options.security.payload_bytes_max(),
             report_exchange: exchange,
             queue: Mutex::default(),
             wake: Notify::new(),
             pending_requests: Mutex::default(),
             last_request_id: AtomicU64::new(0),
-            connected: Mutex::default(),
+            feature_level: Mutex::default(),
             is_displaced: AtomicBool::new(false),
-            dropped: AtomicU64::new(0),
+            dropped_messages: AtomicU64::new(0),
             drop_warnings: LogThrottle::default(),
             dial_warnings: LogThrottle::default(),
         })
     }
 
     pub(crate) fn status(&self) -> PeerStatus {
-        let (sent_bytes, waiting_bytes) = {
+        let (sent_bytes, queued_bytes) = {
             let queue = self.queue();
             (queue.sent_bytes(), queue.queued_bytes())
         };
         let progress_store = self.report_exchange.as_ref().map(|exchange| &exchange.progress_store);
         PeerStatus {
             member: self.member,
-            connected: *self.connected.lock().expect("lock poisoned"),
+            feature_level: *self.feature_level.lock().expect("lock poisoned"),
             sent_bytes,
-            dropped: self.dropped.load(Ordering::Relaxed),
-            queued_bytes: waiting_bytes,
+            dropped_messages: self.dropped_messages.load(Ordering::Relaxed),
+            queued_bytes,
             is_cloned: progress_store
                 .is_some_and(|progress_store| progress_store.is_cloned(self.member)),
             is_displaced: self.is_displaced.load(Ordering::Relaxed),
@@ -120,7 +120,7 @@ impl OutboundPeer {
     pub(crate) fn send(&self, frame: PeerFrame) -> bool {
         let mut queue = self.queue();
         let fits = frame.len() <= self.frame_bytes_max
-            && queue.has_capacity(frame.len(), self.bytes_max, self.frames_max);
+            && queue.has_capacity(frame.len(), self.queue_bytes_max, self.queue_frames_max);
         if !fits {
             drop(queue);
             self.on_full();
@@ -165,15 +165,15 @@ impl OutboundPeer {
         let incarnations = incarnations.as_deref();
         let (mut delay, mut last_reason) = (BACKOFF.min, String::new());
         for address in self.addresses.iter().cycle() {
-            hello.to = Some((self.member, incarnations.and_then(|known| known.get(self.member))));
+            hello.to = Some((self.member, incarnations.and_then(|store| store.get(self.member))));
             let connected = self.connect(address, &auth, &hello, incarnations).await;
             let is_other_cluster = matches!(connected, Err(DialError::OtherCluster));
             self.is_displaced.store(is_other_cluster, Ordering::Relaxed);
             match connected {
-                Ok(link) => {
+                Ok(connection) => {
                     tracing::info!(peer = %self.member, address, "connected to the peer");
                     let connected_at = Instant::now();
-                    let Err(error) = self.serve(link).await;
+                    let Err(error) = self.serve(connection).await;
                     tracing::info!(peer = %self.member, %error, "the connection to the peer ended");
                     last_reason.clear();
                     // Reset the backoff only after a lasting connection, in case the peer accepts
@@ -183,7 +183,7 @@ impl OutboundPeer {
                 Err(error) => {
                     // Frames queued since the last attempt are stale by now.
                     let stale = self.queue().clear();
-                    self.dropped.fetch_add(stale as u64, Ordering::Relaxed);
+                    self.dropped_messages.fetch_add(stale as u64, Ordering::Relaxed);
                     let (peer, reason) = (self.member, error.to_string());
                     if let DialError::Rejected(rejection) = &error
                         && let Some(incarnations) = incarnations
@@ -197,7 +197,7 @@ impl OutboundPeer {
                     match &error {
                         // Rate-limit, because a Byzantine peer can give a new reason each time.
                         _ if matches!(auth, OutboundAuth::PinnedKeys(_)) => {
-                            self.warn(address, &reason);
+                            self.log_dial_failure(address, &reason);
                         }
                         _ if reason == last_reason => {}
                         // These need an operator. Other errors clear once the network or the peer
@@ -227,23 +227,25 @@ impl OutboundPeer {
         incarnations: Option<&IncarnationStore>,
     ) -> Result<OutboundConnection, DialError> {
         let topic = if self.report_exchange.is_some() { REPORTS_TOPIC } else { 0 };
-        let mut link = dial_with_topic(address, auth, hello, topic).await?;
+        let mut connection = dial_with_topic(address, auth, hello, topic).await?;
         if let Some(incarnations) = incarnations {
-            incarnations.verify_or_record(self.member, link.welcome.incarnation)?;
+            incarnations.verify_or_record(self.member, connection.welcome.incarnation)?;
             incarnations.on_response(self.member, None);
         }
-        if let Some(exchange) = self.report_exchange.as_ref().filter(|_| link.exchanges_reports) {
-            exchange.run_outbound(self.member, &mut link).await?;
+        if let Some(exchange) =
+            self.report_exchange.as_ref().filter(|_| connection.exchanges_reports)
+        {
+            exchange.run_outbound(self.member, &mut connection).await?;
         }
-        Ok(link)
+        Ok(connection)
     }
 
-    async fn serve(&self, link: OutboundConnection) -> io::Result<std::convert::Infallible> {
-        let OutboundConnection { mut reader, writer, welcome, .. } = link;
+    async fn serve(&self, connection: OutboundConnection) -> io::Result<std::convert::Infallible> {
+        let OutboundConnection { mut reader, writer, welcome, .. } = connection;
         self.queue().attach(writer);
-        *self.connected.lock().expect("lock poisoned") = Some(welcome.feature_level);
+        *self.feature_level.lock().expect("lock poisoned") = Some(welcome.feature_level);
         // Release the connection on every exit, including cancellation.
-        let _detached = DisconnectGuard(self);
+        let _disconnect_guard = DisconnectGuard(self);
         self.wake.notify_one();
         tokio::select! {
             result = self.write_loop() => result,
@@ -282,14 +284,14 @@ impl OutboundPeer {
         }
     }
 
-    fn warn(&self, address: &str, reason: &str) {
+    fn log_dial_failure(&self, address: &str, reason: &str) {
         if let Some(more) = self.dial_warnings.allow(Instant::now()) {
             tracing::warn!(peer = %self.member, address, reason, more, "no connection to the peer");
         }
     }
 
     fn on_full(&self) {
-        self.dropped.fetch_add(1, Ordering::Relaxed);
+        self.dropped_messages.fetch_add(1, Ordering::Relaxed);
         if let Some(more) = self.drop_warnings.allow(Instant::now()) {
             let peer = self.member;
             tracing::warn!(%peer, more, "the peer's send queue is full; dropping messages");
@@ -336,7 +338,7 @@ impl Drop for DisconnectGuard<'_> {
         }
         // Fail the pending requests, whose responses would have used this connection.
         self.0.pending_requests().clear();
-        *self.0.connected.lock().expect("lock poisoned") = None;
+        *self.0.feature_level.lock().expect("lock poisoned") = None;
     }
 }
 

@@ -33,11 +33,11 @@ pub(crate) struct HandshakeSlot<'a> {
 
 impl PendingHandshakes {
     pub(crate) fn register(&self, address: IpAddr) -> HandshakeSlot<'_> {
-        let (keep, eviction) = oneshot::channel();
+        let (eviction_sender, eviction) = oneshot::channel();
         let mut slots = self.slots();
         slots.last_id += 1;
         let id = slots.last_id;
-        slots.occupied.insert(id, (source(address), keep));
+        slots.occupied.insert(id, (source(address), eviction_sender));
         if slots.occupied.len() > SLOTS_MAX {
             slots.evict();
         }

@@ -29,14 +29,14 @@ const CLONE_REPORT_TTL: Duration = Duration::from_secs(600);
 pub struct PeerProgressStore {
     directory: PathBuf,
     /// A random id that distinguishes this process from clones of the same member.
-    run: u64,
+    run_id: u64,
     detector: Mutex<RollbackDetector>,
     dirty: Notify,
     /// Signals the connections to send a new report.
     updates: watch::Sender<()>,
     /// `None` once the member has released its directory.
     files: Mutex<Option<ProgressFiles>>,
-    peers: Mutex<BTreeMap<MemberId, PeerRuns>>,
+    peers: Mutex<BTreeMap<MemberId, PeerCloneState>>,
     warnings: LogThrottle,
 }
 
@@ -47,7 +47,7 @@ struct ProgressFiles {
 
 /// The clone detection state for one peer.
 #[derive(Default)]
-struct PeerRuns {
+struct PeerCloneState {
     clone_detector: CloneDetector,
     /// The run that this member is connected to, at the known address.
     run_at_address: Option<u64>,
@@ -92,7 +92,7 @@ impl PeerProgressStore {
         }
         Ok(Self {
             directory: directory.to_owned(),
-            run: u64::from_le_bytes(synod_sys::random::bytes()?),
+            run_id: u64::from_le_bytes(synod_sys::random::bytes()?),
             detector: Mutex::new(detector),
             dirty: Notify::new(),
             updates: watch::Sender::new(()),
@@ -121,7 +121,7 @@ impl PeerProgressStore {
 
     /// Returns this process's current report.
     pub(crate) fn report_message(&self) -> ReportMessage {
-        ReportMessage { run: self.run, report: lock(&self.detector).report() }
+        ReportMessage { run_id: self.run_id, report: lock(&self.detector).report() }
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
@@ -203,10 +203,10 @@ impl PeerProgressStore {
     }
 
     /// See [`CloneDetector::on_connect`].
-    pub(crate) fn on_connect(&self, member: MemberId, generation: u64, run: u64) -> CloneCheck {
+    pub(crate) fn on_connect(&self, member: MemberId, generation: u64, run_id: u64) -> CloneCheck {
         let mut peers = lock(&self.peers);
         let peer = peers.entry(member).or_default();
-        let check = peer.clone_detector.on_connect(generation, run, peer.run_at_address);
+        let check = peer.clone_detector.on_connect(generation, run_id, peer.run_at_address);
         if matches!(check, CloneCheck::RejectedClone | CloneCheck::AcceptedClone) {
             peer.clone_seen_at = Some(Instant::now());
         }
@@ -214,8 +214,8 @@ impl PeerProgressStore {
     }
 
     /// Records the run that listens at the known address of `member`, if any.
-    pub(crate) fn set_run_at_address(&self, member: MemberId, run: Option<u64>) {
-        lock(&self.peers).entry(member).or_default().run_at_address = run;
+    pub(crate) fn set_run_at_address(&self, member: MemberId, run_id: Option<u64>) {
+        lock(&self.peers).entry(member).or_default().run_at_address = run_id;
     }
 
     pub(crate) fn is_cloned(&self, member: MemberId) -> bool {

@@ -17,14 +17,14 @@ use std::sync::{Arc, Weak};
 use synod_base::MemberId;
 use synod_peer_identity::{CloneCheck, ProgressReport};
 
-use crate::dial::{self, DialError, OutboundConnection, with_timeout};
+use crate::dial::{self, DialError, OutboundConnection, with_handshake_timeout};
 use crate::frame::PeerFrameKind;
 use crate::frame_reader::PeerFrameReader;
 use crate::handler::PeerHandler;
 use crate::handshake::{HandshakeRejection, decode_response};
 use crate::incarnations::IncarnationStore;
 use crate::progress_store::PeerProgressStore;
-use crate::report_message::{ReportMessage, expect_frame, invalid};
+use crate::report_message::{ReportMessage, expect_frame, invalid_data};
 use crate::send_queue::BoxedWriter;
 
 /// The local side of the exchange. Clones share their state.
@@ -40,15 +40,15 @@ impl ReportExchange {
     pub(crate) async fn run_outbound(
         &self,
         peer: MemberId,
-        link: &mut OutboundConnection,
+        connection: &mut OutboundConnection,
     ) -> Result<(), DialError> {
-        with_timeout(async {
-            let theirs = ReportMessage::receive(&mut link.reader).await?;
-            self.progress_store.report_message().send(&mut link.writer).await?;
-            let response = expect_frame(&mut link.reader, PeerFrameKind::Welcome).await?;
-            let response = decode_response(response).map_err(invalid)?;
+        with_handshake_timeout(async {
+            let peer_message = ReportMessage::receive(&mut connection.reader).await?;
+            self.progress_store.report_message().send(&mut connection.writer).await?;
+            let response = expect_frame(&mut connection.reader, PeerFrameKind::Welcome).await?;
+            let response = decode_response(response).map_err(invalid_data)?;
             response.inspect_err(|rejection| self.on_rejection(rejection))?;
-            Ok(self.on_report(peer, &theirs)?)
+            Ok(self.on_report(peer, &peer_message)?)
         })
         .await
     }
@@ -61,11 +61,12 @@ impl ReportExchange {
         reader: &mut PeerFrameReader<dial::BoxedReader>,
         writer: &mut BoxedWriter,
     ) -> io::Result<Result<bool, HandshakeRejection>> {
-        let (generation, own) =
+        let (generation, own_message) =
             (self.progress_store.generation(peer), self.progress_store.report_message());
-        own.send(writer).await?;
-        let theirs = ReportMessage::receive(reader).await?;
-        let has_clone = match self.progress_store.on_connect(peer, generation, theirs.run) {
+        own_message.send(writer).await?;
+        let peer_message = ReportMessage::receive(reader).await?;
+        let has_clone = match self.progress_store.on_connect(peer, generation, peer_message.run_id)
+        {
             CloneCheck::RejectedClone => return Ok(Err(HandshakeRejection::Cloned(peer))),
             CloneCheck::Superseded => {
                 let reason = format!("another process has just connected as member {peer}");
@@ -74,22 +75,27 @@ impl ReportExchange {
             CloneCheck::Unique => false,
             CloneCheck::AcceptedClone => true,
         };
-        let result =
-            own.report.check_rollback(peer, &theirs.report).map_err(HandshakeRejection::RolledBack);
+        let result = own_message
+            .report
+            .check_rollback(peer, &peer_message.report)
+            .map_err(HandshakeRejection::RolledBack);
         let result = result.inspect_err(|rejection| self.incarnations.record_rejection(rejection));
-        Ok(result.and_then(|()| self.check_own_progress(peer, &theirs.report)).map(|()| has_clone))
+        Ok(result
+            .and_then(|()| self.check_own_progress(peer, &peer_message.report))
+            .map(|()| has_clone))
     }
 
     /// Handles a report from a peer that was dialed at its known address.
     pub(crate) fn on_report(
         &self,
         peer: MemberId,
-        theirs: &ReportMessage,
+        peer_message: &ReportMessage,
     ) -> Result<(), HandshakeRejection> {
-        self.check_own_progress(peer, &theirs.report)?;
-        self.progress_store.with_detector(|detector| detector.merge(&theirs.report.watermarks));
-        self.progress_store.set_run_at_address(peer, Some(theirs.run));
-        self.incarnations.rejected().remove(&peer);
+        self.check_own_progress(peer, &peer_message.report)?;
+        self.progress_store
+            .with_detector(|detector| detector.merge(&peer_message.report.watermarks));
+        self.progress_store.set_run_at_address(peer, Some(peer_message.run_id));
+        self.incarnations.rejected_peers().remove(&peer);
         Ok(())
     }
 
@@ -98,21 +104,24 @@ impl ReportExchange {
         from: MemberId,
         report: &ProgressReport,
     ) -> Result<(), HandshakeRejection> {
-        let (result, was_last, was_sole) = self.progress_store.with_detector(|detector| {
-            let (was_waiting, was_sole) =
-                (!detector.pending_voters().is_empty(), detector.sole_voter_log_end().is_some());
-            (
-                detector.on_report(from, report),
-                was_waiting && detector.pending_voters().is_empty(),
-                was_sole,
-            )
-        });
-        if was_sole && result.is_ok() {
+        let (result, was_last_pending_voter, was_sole_voter_copy) =
+            self.progress_store.with_detector(|detector| {
+                let (was_waiting, was_sole_voter_copy) = (
+                    !detector.pending_voters().is_empty(),
+                    detector.sole_voter_log_end().is_some(),
+                );
+                (
+                    detector.on_report(from, report),
+                    was_waiting && detector.pending_voters().is_empty(),
+                    was_sole_voter_copy,
+                )
+            });
+        if was_sole_voter_copy && result.is_ok() {
             // Mark the directory as the original before the peer learns of entries that the copy
             // has added.
             self.progress_store.save();
         }
-        if was_last {
+        if was_last_pending_voter {
             tracing::info!("all voters confirm that this copy is current: the member takes part");
         }
         result
@@ -124,10 +133,9 @@ impl ReportExchange {
     /// evidence.
     fn on_rejection(&self, rejection: &HandshakeRejection) {
         self.incarnations.record_rejection(rejection);
-        let own = self.incarnations.member();
-        let has_rolled_back =
-            matches!(rejection, HandshakeRejection::RolledBack(rollback) if rollback.member == own);
-        if !has_rolled_back && *rejection != HandshakeRejection::Cloned(own) {
+        let own_id = self.incarnations.member();
+        let has_rolled_back = matches!(rejection, HandshakeRejection::RolledBack(rollback) if rollback.member == own_id);
+        if !has_rolled_back && *rejection != HandshakeRejection::Cloned(own_id) {
             return;
         }
         self.progress_store.with_detector(synod_peer_identity::RollbackDetector::fence);

@@ -14,13 +14,13 @@ use crate::send_queue::BoxedWriter;
 /// A progress report, with the run id of the process that sends it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReportMessage {
-    pub(crate) run: u64,
+    pub(crate) run_id: u64,
     pub(crate) report: ProgressReport,
 }
 
 impl ReportMessage {
     pub(crate) fn from_payload(payload: &[u8]) -> io::Result<Self> {
-        decode_all(payload).map_err(invalid)
+        decode_all(payload).map_err(invalid_data)
     }
 
     pub(crate) async fn send(&self, writer: &mut BoxedWriter) -> io::Result<()> {
@@ -39,14 +39,14 @@ impl ReportMessage {
 
 impl Encode for ReportMessage {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.run.encode(out);
+        self.run_id.encode(out);
         self.report.encode(out);
     }
 }
 
 impl Decode for ReportMessage {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { run: Decode::decode(input)?, report: Decode::decode(input)? })
+        Ok(Self { run_id: Decode::decode(input)?, report: Decode::decode(input)? })
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) async fn expect_frame(
 ) -> io::Result<&[u8]> {
     let (header, payload) = reader.next().await?;
     if header.kind != kind {
-        return Err(invalid(format!(
+        return Err(invalid_data(format!(
             "received a {:?} frame instead of a {kind:?} frame",
             header.kind
         )));
@@ -65,6 +65,6 @@ pub(crate) async fn expect_frame(
     Ok(&reader.bytes()[payload])
 }
 
-pub(crate) fn invalid(message: impl std::fmt::Display) -> io::Error {
+pub(crate) fn invalid_data(message: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.to_string())
 }

@@ -18,9 +18,9 @@ const IO_SLICES_MAX: usize = 64;
 #[derive(Default)]
 pub(crate) struct PeerSendQueue {
     frames: VecDeque<PeerFrame>,
-    bytes: usize,
+    queued_bytes: usize,
     /// The number of bytes already written of the first frame.
-    written: usize,
+    first_frame_offset: usize,
     sent_bytes: u64,
     writer: Option<BoxedWriter>,
     /// The connection is not writable, and its task is waiting for it.
@@ -29,11 +29,11 @@ pub(crate) struct PeerSendQueue {
 
 impl PeerSendQueue {
     pub(crate) fn has_capacity(&self, len: usize, bytes_max: usize, frames_max: usize) -> bool {
-        self.bytes + len <= bytes_max && self.frames.len() < frames_max
+        self.queued_bytes + len <= bytes_max && self.frames.len() < frames_max
     }
 
     pub(crate) fn push(&mut self, frame: PeerFrame) {
-        self.bytes += frame.len();
+        self.queued_bytes += frame.len();
         self.frames.push_back(frame);
     }
 
@@ -43,7 +43,7 @@ impl PeerSendQueue {
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.bytes
+        self.queued_bytes
     }
 
     /// Returns the total bytes written, over all connections.
@@ -60,7 +60,7 @@ impl PeerSendQueue {
     /// full. Earlier frames are not resent.
     pub(crate) fn attach(&mut self, writer: BoxedWriter) {
         self.writer = Some(writer);
-        self.written = 0;
+        self.first_frame_offset = 0;
         self.is_blocked = false;
     }
 
@@ -70,8 +70,8 @@ impl PeerSendQueue {
 
     /// Drops all queued frames and returns their number.
     pub(crate) fn clear(&mut self) -> usize {
-        self.bytes = 0;
-        self.written = 0;
+        self.queued_bytes = 0;
+        self.first_frame_offset = 0;
         std::mem::take(&mut self.frames).len()
     }
 
@@ -81,7 +81,7 @@ impl PeerSendQueue {
         while !self.frames.is_empty() {
             let Some(writer) = &mut self.writer else { return Poll::Ready(Ok(())) };
             let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
-            let count = gather(&self.frames, self.written, &mut slices);
+            let count = gather(&self.frames, self.first_frame_offset, &mut slices);
             let written = ready!(Pin::new(writer).poll_write_vectored(cx, &slices[..count]))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
@@ -98,10 +98,12 @@ impl PeerSendQueue {
 
     fn advance(&mut self, written: usize) {
         self.sent_bytes += written as u64;
-        self.written += written;
-        while let Some(first) = self.frames.front().filter(|first| first.len() <= self.written) {
-            self.written -= first.len();
-            self.bytes -= first.len();
+        self.first_frame_offset += written;
+        while let Some(first) =
+            self.frames.front().filter(|first| first.len() <= self.first_frame_offset)
+        {
+            self.first_frame_offset -= first.len();
+            self.queued_bytes -= first.len();
             self.frames.pop_front();
         }
     }
@@ -123,19 +125,19 @@ mod tests {
         frame.extend_from_slice(b"message");
         frame.seal(PeerFrameKind::Message, 0, GroupId::new(1));
         let whole = frame.clone().into_vec();
-        let mut outbox = PeerSendQueue::default();
-        outbox.push(frame);
+        let mut queue = PeerSendQueue::default();
+        queue.push(frame);
         let mut context = Context::from_waker(Waker::noop());
         let (narrow, _first) = duplex(10);
-        outbox.attach(Box::new(narrow));
-        assert!(outbox.poll_write(&mut context).is_pending());
-        assert!(!outbox.is_writable());
-        outbox.detach();
+        queue.attach(Box::new(narrow));
+        assert!(queue.poll_write(&mut context).is_pending());
+        assert!(!queue.is_writable());
+        queue.detach();
         let (wide, mut second) = duplex(100);
-        outbox.attach(Box::new(wide));
-        assert!(matches!(outbox.poll_write(&mut context), Poll::Ready(Ok(()))));
-        assert_eq!(outbox.queued_bytes(), 0);
-        outbox.detach();
+        queue.attach(Box::new(wide));
+        assert!(matches!(queue.poll_write(&mut context), Poll::Ready(Ok(()))));
+        assert_eq!(queue.queued_bytes(), 0);
+        queue.detach();
         let mut arrived = Vec::new();
         second.read_to_end(&mut arrived).await.unwrap();
         assert_eq!(arrived, whole);

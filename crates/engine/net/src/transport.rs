@@ -150,15 +150,17 @@ impl PeerTransport {
         let member = options.identity.member;
         let trusts_peers = !matches!(outbound_auth, OutboundAuth::PinnedKeys(_));
         if trusts_peers && !options.own_addresses.is_empty() {
-            let own = IncarnationStore::open(member, options.data_dir.as_deref());
-            let own = own.map_err(TransportBindError::Incarnations)?.own();
-            let found = duplicate_check::find_running(
+            let own_incarnation = IncarnationStore::open(member, options.data_dir.as_deref());
+            let own_incarnation =
+                own_incarnation.map_err(TransportBindError::Incarnations)?.own_incarnation();
+            let duplicate_address = duplicate_check::find_running(
                 &options.own_addresses,
                 &outbound_auth,
                 options.identity,
-                own,
+                own_incarnation,
             );
-            found.map_or(Ok(()), |address| Err(TransportBindError::AlreadyRunning(address)))?;
+            duplicate_address
+                .map_or(Ok(()), |address| Err(TransportBindError::AlreadyRunning(address)))?;
         }
         let listener = TcpListener::bind(address).map_err(listen_error)?;
         let address = listener.local_addr().map_err(listen_error)?;
@@ -166,12 +168,12 @@ impl PeerTransport {
         let incarnations =
             trusts_peers.then(open).transpose().map_err(TransportBindError::Incarnations)?;
         let connections = ActiveConnections::default();
-        let weak = Arc::downgrade(&handler);
+        let weak_handler = Arc::downgrade(&handler);
         let report_exchange = options.progress_store.clone().zip(incarnations.clone()).map(
             |(progress_store, incarnations)| ReportExchange {
                 progress_store,
                 incarnations,
-                handler: weak.clone(),
+                handler: weak_handler.clone(),
             },
         );
         let foreign_members = Arc::default();
@@ -191,20 +193,20 @@ impl PeerTransport {
             exclusion_warnings: Default::default(),
         });
         let tasks = options.tasks.child();
-        let (started, start) = channel();
+        let (startup_sender, startup_receiver) = channel();
         let run = {
             let tasks = tasks.clone();
-            move || serve(listener, acceptor, &tasks, &started)
+            move || serve(listener, acceptor, &tasks, &startup_sender)
         };
         let thread = std::thread::Builder::new().name("synod-net".into()).spawn(run);
         let thread = thread.map_err(listen_error)?;
-        let runtime = start
+        let runtime = startup_receiver
             .recv()
             .expect("the transport thread reports its startup result")
             .map_err(listen_error)?;
         let peers = RwLock::default();
-        let handler = weak;
-        let shared = TransportState {
+        let handler = weak_handler;
+        let state = TransportState {
             options,
             incarnations,
             handler,
@@ -217,8 +219,8 @@ impl PeerTransport {
             tasks,
             peers,
         };
-        shared.start_progress_tracking();
-        let handle = TransportHandle(Arc::new(shared));
+        state.start_progress_tracking();
+        let handle = TransportHandle(Arc::new(state));
         Ok(Self { handle, address, thread: Some(thread) })
     }
 
@@ -253,25 +255,25 @@ fn serve(
     listener: TcpListener,
     acceptor: Arc<PeerAcceptor>,
     tasks: &Tasks,
-    started: &Sender<io::Result<runtime::Handle>>,
+    startup_sender: &Sender<io::Result<runtime::Handle>>,
 ) {
     let start = || {
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let entered = runtime.enter();
         let listener = FrontListener::inherited(listener.into())?;
         let front = PeerFront { acceptor, tasks: tasks.clone() };
-        let entry =
+        let server =
             FrontServer::new("peers", [listener], &ConnectionLimit::new(CONNECTIONS_MAX), front);
         // These metrics are discarded, because the member reports its peer connections itself.
-        entry.start(&ConnectionMetrics::default(), tasks);
+        server.start(&ConnectionMetrics::default(), tasks);
         drop(entered);
         Ok(runtime)
     };
     let runtime: runtime::Runtime = match start() {
         Ok(runtime) => runtime,
-        Err(error) => return started.send(Err(error)).unwrap_or_default(),
+        Err(error) => return startup_sender.send(Err(error)).unwrap_or_default(),
     };
-    let _ = started.send(Ok(runtime.handle().clone()));
+    let _ = startup_sender.send(Ok(runtime.handle().clone()));
     synod_task::block_on(&runtime, async {
         tasks.cancelled().await;
         // Tasks that miss the timeout are logged, and dropped with the runtime.
@@ -322,16 +324,16 @@ impl TransportHandle {
     /// Sets the peers, each with the addresses (`host:port`) to try in turn. Unchanged peers keep
     /// their connections.
     pub fn set_peers(&self, peers: impl IntoIterator<Item = (MemberId, Vec<String>)>) {
-        let shared = &self.0;
+        let state = &self.0;
         let mut old = self.0.peers.write().expect("lock poisoned");
         let mut new = BTreeMap::new();
         for (member, addresses) in peers {
-            if member == shared.options.identity.member || addresses.is_empty() {
+            if member == state.options.identity.member || addresses.is_empty() {
                 continue;
             }
             let existing =
                 old.remove(&member).filter(|existing| existing.peer.addresses == addresses);
-            new.insert(member, existing.unwrap_or_else(|| shared.connect(member, addresses)));
+            new.insert(member, existing.unwrap_or_else(|| state.connect(member, addresses)));
         }
         *old = new;
     }
@@ -342,7 +344,7 @@ impl TransportHandle {
     /// # Errors
     /// Fails if the certificate is invalid or belongs to another member. The old one then stays in
     /// use.
-    pub fn renew(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
+    pub fn renew_certificates(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
         let (inbound_auth, outbound_auth) =
             build_auth(&TransportOptions { security, ..self.0.options.clone() })?;
         if let (OutboundAuth::HostCertificates(old), OutboundAuth::HostCertificates(new))
@@ -378,7 +380,7 @@ impl TransportHandle {
 
     /// Disconnects removed members and rejects them from now on, also after a restart. Under
     /// [`PeerSecurity::PinnedKeys`], only removes their pins.
-    pub fn remove(&self, members: &BTreeSet<MemberId>) {
+    pub fn remove_members(&self, members: &BTreeSet<MemberId>) {
         let Some(incarnations) = &self.0.incarnations else {
             return self.0.change_pins(|pins| pins.retain(|member, _| !members.contains(member)));
         };
@@ -446,7 +448,7 @@ impl TransportHandle {
     /// emptied.
     #[must_use]
     pub fn rejected_peers(&self) -> Vec<MemberId> {
-        self.0.incarnations.iter().flat_map(|known| known.rejected().clone()).collect()
+        self.0.incarnations.iter().flat_map(|store| store.rejected_peers().clone()).collect()
     }
 
     /// Returns the hosts from which members of other clusters have recently connected.
@@ -506,7 +508,8 @@ impl TransportState {
     fn connect(&self, member: MemberId, addresses: Vec<String>) -> PeerTask {
         let peer =
             OutboundPeer::new(member, addresses, &self.options, self.report_exchange.clone());
-        let incarnation = self.incarnations.as_ref().map_or(NO_INCARNATION, |known| known.own());
+        let incarnation =
+            self.incarnations.as_ref().map_or(NO_INCARNATION, |store| store.own_incarnation());
         let hello = PeerHello {
             from: Some((self.options.identity, incarnation)),
             to: Some((member, None)),

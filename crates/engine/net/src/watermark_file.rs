@@ -26,8 +26,8 @@ pub(crate) type Watermarks = Vec<(MemberId, MemberProgress)>;
 #[derive(Debug)]
 pub(crate) struct WatermarkFile {
     directory: PathBuf,
-    written: Watermarks,
-    writes: u64,
+    last_written: Watermarks,
+    write_count: u64,
 }
 
 impl WatermarkFile {
@@ -41,13 +41,16 @@ impl WatermarkFile {
             Vec::new()
         });
         let watermarks = bytes.chunks(SLOT_BYTES).filter_map(read_slot).flatten().collect();
-        (Self { directory: directory.to_owned(), written: Vec::new(), writes: 0 }, watermarks)
+        (
+            Self { directory: directory.to_owned(), last_written: Vec::new(), write_count: 0 },
+            watermarks,
+        )
     }
 
     /// Writes `watermarks` durably, unless they are unchanged.
     pub(crate) fn write(&mut self, mut watermarks: Watermarks) -> io::Result<()> {
         watermarks.truncate(WATERMARKS_MAX);
-        if watermarks == self.written {
+        if watermarks == self.last_written {
             return Ok(());
         }
         let mut content = encode_to_vec(&watermarks);
@@ -56,12 +59,12 @@ impl WatermarkFile {
         let path = self.directory.join(FILE_NAME);
         let file =
             File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        file.write_all_at(&slot, self.writes % 2 * SLOT_BYTES as u64)?;
+        file.write_all_at(&slot, self.write_count % 2 * SLOT_BYTES as u64)?;
         file.sync_data()?;
-        if self.writes == 0 {
+        if self.write_count == 0 {
             synod_sys::file::sync_directory(&self.directory)?;
         }
-        (self.written, self.writes) = (watermarks, self.writes + 1);
+        (self.last_written, self.write_count) = (watermarks, self.write_count + 1);
         Ok(())
     }
 }

@@ -78,7 +78,7 @@ impl RpcHandler {
             status: self.status().await?,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock_ms: now_ms(),
-            unreachable: peers_where(|peer| peer.connected.is_none()),
+            unreachable: peers_where(|peer| peer.feature_level.is_none()),
             duplicates: peers_where(|peer| peer.is_cloned),
             awaited: self.leader.peers().map(TransportHandle::pending_voters).unwrap_or_default(),
             displaced: peers_where(|peer| peer.is_displaced),
@@ -96,7 +96,8 @@ impl RpcHandler {
 async fn peer_health(peers: &TransportHandle, member: MemberId) -> HealthCheckResult {
     // Connect with a throwaway request first, so that the time to connect does not count as clock
     // offset.
-    let is_connected = peers.peers().iter().any(|p| p.member == member && p.connected.is_some());
+    let is_connected =
+        peers.peers().iter().any(|p| p.member == member && p.feature_level.is_some());
     let request = || peers.request(member, topic::HEALTH, &[], HEALTH_TIMEOUT);
     if !is_connected && request().await.is_err_and(|error| error != PeerRequestError::Declined) {
         return HealthCheckResult::NoResponse;

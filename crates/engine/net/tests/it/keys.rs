@@ -46,7 +46,7 @@ fn pins(seeds: &[(u8, u8)]) -> Vec<(MemberId, PublicKey)> {
 
 struct RecordingHandler {
     messages: UnboundedSender<(MemberId, Vec<u8>)>,
-    held: UnboundedSender<PeerRequest>,
+    held_requests: UnboundedSender<PeerRequest>,
     saw_exclusion_report: Arc<AtomicBool>,
 }
 
@@ -59,7 +59,7 @@ impl PeerHandler for RecordingHandler {
 
     fn on_request(&self, request: PeerRequest) {
         if request.topic == HELD_TOPIC {
-            let _ = self.held.send(request);
+            let _ = self.held_requests.send(request);
         } else {
             let from = request.from.map_or(0, MemberId::get);
             request.respond(&[from as u8]);
@@ -75,7 +75,7 @@ struct KeyedPeer {
     transport: PeerTransport,
     handle: TransportHandle,
     messages: UnboundedReceiver<(MemberId, Vec<u8>)>,
-    held: UnboundedReceiver<PeerRequest>,
+    held_requests: UnboundedReceiver<PeerRequest>,
     saw_exclusion_report: Arc<AtomicBool>,
 }
 
@@ -88,18 +88,25 @@ fn options(member: u8, seed: u8) -> TransportOptions {
 }
 
 fn start(options: TransportOptions) -> KeyedPeer {
-    let ((to_messages, messages), (to_held, held)) = (unbounded_channel(), unbounded_channel());
+    let ((message_sender, messages), (request_sender, held_requests)) =
+        (unbounded_channel(), unbounded_channel());
     let saw_exclusion_report = Arc::<AtomicBool>::default();
     let handler = RecordingHandler {
-        messages: to_messages,
-        held: to_held,
+        messages: message_sender,
+        held_requests: request_sender,
         saw_exclusion_report: saw_exclusion_report.clone(),
     };
     let transport = PeerTransport::bind(options, handler).unwrap();
-    KeyedPeer { handle: transport.handle(), transport, messages, held, saw_exclusion_report }
+    KeyedPeer {
+        handle: transport.handle(),
+        transport,
+        messages,
+        held_requests,
+        saw_exclusion_report,
+    }
 }
 
-fn honest(member: u8) -> KeyedPeer {
+fn start_honest(member: u8) -> KeyedPeer {
     start(options(member, member))
 }
 
@@ -184,7 +191,7 @@ async fn assert_closed(mut stream: impl AsyncRead + Unpin) {
 
 #[tokio::test]
 async fn delivers_messages_with_pinned_keys() {
-    let (one, mut two) = (honest(1), honest(2));
+    let (one, mut two) = (start_honest(1), start_honest(2));
     one.set_peer(2, two.address());
     two.set_peer(1, one.address());
     assert_eq!((one.id_seen_by(2).await, two.id_seen_by(1).await), (Ok(1), Ok(2)));
@@ -196,7 +203,7 @@ async fn delivers_messages_with_pinned_keys() {
 
 #[tokio::test]
 async fn rejects_wrong_key_in_both_directions() {
-    let (one, impostor) = (honest(1), start(options(2, 9)));
+    let (one, impostor) = (start_honest(1), start(options(2, 9)));
     one.set_peer(2, impostor.address());
     impostor.set_peer(1, one.address());
     assert_eq!(one.id_seen_by(2).await, Err(PeerRequestError::ConnectionLost));
@@ -205,7 +212,7 @@ async fn rejects_wrong_key_in_both_directions() {
 
 #[tokio::test]
 async fn impostor_cannot_displace_connection() {
-    let (one, three_as_two) = (honest(1), start(options(2, 3)));
+    let (one, three_as_two) = (start_honest(1), start(options(2, 3)));
     let (mut two, _) = one.connect_as(2, 2).await;
     assert!(!one.connect_as(2, 3).await.1);
     write_frame(&mut two, REQUEST, 0, &[0; 8]).await;
@@ -219,10 +226,10 @@ async fn pin_change_closes_only_that_members_connections() {
     let changes: [fn(&TransportHandle); 3] = [
         |handle| handle.set_pins(pins(&[(2, 9), (3, 3)])),
         |handle| handle.set_pins(pins(&[(3, 3)])),
-        |handle| handle.remove(&BTreeSet::from([id(2)])),
+        |handle| handle.remove_members(&BTreeSet::from([id(2)])),
     ];
     for change in changes {
-        let (one, listener) = (honest(1), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (one, listener) = (start_honest(1), TcpListener::bind("127.0.0.1:0").await.unwrap());
         one.set_peer(2, listener.local_addr().unwrap());
         let outgoing = accept_with(&listener, 2, &welcome()).await;
         let ((incoming, _), (mut three, _)) =
@@ -238,7 +245,7 @@ async fn pin_change_closes_only_that_members_connections() {
 
 #[tokio::test]
 async fn adds_member_and_rotates_key_at_runtime() {
-    let (one, four) = (honest(1), honest(4));
+    let (one, four) = (start_honest(1), start_honest(4));
     one.set_peer(4, four.address());
     assert_eq!(one.id_seen_by(4).await, Err(PeerRequestError::ConnectionLost));
     for seed in [4, 9] {
@@ -251,7 +258,7 @@ async fn adds_member_and_rotates_key_at_runtime() {
 
 #[tokio::test]
 async fn ignores_exclusion_claims() {
-    let (one, listener) = (honest(1), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let (one, listener) = (start_honest(1), TcpListener::bind("127.0.0.1:0").await.unwrap());
     assert!(one.connect_as(2, 2).await.1);
     one.set_peer(2, listener.local_addr().unwrap());
     for replaced_or_removed in [2_u8, 3] {
@@ -278,7 +285,7 @@ async fn accepts_pinned_member_with_empty_directory() {
 
 #[tokio::test]
 async fn rejects_join_requests() {
-    let one = honest(1);
+    let one = start_honest(1);
     let address = one.address().to_string();
     let result = request_as_non_member(&address, JoinSecurity::LoopbackOnly, 0, b"", TIMEOUT).await;
     assert!(
@@ -288,7 +295,7 @@ async fn rejects_join_requests() {
 
 #[tokio::test]
 async fn idle_connections_do_not_block_members() {
-    let (one, two) = (honest(1), honest(2));
+    let (one, two) = (start_honest(1), start_honest(2));
     let mut idle = Vec::new();
     for _ in 0..300 {
         idle.push(TcpStream::connect(one.address()).await.unwrap());
@@ -299,12 +306,12 @@ async fn idle_connections_do_not_block_members() {
 
 #[tokio::test]
 async fn reconnecting_does_not_reset_request_quota() {
-    let mut one = honest(1);
+    let mut one = start_honest(1);
     let (mut first, _) = one.connect_as(2, 2).await;
     let mut held = Vec::new();
     for _ in 0..64 {
         write_frame(&mut first, REQUEST, HELD_TOPIC, &[0; 8]).await;
-        held.push(with_timeout(one.held.recv()).await);
+        held.push(with_timeout(one.held_requests.recv()).await);
     }
     let ((mut second, _), (mut three, _)) =
         (one.connect_as(2, 2).await, one.connect_as(3, 3).await);
@@ -321,7 +328,7 @@ async fn reconnecting_does_not_reset_request_quota() {
 
 #[tokio::test]
 async fn oversized_frame_closes_connection() {
-    let one = honest(1);
+    let one = start_honest(1);
     let (mut stream, _) = one.connect_as(2, 2).await;
     let header = [&(16_u32 << 20).to_le_bytes()[..], &[1, REQUEST], &[0; 14]].concat();
     stream.write_all(&header).await.unwrap();

@@ -38,15 +38,19 @@ fn in_namespaces(test: &str, body: fn()) {
     if std::env::var_os(RESOLVER_DIR_ENV).is_some() {
         return body();
     }
-    let settings = tempfile::tempdir().unwrap();
-    std::fs::write(settings.path().join("resolv.conf"), RESOLV_CONF).unwrap();
-    std::fs::write(settings.path().join("hosts"), HOSTS).unwrap();
+    let resolver_dir = tempfile::tempdir().unwrap();
+    std::fs::write(resolver_dir.path().join("resolv.conf"), RESOLV_CONF).unwrap();
+    std::fs::write(resolver_dir.path().join("hosts"), HOSTS).unwrap();
     let unshare = |program: &Path, arguments: &[&str]| {
         let mut command = Command::new("unshare");
         command
             .args(["--mount", "--net", "--map-root-user", "sh", "-c", SETUP_SCRIPT])
             .arg(program);
-        command.args(arguments).env(RESOLVER_DIR_ENV, settings.path()).stdin(Stdio::null()).output()
+        command
+            .args(arguments)
+            .env(RESOLVER_DIR_ENV, resolver_dir.path())
+            .stdin(Stdio::null())
+            .output()
     };
     if !unshare(Path::new("true"), &[]).is_ok_and(|probe| probe.status.success()) {
         // Bypass `eprintln!`, whose output is captured when a test passes.
@@ -56,9 +60,9 @@ fn in_namespaces(test: &str, body: fn()) {
     }
     let output = unshare(&std::env::current_exe().unwrap(), &["--exact", test, "--nocapture"]);
     let output = output.unwrap();
-    let (out, error) =
+    let (stdout, stderr) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && out.contains("1 passed"), "{out}{error}");
+    assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}{stderr}");
 }
 
 struct SenderRecorder(Sender<MemberId>);
@@ -90,9 +94,9 @@ fn starts_and_stops_while_dns_hangs() {
         while !query.windows(5).any(|name| name == b"other") {
             server.recv(&mut query).unwrap();
         }
-        let stopped = Instant::now();
+        let stop_started = Instant::now();
         drop(transport);
-        assert!(stopped.elapsed() < TIMEOUT, "the stop took {:?}", stopped.elapsed());
+        assert!(stop_started.elapsed() < TIMEOUT, "the stop took {:?}", stop_started.elapsed());
     });
 }
 

@@ -61,11 +61,11 @@ fn start(options: TransportOptions) -> TestPeer {
     TestPeer { id, transport: PeerTransport::bind(options, EchoHandler(sender)).unwrap(), received }
 }
 
-fn plain(cluster: u64, member: u64) -> TestPeer {
+fn start_plaintext(cluster: u64, member: u64) -> TestPeer {
     start(options(cluster, member, PeerSecurity::LoopbackOnly))
 }
 
-fn certified(authority: &ClusterCa, member: u64) -> TestPeer {
+fn start_with_certificate(authority: &ClusterCa, member: u64) -> TestPeer {
     let key = MemberKey::create().unwrap();
     let issued = authority.issue(MemberId::new(member), &key.request().unwrap(), &[]).unwrap();
     let credentials: MemberCredentials = key.with_certificates(issued).unwrap();
@@ -100,16 +100,16 @@ impl TestPeer {
 
 /// Proxies connections to `target`. After `bytes(n)` bytes, the n-th connection is closed or, with
 /// `stall`, left open but no longer read.
-fn proxy(target: SocketAddr, bytes: fn(usize) -> usize, stall: bool) -> SocketAddr {
+fn proxy(target: SocketAddr, byte_limit: fn(usize) -> usize, stall: bool) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for (n, client) in listener.incoming().enumerate() {
             let (mut client, mut server) = (client.unwrap(), TcpStream::connect(target).unwrap());
-            let (mut back_from, mut back_to) =
+            let (mut server_reader, mut client_writer) =
                 (server.try_clone().unwrap(), client.try_clone().unwrap());
-            std::thread::spawn(move || std::io::copy(&mut back_from, &mut back_to));
-            let _ = std::io::copy(&mut (&mut client).take(bytes(n) as u64), &mut server);
+            std::thread::spawn(move || std::io::copy(&mut server_reader, &mut client_writer));
+            let _ = std::io::copy(&mut (&mut client).take(byte_limit(n) as u64), &mut server);
             if stall {
                 std::mem::forget((client, server));
             } else {
@@ -124,52 +124,54 @@ fn proxy(target: SocketAddr, bytes: fn(usize) -> usize, stall: bool) -> SocketAd
 #[test]
 fn delivers_in_order_with_and_without_tls() {
     let authority = ClusterCa::create(ClusterId::new(1)).unwrap();
-    for (one, two) in
-        [(plain(1, 1), plain(1, 2)), (certified(&authority, 1), certified(&authority, 2))]
-    {
+    for (one, two) in [
+        (start_plaintext(1, 1), start_plaintext(1, 2)),
+        (start_with_certificate(&authority, 1), start_with_certificate(&authority, 2)),
+    ] {
         one.set_peers(&[two.endpoint()]);
         // Vary the length. Some messages exceed the read buffer and use shared parts.
-        let sent = |n: u32| vec![n as u8; if n.is_multiple_of(50) { 300_000 } else { n as usize }];
+        let payload =
+            |n: u32| vec![n as u8; if n.is_multiple_of(50) { 300_000 } else { n as usize }];
         for n in 0..200 {
             let mut frame = PeerFrame::from_value(&n);
-            frame.extend_shared(&Bytes::from(sent(n)));
+            frame.extend_shared(&Bytes::from(payload(n)));
             assert!(one.transport.handle().send(two.id, GROUP, frame));
         }
         for n in 0..200_u32 {
             let (from, bytes) = two.receive();
             assert_eq!(from, one.id);
-            assert!(bytes == [&n.to_le_bytes()[..], &sent(n)].concat(), "message {n}");
+            assert!(bytes == [&n.to_le_bytes()[..], &payload(n)].concat(), "message {n}");
         }
     }
 }
 
 #[test]
 fn reconnect_never_duplicates_or_reorders() {
-    let (one, two) = (plain(1, 1), plain(1, 2));
+    let (one, two) = (start_plaintext(1, 1), start_plaintext(1, 2));
     // The cuts fall anywhere in a message.
     let proxy_address =
         proxy(two.transport.address(), |n| if n < 5 { 2000 + n * 777 } else { usize::MAX }, false);
     one.set_peers(&[(two.id, proxy_address)]);
-    let (mut sent, mut last, mut lost) = (0_u64, 0, 0);
+    let (mut sent_count, mut last_received, mut lost) = (0_u64, 0, 0);
     // Enough that every cut was reached: each connection before the last carries less than 8 kB.
-    while last < 5_000 || sent < 5_000 {
-        sent += 1;
-        one.send(two.id, &[&sent.to_le_bytes()[..], &[0; 92]].concat());
+    while last_received < 5_000 || sent_count < 5_000 {
+        sent_count += 1;
+        one.send(two.id, &[&sent_count.to_le_bytes()[..], &[0; 92]].concat());
         while let Ok((_, bytes)) = two.received.recv_timeout(Duration::from_micros(50)) {
             let number = u64::from_le_bytes(bytes[..8].try_into().unwrap());
-            assert!(number > last, "{number} came after {last}");
-            lost += number - last - 1;
-            last = number;
+            assert!(number > last_received, "{number} came after {last_received}");
+            lost += number - last_received - 1;
+            last_received = number;
         }
     }
-    println!("{lost} of {last} were lost");
+    println!("{lost} of {last_received} were lost");
 }
 
 #[test]
 fn stalled_peer_has_bounded_queue_and_blocks_no_other() {
     let mut options = options(1, 1, PeerSecurity::LoopbackOnly);
     (options.queue_bytes_max, options.queue_frames_max) = (4 << 20, 100);
-    let (one, two, three) = (start(options), plain(1, 2), plain(1, 3));
+    let (one, two, three) = (start(options), start_plaintext(1, 2), start_plaintext(1, 3));
     one.set_peers(&[(two.id, proxy(two.transport.address(), |_| 1000, true)), three.endpoint()]);
     // Hit the byte limit, after the socket buffers have filled.
     while one.send(two.id, &[0; 100_000]) {}
@@ -177,27 +179,31 @@ fn stalled_peer_has_bounded_queue_and_blocks_no_other() {
         let peers = one.transport.handle().peers();
         peers.into_iter().find(|status| status.member == member).unwrap()
     };
-    assert!(status(two.id).dropped > 0);
+    assert!(status(two.id).dropped_messages > 0);
     assert!(status(two.id).queued_bytes <= 4 << 20);
     // Hit the frame limit.
     let small = (0..200).filter(|_| one.send(two.id, b"small")).count();
     assert!(small <= 100, "{small} small frames were queued");
     assert!(one.send(three.id, b"still here"));
     assert_eq!(three.receive(), (one.id, b"still here".to_vec()));
-    assert_eq!(status(three.id).dropped, 0);
+    assert_eq!(status(three.id).dropped_messages, 0);
 }
 
 #[tokio::test]
 async fn rejects_wrong_cluster_member_or_authority() {
-    let (one, foreign) = (plain(1, 1), plain(2, 2));
+    let (one, foreign) = (start_plaintext(1, 1), start_plaintext(2, 2));
     one.set_peers(&[foreign.endpoint(), (MemberId::new(3), foreign.transport.address())]);
     assert_eq!(one.request(foreign.id, 1).await, Err(PeerRequestError::ConnectionLost));
     assert_eq!(one.request(MemberId::new(3), 1).await, Err(PeerRequestError::ConnectionLost));
     assert_eq!(one.request(MemberId::new(4), 1).await, Err(PeerRequestError::NotSent));
     // The same cluster id, but a different authority.
     let authority = || ClusterCa::create(ClusterId::new(1)).unwrap();
-    let ours = authority();
-    let (one, two, forged) = (certified(&ours, 1), certified(&ours, 2), certified(&authority(), 2));
+    let trusted_ca = authority();
+    let (one, two, forged) = (
+        start_with_certificate(&trusted_ca, 1),
+        start_with_certificate(&trusted_ca, 2),
+        start_with_certificate(&authority(), 2),
+    );
     one.set_peers(&[forged.endpoint()]);
     assert_eq!(one.request(forged.id, 1).await, Err(PeerRequestError::ConnectionLost));
     forged.set_peers(&[one.endpoint()]);
@@ -257,9 +263,9 @@ async fn reports_task_panic_to_owner() {
     let options = options(1, 1, PeerSecurity::LoopbackOnly);
     let (id, tasks) = (options.identity.member, options.tasks.clone());
     let transport = PeerTransport::bind(options, PanickingHandler).unwrap();
-    let other = plain(1, 2);
+    let other = start_plaintext(1, 2);
     // Every connection attempt now causes an exclusion report.
-    other.transport.handle().remove(&BTreeSet::from([id]));
+    other.transport.handle().remove_members(&BTreeSet::from([id]));
     let (peer, address) = other.endpoint();
     transport.handle().set_peers([(peer, vec![address.to_string()])]);
     let failure = tokio::time::timeout(TIMEOUT, tasks.failed()).await.expect("failure is reported");
@@ -270,8 +276,9 @@ async fn reports_task_panic_to_owner() {
 async fn host_certificates_require_trusted_authority() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: String| directory.path().join(name);
-    let [ours, theirs] = [1, 2].map(|id| ClusterCa::create(ClusterId::new(id)).unwrap());
-    ours.save(&path("ca".into())).unwrap();
+    let [trusted_ca, untrusted_ca] =
+        [1, 2].map(|id| ClusterCa::create(ClusterId::new(id)).unwrap());
+    trusted_ca.save(&path("ca".into())).unwrap();
     let credentials = |authority: &ClusterCa, member: u64, host: &str| {
         let (key, file) = (MemberKey::create().unwrap(), path(member.to_string()));
         // The member id in a host certificate is ignored.
@@ -283,25 +290,25 @@ async fn host_certificates_require_trusted_authority() {
     let member = |credentials, member| {
         start(options(1, member, PeerSecurity::HostCertificates(credentials)))
     };
-    let one = member(credentials(&ours, 1, "127.0.0.1"), 1);
-    let two = member(credentials(&ours, 2, "127.0.0.1"), 2);
-    let moved = member(credentials(&ours, 3, "127.0.0.2"), 3);
-    let foreign = member(credentials(&theirs, 4, "127.0.0.1"), 4);
-    one.set_peers(&[two.endpoint(), moved.endpoint(), foreign.endpoint()]);
+    let one = member(credentials(&trusted_ca, 1, "127.0.0.1"), 1);
+    let two = member(credentials(&trusted_ca, 2, "127.0.0.1"), 2);
+    let wrong_host = member(credentials(&trusted_ca, 3, "127.0.0.2"), 3);
+    let foreign = member(credentials(&untrusted_ca, 4, "127.0.0.1"), 4);
+    one.set_peers(&[two.endpoint(), wrong_host.endpoint(), foreign.endpoint()]);
     assert_eq!(one.request(two.id, 1).await.unwrap(), b"\x01?");
-    assert_eq!(one.request(moved.id, 1).await, Err(PeerRequestError::ConnectionLost));
+    assert_eq!(one.request(wrong_host.id, 1).await, Err(PeerRequestError::ConnectionLost));
     assert_eq!(one.request(foreign.id, 1).await, Err(PeerRequestError::ConnectionLost));
     // Only the listener's certificate must match its host.
-    moved.set_peers(&[one.endpoint()]);
-    assert_eq!(moved.request(one.id, 1).await.unwrap(), b"\x03?");
+    wrong_host.set_peers(&[one.endpoint()]);
+    assert_eq!(wrong_host.request(one.id, 1).await.unwrap(), b"\x03?");
     foreign.set_peers(&[one.endpoint()]);
     assert_eq!(foreign.request(one.id, 1).await, Err(PeerRequestError::ConnectionLost));
 
     let address = one.transport.address().to_string();
     let request = |security| request_as_non_member(&address, security, 1, b"?", TIMEOUT);
-    let joining = JoinSecurity::HostCertificates(credentials(&ours, 5, "127.0.0.1"));
+    let joining = JoinSecurity::HostCertificates(credentials(&trusted_ca, 5, "127.0.0.1"));
     assert_eq!(request(joining).await.unwrap(), b"\0?");
-    let untrusted = JoinSecurity::HostCertificates(credentials(&theirs, 6, "127.0.0.1"));
+    let untrusted = JoinSecurity::HostCertificates(credentials(&untrusted_ca, 6, "127.0.0.1"));
     assert!(matches!(request(untrusted).await, Err(JoinRequestError::Connect { .. })));
     let result = request(JoinSecurity::None).await.unwrap_err();
     assert!(result.to_string().contains("must present its certificate"), "{result}");
@@ -309,17 +316,21 @@ async fn host_certificates_require_trusted_authority() {
 
 #[tokio::test]
 async fn join_trusts_only_token_authority() {
-    let [ours, theirs] = [1, 2].map(|id| ClusterCa::create(ClusterId::new(id)).unwrap());
-    let member = certified(&ours, 1);
+    let [trusted_ca, untrusted_ca] =
+        [1, 2].map(|id| ClusterCa::create(ClusterId::new(id)).unwrap());
+    let member = start_with_certificate(&trusted_ca, 1);
     let address = member.transport.address().to_string();
     let request = |authority: &ClusterCa, topic| {
         let (address, trust) =
             (address.clone(), JoinSecurity::Trust(ClusterTrust::Digest(authority.digest())));
         async move { request_as_non_member(&address, trust, topic, b"?", TIMEOUT).await }
     };
-    assert_eq!(request(&ours, 1).await.unwrap(), b"\0?");
-    assert!(matches!(request(&ours, DECLINED_TOPIC).await, Err(JoinRequestError::Declined(_))));
-    assert!(matches!(request(&theirs, 1).await, Err(JoinRequestError::Connect { .. })));
+    assert_eq!(request(&trusted_ca, 1).await.unwrap(), b"\0?");
+    assert!(matches!(
+        request(&trusted_ca, DECLINED_TOPIC).await,
+        Err(JoinRequestError::Declined(_))
+    ));
+    assert!(matches!(request(&untrusted_ca, 1).await, Err(JoinRequestError::Connect { .. })));
     // Without a token the request is in plaintext, and so is the rejection that explains the fix.
     let result =
         request_as_non_member(&address, JoinSecurity::LoopbackOnly, 1, b"?", TIMEOUT).await;
@@ -327,7 +338,7 @@ async fn join_trusts_only_token_authority() {
     assert!(matches!(result, JoinRequestError::Rejected { .. }), "{result:?}");
     assert!(result.to_string().contains("`synod member invite`"), "{result}");
     // A member that connects in plaintext is rejected too.
-    let two = plain(1, 2);
+    let two = start_plaintext(1, 2);
     two.set_peers(&[member.endpoint()]);
     assert_eq!(two.request(member.id, 1).await, Err(PeerRequestError::ConnectionLost));
 }
@@ -361,7 +372,7 @@ async fn join_detects_wrong_protocol() {
 /// On Linux, 0.0.0.0 reaches this machine but is not a loopback address.
 #[tokio::test]
 async fn plaintext_join_beyond_loopback_needs_opt_in() {
-    let member = plain(1, 1);
+    let member = start_plaintext(1, 1);
     let address = format!("0.0.0.0:{}", member.transport.address().port());
     let request = |security| request_as_non_member(&address, security, 1, b"?", TIMEOUT);
     assert!(matches!(
@@ -373,7 +384,7 @@ async fn plaintext_join_beyond_loopback_needs_opt_in() {
 
 #[tokio::test]
 async fn request_gets_own_response_or_error() {
-    let (one, two) = (plain(1, 1), plain(1, 2));
+    let (one, two) = (start_plaintext(1, 1), start_plaintext(1, 2));
     one.set_peers(&[two.endpoint()]);
     assert_eq!(one.request(two.id, 1).await.unwrap(), b"\x01?");
     assert_eq!(one.request(two.id, DECLINED_TOPIC).await, Err(PeerRequestError::Declined));
@@ -389,7 +400,7 @@ async fn request_gets_own_response_or_error() {
 
 #[test]
 fn garbage_closes_only_its_connection() {
-    let (one, two) = (plain(1, 1), plain(1, 2));
+    let (one, two) = (start_plaintext(1, 1), start_plaintext(1, 2));
     let garbage: [&[u8]; 5] = [
         b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n",
         &[0xff; 5000],
