@@ -11,7 +11,9 @@ use synod_client::roster::{poll_members, read_roster};
 use synod_crypto::ed25519::{KeyFileError, SigningKey};
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{EpochChain, PbftRequestError};
-use synod_pbft_client::{OTHER_FOUNDERS, PbftClient, PbftClientOptions, PbftClusterStatus};
+use synod_pbft_client::{
+    FOUNDING_ROSTER_MISMATCH, PbftClient, PbftClientOptions, PbftClusterStatus,
+};
 use synod_store::Error as StoreError;
 
 /// Bounds reads from an endless file such as a device. A receipt holds a response of at most 4 MiB,
@@ -112,7 +114,7 @@ pub(crate) fn store_failure(error: &StoreError) -> Failure {
     const UNCHANGED: &str = "nothing was changed";
     let (kind, advice) = match error {
         StoreError::Busy => (FailureKind::Unreachable, "nothing was changed, so try again"),
-        StoreError::Denied { reason } if reason == OTHER_FOUNDERS => {
+        StoreError::Denied { reason } if reason == FOUNDING_ROSTER_MISMATCH => {
             (FailureKind::Usage, UNCHANGED)
         }
         StoreError::Denied { reason } | StoreError::Unreachable { reason }
@@ -149,7 +151,7 @@ pub(crate) fn store_failure(error: &StoreError) -> Failure {
 /// roster.
 pub(crate) fn describe_error(error: &StoreError) -> String {
     match error {
-        StoreError::Denied { reason } if reason == OTHER_FOUNDERS => reason.clone(),
+        StoreError::Denied { reason } if reason == FOUNDING_ROSTER_MISMATCH => reason.clone(),
         StoreError::Denied { reason } | StoreError::Unreachable { reason }
             if is_clock_error(reason) =>
         {
@@ -185,7 +187,7 @@ mod tests {
                 "the request's time",
             ),
             (
-                StoreError::Denied { reason: OTHER_FOUNDERS.into() },
+                StoreError::Denied { reason: FOUNDING_ROSTER_MISMATCH.into() },
                 FailureKind::Usage,
                 "the members were",
             ),

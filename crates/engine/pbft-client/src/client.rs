@@ -70,9 +70,9 @@ impl PbftClient {
                 SigningSession::new(Arc::clone(&members), key, id, receiver, tasks.clone());
             tasks.spawn(SESSION, session.run());
             let notifier = RevisionNotifier::new(Arc::clone(&members), tasks.clone());
-            let shared = PbftClientInner { members, jobs, notifier, timeout, tasks };
-            shared.members.wait_for_quorum(timeout).await?;
-            Ok(Self(Arc::new(shared)))
+            let inner = PbftClientInner { members, jobs, notifier, timeout, tasks };
+            inner.members.wait_for_quorum(timeout).await?;
+            Ok(Self(Arc::new(inner)))
         })
     }
 
@@ -132,7 +132,8 @@ impl PbftClient {
     pub async fn endorse(&self, next: Roster) -> Result<Attested<EndorsementCount>, Error> {
         let roster = self.0.members.roster();
         let epoch = roster.committee().epoch;
-        check_next(&roster.committee().roster, &next).map_err(|reason| Error::Denied { reason })?;
+        validate_next_roster(&roster.committee().roster, &next)
+            .map_err(|reason| Error::Denied { reason })?;
         let decided =
             self.order_unbatched(PbftOperation::Endorse { epoch, roster: next }, true).await?;
         let PbftResponse::Endorsed { count, needed } = session::decode_response(&decided)? else {
@@ -147,7 +148,7 @@ impl PbftClient {
     /// Waits until f + 1 members hint that the keyspace has reached `revision`. Hints are not
     /// signed, and only indicate when a read of events is worth its cost.
     pub async fn wait_for_revision(&self, keyspace: KeyspaceId, revision: Revision) {
-        let _ = self.notifier().subscribe(keyspace).wait_for(|reached| *reached >= revision).await;
+        let _ = self.notifier().subscribe(keyspace).wait_for(|hinted| *hinted >= revision).await;
     }
 
     pub(crate) fn notifier(&self) -> &RevisionNotifier {
@@ -185,7 +186,7 @@ impl PbftClient {
             operation,
             is_write,
             deadline,
-            decided,
+            result_tx: decided,
         })
         .await
     }
@@ -223,7 +224,7 @@ fn encode(call: &PbftCall) -> Result<Bytes, Error> {
     if len > max { Err(Error::TooLarge { len, max }) } else { Ok(bytes.into()) }
 }
 
-fn check_next(current: &Roster, next: &Roster) -> Result<(), String> {
+fn validate_next_roster(current: &Roster, next: &Roster) -> Result<(), String> {
     current.check_successor(next).map_err(|error| error.to_string())?;
     if encode_to_vec(next).len() > session::call_bytes_max() {
         return Err("the new roster exceeds the maximum request size".into());

@@ -92,8 +92,13 @@ pub fn verify(json: &str, trusted: &EpochChain) -> Result<Equivocation, Evidence
         return Err(EvidenceError::Malformed { problem });
     }
     let mut epochs = trusted.clone();
-    let known = trusted.handovers_from(Epoch::ZERO).len();
-    if !file.handovers.iter().skip(known).all(|Base64Encoded(it)| epochs.extend(&Ed25519, it)) {
+    let trusted_handover_count = trusted.handovers_from(Epoch::ZERO).len();
+    if !file
+        .handovers
+        .iter()
+        .skip(trusted_handover_count)
+        .all(|Base64Encoded(it)| epochs.extend(&Ed25519, it))
+    {
         return Err(EvidenceError::Unproven);
     }
     let [Base64Encoded(first), Base64Encoded(second)] = file.votes;

@@ -28,7 +28,7 @@ pub enum MemberCondition {
     /// The member's key differs from the one in the roster.
     NonVoter,
     Primary,
-    Silent,
+    Unresponsive,
 }
 
 /// A proposed roster and the members that have endorsed it so far.
@@ -49,7 +49,7 @@ impl PbftClusterStatus {
     /// responded.
     #[must_use]
     pub fn view(&self) -> Option<View> {
-        self.highest_confirmed(self.current().map(|overview| overview.status.view))
+        self.highest_confirmed(self.current_epoch_overviews().map(|overview| overview.status.view))
     }
 
     /// Returns the last batch that f + 1 members have executed, or `None` if fewer responded.
@@ -60,8 +60,8 @@ impl PbftClusterStatus {
 
     #[must_use]
     pub fn condition(&self, member: &RosterMember) -> MemberCondition {
-        let found = self.members.iter().find(|(one, _)| one.id == member.id);
-        let Some((_, Ok(overview))) = found else { return MemberCondition::Silent };
+        let found = self.members.iter().find(|(listed, _)| listed.id == member.id);
+        let Some((_, Ok(overview))) = found else { return MemberCondition::Unresponsive };
         let (committee, status) = (self.epochs.current(), overview.status);
         let view = self.view().unwrap_or(status.view);
         if status.epoch == committee.epoch && !overview.is_voter {
@@ -126,9 +126,13 @@ impl PbftClusterStatus {
         let mut by_roster = BTreeMap::<Hash, Vec<String>>::new();
         for member in roster.members() {
             let reported = |overview: &PbftOverview| {
-                overview.endorsements.iter().find(|(by, _)| *by == member.id).map(|(_, next)| *next)
+                overview
+                    .endorsements
+                    .iter()
+                    .find(|(endorser, _)| *endorser == member.id)
+                    .map(|(_, next)| *next)
             };
-            let reports: Vec<Hash> = self.current().filter_map(reported).collect();
+            let reports: Vec<Hash> = self.current_epoch_overviews().filter_map(reported).collect();
             let is_confirmed = |next: &&Hash| {
                 reports.iter().filter(|other| other == next).count() >= roster.weak_quorum()
             };
@@ -157,7 +161,7 @@ impl PbftClusterStatus {
     }
 
     /// Returns the overviews of members that are in the current epoch.
-    fn current(&self) -> impl Iterator<Item = &PbftOverview> {
+    fn current_epoch_overviews(&self) -> impl Iterator<Item = &PbftOverview> {
         self.overviews().filter(|overview| overview.status.epoch == self.epochs.current().epoch)
     }
 }
@@ -176,7 +180,7 @@ impl fmt::Display for MemberCondition {
             Self::ChangingView => "changing view",
             Self::NonVoter => "no voter",
             Self::Primary => "primary",
-            Self::Silent => "silent",
+            Self::Unresponsive => "silent",
         })
     }
 }
@@ -187,7 +191,7 @@ mod tests {
     use synod_pbft::{EpochChain, PublicKey, Roster};
 
     use super::*;
-    use MemberCondition::{Backup, Behind, ChangingView, NonVoter, Primary, Silent};
+    use MemberCondition::{Backup, Behind, ChangingView, NonVoter, Primary, Unresponsive};
 
     /// Four members in view 1, at batch 100.
     fn healthy() -> PbftClusterStatus {
@@ -251,17 +255,17 @@ mod tests {
         cluster.members[0].1 = Err("refused".into());
         overview_mut(&mut cluster, 2).status.executed = Sequence::new(10);
         overview_mut(&mut cluster, 3).is_voter = false;
-        assert_eq!(conditions(&cluster), [Silent, Primary, Behind, NonVoter]);
+        assert_eq!(conditions(&cluster), [Unresponsive, Primary, Behind, NonVoter]);
         assert_eq!(cluster.healthy_count(), 1);
     }
 
     #[test]
     fn endorsement_needs_f_plus_1_reports() {
         let mut cluster = healthy();
-        let (roster, by) = (Hash([7; 32]), RosterMember::id_of("n3"));
-        overview_mut(&mut cluster, 0).endorsements = vec![(by, roster); 2];
+        let (roster, endorser) = (Hash([7; 32]), RosterMember::id_of("n3"));
+        overview_mut(&mut cluster, 0).endorsements = vec![(endorser, roster); 2];
         assert_eq!(cluster.endorsements(), []);
-        overview_mut(&mut cluster, 1).endorsements = vec![(by, roster)];
+        overview_mut(&mut cluster, 1).endorsements = vec![(endorser, roster)];
         assert_eq!(cluster.endorsements(), [Endorsement { roster, members: vec!["n3".into()] }]);
     }
 }

@@ -35,7 +35,7 @@ mod watching;
 pub use attested::Attested;
 pub use client::{EndorsementCount, PbftClient};
 pub use health::{Endorsement, MemberCondition};
-pub use members::OTHER_FOUNDERS;
+pub use members::FOUNDING_ROSTER_MISMATCH;
 pub use options::PbftClientOptions;
 pub use roster_file::{RosterFile, RosterFileError, duplicate_address, read_roster, write_roster};
 pub use status::{PbftClusterStatus, cluster_status};

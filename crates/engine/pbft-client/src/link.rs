@@ -49,13 +49,13 @@ struct MemberLinkInner {
 #[derive(Debug, Default)]
 struct MemberLinkState {
     next_id: u64,
-    open: BTreeMap<u64, (NativeCall, oneshot::Sender<UnverifiedResponse>)>,
+    open_calls: BTreeMap<u64, (NativeCall, oneshot::Sender<UnverifiedResponse>)>,
     /// The open calls below this id have been sent on this connection.
-    sent_below: u64,
+    first_unsent_id: u64,
     /// Calls that were cancelled after being sent, and still need a `Close` message.
-    closed: Vec<u64>,
+    pending_closes: Vec<u64>,
     /// The number of responses that the member may still send on this connection.
-    outstanding: u64,
+    outstanding_responses: u64,
     /// Set while the link is disconnected.
     last_error: Option<String>,
 }
@@ -74,7 +74,7 @@ impl MemberLink {
         let mut state = self.state();
         let id = state.next_id;
         state.next_id += 1;
-        state.open.insert(id, (call, sender));
+        state.open_calls.insert(id, (call, sender));
         self.0.changed.notify_one();
         ResponseFuture { id, link: self.clone(), receiver }
     }
@@ -119,7 +119,7 @@ impl MemberLink {
         loop {
             let is_full = outbox.is_full();
             if !is_full && self.state().has_unsent() {
-                outbox.put(|out| self.state().send(out));
+                outbox.put(|out| self.state().encode_unsent(out));
             }
             tokio::select! {
                 // Poll the writer first, so that newly queued frames are sent immediately.
@@ -185,31 +185,33 @@ pub(crate) async fn call_once(
 
 impl MemberLinkState {
     fn on_connected(&mut self) {
-        (self.sent_below, self.outstanding, self.last_error) = (0, 0, None);
-        self.closed.clear();
+        (self.first_unsent_id, self.outstanding_responses, self.last_error) = (0, 0, None);
+        self.pending_closes.clear();
     }
 
     fn has_unsent(&self) -> bool {
-        self.sent_below < self.next_id || !self.closed.is_empty()
+        self.first_unsent_id < self.next_id || !self.pending_closes.is_empty()
     }
 
-    fn send(&mut self, out: &mut Vec<u8>) {
+    fn encode_unsent(&mut self, out: &mut Vec<u8>) {
         let mut push = |message| {
             push_frame(out, REQUEST_BYTES_MAX, &message).expect("callers bound their calls");
         };
-        self.closed.drain(..).for_each(|id| push(ToMember::Close { id }));
-        for (id, (call, _)) in self.open.range(self.sent_below..) {
+        self.pending_closes.drain(..).for_each(|id| push(ToMember::Close { id }));
+        for (id, (call, _)) in self.open_calls.range(self.first_unsent_id..) {
             push(ToMember::Call { id: *id, call: call.clone() });
-            self.outstanding += 1;
+            self.outstanding_responses += 1;
         }
-        self.sent_below = self.next_id;
+        self.first_unsent_id = self.next_id;
     }
 
     /// Completes a call. Responses are counted so that a member cannot flood the client.
     fn on_response(&mut self, id: u64, result: UnverifiedResponse) -> Result<(), &'static str> {
-        self.outstanding =
-            self.outstanding.checked_sub(1).ok_or("received more responses than requests")?;
-        if let Some((_, sender)) = self.open.remove(&id) {
+        self.outstanding_responses = self
+            .outstanding_responses
+            .checked_sub(1)
+            .ok_or("received more responses than requests")?;
+        if let Some((_, sender)) = self.open_calls.remove(&id) {
             drop(sender.send(result));
         }
         Ok(())
@@ -228,8 +230,8 @@ impl Future for ResponseFuture {
 impl Drop for ResponseFuture {
     fn drop(&mut self) {
         let mut state = self.link.state();
-        if state.open.remove(&self.id).is_some() && self.id < state.sent_below {
-            state.closed.push(self.id);
+        if state.open_calls.remove(&self.id).is_some() && self.id < state.first_unsent_id {
+            state.pending_closes.push(self.id);
             self.link.0.changed.notify_one();
         }
     }

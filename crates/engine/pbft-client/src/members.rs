@@ -22,10 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The reason in `Error::Denied` if the client's roster belongs to a different store.
-pub const OTHER_FOUNDERS: &str = "the members were founded with another roster; use the file that \
+pub const FOUNDING_ROSTER_MISMATCH: &str = "the members were founded with another roster; use the file that \
                                   they were first started with, or one from `synod roster export`";
 
-const FOLLOW: TaskKind = TaskKind::transient("quorum-roster");
+const HANDOVER_POLLER: TaskKind = TaskKind::transient("quorum-roster");
 const LINK: TaskKind = TaskKind::transient("quorum-link");
 
 #[derive(Debug)]
@@ -64,8 +64,8 @@ impl MemberPool {
     /// Starts connecting to all members.
     pub(crate) fn start(epochs: EpochChain, tasks: Tasks) -> Arc<Self> {
         let roster = watch::Sender::new(Arc::new(ConnectedRoster { epochs, handles: Vec::new() }));
-        let (stores, faulty) = (watch::Sender::default(), Mutex::default());
-        let members = Arc::new(Self { roster, store_kinds: stores, faulty, tasks });
+        let (store_kinds, faulty) = (watch::Sender::default(), Mutex::default());
+        let members = Arc::new(Self { roster, store_kinds, faulty, tasks });
         members
             .roster
             .send_modify(|roster| *roster = members.connect_roster(roster, roster.epochs.clone()));
@@ -86,19 +86,19 @@ impl MemberPool {
 
     /// Waits until a quorum of the newest roster has confirmed that it knows no newer one.
     pub(crate) async fn wait_for_quorum(&self, timeout: Duration) -> Result<(), Error> {
-        let mut stores = self.store_kinds.subscribe();
+        let mut store_kinds = self.store_kinds.subscribe();
         let ready = async {
             loop {
-                let reported = stores.borrow_and_update().clone();
+                let reported = store_kinds.borrow_and_update().clone();
                 if let Some(verdict) = self.roster().check_store(&reported) {
                     return verdict;
                 }
-                stores.changed().await.expect("`self` keeps the sender");
+                store_kinds.changed().await.expect("`self` keeps the sender");
             }
         };
         tokio::time::timeout(timeout, ready).await.unwrap_or_else(|_| {
-            let (roster, stores) = (self.roster(), self.store_kinds.borrow().clone());
-            let details = roster.describe_members(|id| match stores.get(&id) {
+            let (roster, store_kinds) = (self.roster(), self.store_kinds.borrow().clone());
+            let details = roster.describe_members(|id| match store_kinds.get(&id) {
                 Some(ServedStore::OtherCluster) => Some("it serves another cluster".into()),
                 Some(ServedStore::SameCluster) => Some("responded".into()),
                 Some(ServedStore::Raft) => Some("it runs Raft".into()),
@@ -123,8 +123,8 @@ impl MemberPool {
             let stays = |handle: &RosterMemberHandle| {
                 handle.id == member.id && handle.address == member.client_address
             };
-            let kept = leaving.iter().position(stays).map(|index| leaving.swap_remove(index));
-            kept.unwrap_or_else(|| self.connect_member(member))
+            let reused = leaving.iter().position(stays).map(|index| leaving.swap_remove(index));
+            reused.unwrap_or_else(|| self.connect_member(member))
         };
         let handles = epochs.current().roster.members().iter().map(handle).collect();
         leaving.iter().for_each(|handle| handle.tasks.cancel());
@@ -140,14 +140,14 @@ impl MemberPool {
             tasks: self.tasks.child(),
         };
         handle.tasks.spawn(LINK, handle.link.clone().run(handle.address.clone()));
-        handle.tasks.spawn(FOLLOW, Arc::clone(self).poll_handovers(handle.clone()));
+        handle.tasks.spawn(HANDOVER_POLLER, Arc::clone(self).poll_handovers(handle.clone()));
         handle
     }
 
     async fn poll_handovers(self: Arc<Self>, handle: RosterMemberHandle) {
         loop {
-            let known = self.roster().committee().epoch;
-            let kind = match handle.link.call(NativeCall::Overview(known)).await {
+            let known_epoch = self.roster().committee().epoch;
+            let kind = match handle.link.call(NativeCall::Overview(known_epoch)).await {
                 Ok(NativeReply::Report(report)) => self.on_report(&report),
                 Err(ClusterChangeError::Store(Error::Unsupported { .. })) => {
                     Some(ServedStore::Raft)
@@ -155,7 +155,7 @@ impl MemberPool {
                 _ => None,
             };
             if let Some(kind) = kind {
-                self.store_kinds.send_modify(|stores| _ = stores.insert(handle.id, kind));
+                self.store_kinds.send_modify(|store_kinds| _ = store_kinds.insert(handle.id, kind));
             }
             tokio::time::sleep(POLL_INTERVAL_MIN).await;
             if kind.is_some() {
@@ -178,10 +178,10 @@ impl MemberPool {
 
     fn apply_handovers(self: &Arc<Self>, handovers: &[Handover]) {
         let mut epochs = self.roster().epochs.clone();
-        let known = epochs.current().epoch;
-        let unknown =
-            handovers.iter().skip_while(|handover| handover.certificate.vote.epoch < known);
-        for handover in unknown {
+        let known_epoch = epochs.current().epoch;
+        let new_handovers =
+            handovers.iter().skip_while(|handover| handover.certificate.vote.epoch < known_epoch);
+        for handover in new_handovers {
             if !epochs.extend(&Ed25519, handover) {
                 break;
             }
@@ -220,17 +220,21 @@ impl ConnectedRoster {
 
     /// Checks that the roster matches the store. Returns `None` until enough members have
     /// responded.
-    fn check_store(&self, stores: &BTreeMap<MemberId, ServedStore>) -> Option<Result<(), Error>> {
-        let count =
-            |it| self.handles.iter().filter(|handle| stores.get(&handle.id) == Some(&it)).count();
+    fn check_store(
+        &self,
+        store_kinds: &BTreeMap<MemberId, ServedStore>,
+    ) -> Option<Result<(), Error>> {
+        let count = |it| {
+            self.handles.iter().filter(|handle| store_kinds.get(&handle.id) == Some(&it)).count()
+        };
         let roster = &self.committee().roster;
         if count(ServedStore::SameCluster) >= roster.quorum() {
             Some(Ok(()))
         } else if count(ServedStore::Raft) >= roster.weak_quorum() {
-            let what = "signed requests: it runs Raft, so connect without a roster";
-            Some(Err(Error::Unsupported { feature: what.into() }))
+            let feature = "signed requests: it runs Raft, so connect without a roster";
+            Some(Err(Error::Unsupported { feature: feature.into() }))
         } else if count(ServedStore::OtherCluster) >= roster.weak_quorum() {
-            Some(Err(Error::Denied { reason: OTHER_FOUNDERS.into() }))
+            Some(Err(Error::Denied { reason: FOUNDING_ROSTER_MISMATCH.into() }))
         } else {
             None
         }

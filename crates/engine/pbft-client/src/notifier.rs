@@ -60,7 +60,7 @@ async fn publish_revisions(
 ) {
     let mut rosters = members.watch_roster();
     loop {
-        let (roster, known) = (Arc::clone(&rosters.borrow_and_update()), *sender.borrow());
+        let (roster, known_revision) = (Arc::clone(&rosters.borrow_and_update()), *sender.borrow());
         tokio::select! {
             // Poll hints last: they are useless without subscribers or from an old roster.
             biased;
@@ -72,8 +72,8 @@ async fn publish_revisions(
                 }
             }
             Ok(()) = rosters.changed() => {}
-            reached = next_revision(&roster, keyspace, known) => {
-                sender.send_replace(reached);
+            revision = next_revision(&roster, keyspace, known_revision) => {
+                sender.send_replace(revision);
             }
         }
     }
@@ -83,18 +83,27 @@ async fn publish_revisions(
 async fn next_revision(
     roster: &ConnectedRoster,
     keyspace: KeyspaceId,
-    known: Revision,
+    known_revision: Revision,
 ) -> Revision {
-    let hints: FuturesUnordered<_> =
-        roster.handles.iter().map(|handle| hint(&handle.link, keyspace, known)).collect();
-    let first: Vec<_> = hints.take(roster.committee().roster.weak_quorum()).collect().await;
-    first.into_iter().min().expect("a roster has members")
+    let hints: FuturesUnordered<_> = roster
+        .handles
+        .iter()
+        .map(|handle| wait_for_hint(&handle.link, keyspace, known_revision))
+        .collect();
+    let first_hints: Vec<_> = hints.take(roster.committee().roster.weak_quorum()).collect().await;
+    first_hints.into_iter().min().expect("a roster has members")
 }
 
-async fn hint(link: &MemberLink, keyspace: KeyspaceId, known: Revision) -> Revision {
+async fn wait_for_hint(
+    link: &MemberLink,
+    keyspace: KeyspaceId,
+    known_revision: Revision,
+) -> Revision {
     loop {
-        match link.call(NativeCall::WaitForRevision(keyspace, known)).await {
-            Ok(NativeReply::RevisionReached(revision)) if revision > known => return revision,
+        match link.call(NativeCall::WaitForRevision(keyspace, known_revision)).await {
+            Ok(NativeReply::RevisionReached(revision)) if revision > known_revision => {
+                return revision;
+            }
             _ => tokio::time::sleep(RETRY_DELAY).await,
         }
     }

@@ -109,7 +109,7 @@ pub async fn get_under_raft(
     timeout: Duration,
 ) -> Result<Receipt, Error> {
     let request = raft::AttestRequest { roster, security, keyspace, key, timeout };
-    let (proof, verified) = request.get().await?;
+    let (proof, verified) = request.collect_proof().await?;
     Ok(Receipt {
         format: FORMAT,
         receipt: ReceiptSummary::new(&verified),

@@ -45,19 +45,19 @@ pub struct RosterFile {
 #[derive(Debug, ThisError)]
 pub enum RosterFileError {
     #[error("{}: {problem}", path.display())]
-    Address { path: PathBuf, problem: String },
+    DuplicateAddress { path: PathBuf, problem: String },
     #[error(
         "{}: handover {number} is not signed by a quorum of the roster before it; the tables must \
          list the founders unchanged, as `synod roster export` writes them",
         path.display()
     )]
-    Handover { path: PathBuf, number: usize },
+    InvalidHandover { path: PathBuf, number: usize },
     #[error("{}:{line}: {problem}", path.display())]
-    Invalid { path: PathBuf, line: usize, problem: String },
+    Parse { path: PathBuf, line: usize, problem: String },
     #[error("cannot read the roster {}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("{}: {problem}", path.display())]
-    Roster { path: PathBuf, problem: RosterError },
+    InvalidRoster { path: PathBuf, problem: RosterError },
 }
 
 /// Reads the founding roster of a PBFT store and the later rosters that the file proves.
@@ -68,7 +68,7 @@ pub enum RosterFileError {
 pub fn read_roster(path: &Path) -> Result<EpochChain, RosterFileError> {
     let epochs = RosterFile::read(path)?.epochs()?;
     match duplicate_address(&epochs.current().roster) {
-        Some(problem) => Err(RosterFileError::Address { path: path.to_owned(), problem }),
+        Some(problem) => Err(RosterFileError::DuplicateAddress { path: path.to_owned(), problem }),
         None => Ok(epochs),
     }
 }
@@ -77,13 +77,15 @@ pub fn read_roster(path: &Path) -> Result<EpochChain, RosterFileError> {
 /// it.
 #[must_use]
 pub fn duplicate_address(roster: &Roster) -> Option<String> {
-    let mut users = BTreeMap::new();
+    let mut listeners = BTreeMap::new();
     for member in roster.members() {
         for (kind, address) in [("peer", &member.peer_address), ("client", &member.client_address)]
         {
-            let user = format!("the {kind} address of {}", member.name);
-            if let Some(first) = users.insert(address.to_lowercase(), user.clone()) {
-                return Some(format!("{address} is both {first} and {user}: give each its own"));
+            let listener = format!("the {kind} address of {}", member.name);
+            if let Some(first) = listeners.insert(address.to_lowercase(), listener.clone()) {
+                return Some(format!(
+                    "{address} is both {first} and {listener}: give each its own"
+                ));
             }
         }
     }
@@ -104,7 +106,7 @@ impl RosterFile {
     /// # Errors
     /// Fails if the text is invalid or contains a weak or duplicate key.
     pub fn parse(path: &Path, text: &str) -> Result<Self, RosterFileError> {
-        parse::file(path, text).map_err(|error| RosterFileError::Invalid {
+        parse::parse_file(path, text).map_err(|error| RosterFileError::Parse {
             path: path.to_owned(),
             line: 1 + text.bytes().take(error.offset).filter(|byte| *byte == b'\n').count(),
             problem: error.problem,
@@ -130,10 +132,12 @@ impl RosterFile {
         let path = || self.path.clone();
         let founders =
             Roster::new(self.cluster.clone(), self.members.clone(), self.clients.clone())
-                .map_err(|problem| RosterFileError::Roster { path: path(), problem })?;
+                .map_err(|problem| RosterFileError::InvalidRoster { path: path(), problem })?;
         let mut epochs = EpochChain::new(founders);
         match self.handovers.iter().position(|handover| !epochs.extend(&Ed25519, handover)) {
-            Some(index) => Err(RosterFileError::Handover { path: path(), number: index + 1 }),
+            Some(index) => {
+                Err(RosterFileError::InvalidHandover { path: path(), number: index + 1 })
+            }
             None => Ok(epochs),
         }
     }

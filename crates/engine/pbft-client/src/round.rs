@@ -34,9 +34,9 @@ pub(crate) struct RequestRound {
     roster: Arc<ConnectedRoster>,
     /// Each call yields its member's index in `roster.handles`.
     calls: FuturesUnordered<BoxFuture<'static, (usize, UnverifiedResponse)>>,
-    replies: ReplyCollector,
+    collector: ReplyCollector,
     /// The last reply, rejection or failure on each member's connection.
-    received: BTreeMap<MemberId, SignedReply>,
+    last_replies: BTreeMap<MemberId, SignedReply>,
     rejections: BTreeMap<MemberId, PbftRequestError>,
     failures: BTreeMap<MemberId, String>,
 }
@@ -95,8 +95,8 @@ impl RequestRound {
         };
         Self {
             calls: roster.handles.iter().enumerate().map(send).collect(),
-            replies: ReplyCollector::new(request.digest()),
-            received: BTreeMap::new(),
+            collector: ReplyCollector::new(request.digest()),
+            last_replies: BTreeMap::new(),
             rejections: BTreeMap::new(),
             failures: BTreeMap::new(),
             request,
@@ -128,24 +128,24 @@ impl RequestRound {
         if reply.root.vote.epoch > committee.epoch {
             handle.poll_now();
         }
-        let agreed = self.replies.add(&CachingVerifier, committee, &reply);
-        self.received.insert(handle.id, reply);
+        let agreed = self.collector.add(&CachingVerifier, committee, &reply);
+        self.last_replies.insert(handle.id, reply);
         agreed
     }
 
     /// Resends the request to the new roster, and re-verifies the replies so far against its keys.
     fn on_roster(&mut self, roster: &Arc<ConnectedRoster>) -> Option<AgreedResult> {
-        let received = std::mem::take(&mut self.received);
+        let received = std::mem::take(&mut self.last_replies);
         *self = Self::new(Arc::clone(&self.members), Arc::clone(roster), self.request.clone());
-        let add = |_, reply| self.replies.add(&CachingVerifier, roster.committee(), reply);
+        let add = |_, reply| self.collector.add(&CachingVerifier, roster.committee(), reply);
         let agreed = received.values().fold(None, add);
-        self.received = received;
+        self.last_replies = received;
         agreed
     }
 
     fn timeout_error(&self) -> RoundError {
         let details = self.roster.describe_members(|id| {
-            let replied = self.received.get(&id).map(|_| "replied".to_owned());
+            let replied = self.last_replies.get(&id).map(|_| "replied".to_owned());
             let rejected = self.rejections.get(&id).map(PbftRequestError::to_string);
             replied.or(rejected).or_else(|| self.failures.get(&id).cloned())
         });
@@ -180,7 +180,7 @@ impl DecidedRequest {
         let collect = async {
             while let Some((index, result)) = self.round.calls.next().await {
                 if let Ok(wire::NativeReply::Ordered(reply)) = result
-                    && (check == LateReplyCheck::All || !self.confirms(&reply))
+                    && (check == LateReplyCheck::All || !self.matches_agreed_result(&reply))
                     && let Some(agreed) = self.round.on_reply(index, *reply)
                     && agreed.result == self.agreed.result
                 {
@@ -196,8 +196,8 @@ impl DecidedRequest {
     /// does not know.
     pub(crate) fn proofs(&self) -> Vec<SignedReply> {
         let committee = self.roster().committee();
-        let proofs = self.round.received.values().filter(|reply| {
-            self.confirms(reply)
+        let proofs = self.round.last_replies.values().filter(|reply| {
+            self.matches_agreed_result(reply)
                 && reply.request == self.request().digest()
                 && reply.root.vote.epoch <= committee.epoch
                 && reply.is_signed(&CachingVerifier, committee)
@@ -206,7 +206,7 @@ impl DecidedRequest {
         by_signer.into_values().collect()
     }
 
-    fn confirms(&self, reply: &SignedReply) -> bool {
+    fn matches_agreed_result(&self, reply: &SignedReply) -> bool {
         reply.root.vote.sequence == self.agreed.sequence && reply.result == self.agreed.result
     }
 }

@@ -42,7 +42,7 @@ pub(crate) enum SessionJob {
         operation: PbftOperation,
         is_write: bool,
         deadline: Instant,
-        decided: oneshot::Sender<Result<DecidedRequest, Error>>,
+        result_tx: oneshot::Sender<Result<DecidedRequest, Error>>,
     },
     Call(CallJob),
 }
@@ -119,10 +119,10 @@ impl SigningSession {
     }
 
     pub(crate) async fn run(mut self) {
-        while let Some(job) = self.next().await {
+        while let Some(job) = self.next_job().await {
             match job {
-                SessionJob::Unbatched { decided, .. } if decided.is_closed() => {}
-                SessionJob::Unbatched { operation, is_write, deadline, decided } => {
+                SessionJob::Unbatched { result_tx: decided, .. } if decided.is_closed() => {}
+                SessionJob::Unbatched { operation, is_write, deadline, result_tx: decided } => {
                     let outcome = self.order(operation, deadline).await;
                     drop(decided.send(outcome.map_err(|failure| failure.to_store_error(is_write))));
                 }
@@ -135,7 +135,7 @@ impl SigningSession {
         }
     }
 
-    async fn next(&mut self) -> Option<SessionJob> {
+    async fn next_job(&mut self) -> Option<SessionJob> {
         match self.requeued.pop_front() {
             Some(job) => Some(job),
             None => self.jobs.recv().await,
@@ -144,15 +144,15 @@ impl SigningSession {
 
     /// Collects the queued calls that fit into one request with `first`.
     fn collect_batch(&mut self, first: CallJob) -> Vec<CallJob> {
-        let mut remaining = call_bytes_max() - first.call.len();
+        let mut remaining_bytes = call_bytes_max() - first.call.len();
         let mut calls = vec![first];
         while calls[0].is_batchable && calls.len() < CALLS_MAX {
             match self.requeued.pop_front().or_else(|| self.jobs.try_recv().ok()) {
                 Some(SessionJob::Call(job)) if job.result_tx.is_closed() => {}
                 Some(SessionJob::Call(job))
-                    if job.is_batchable && job.call.len() + LENGTH_BYTES <= remaining =>
+                    if job.is_batchable && job.call.len() + LENGTH_BYTES <= remaining_bytes =>
                 {
-                    remaining -= job.call.len() + LENGTH_BYTES;
+                    remaining_bytes -= job.call.len() + LENGTH_BYTES;
                     calls.push(job);
                 }
                 Some(other) => {

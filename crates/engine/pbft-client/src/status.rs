@@ -39,18 +39,20 @@ pub async fn cluster_status(mut epochs: EpochChain, timeout: Duration) -> PbftCl
                 polls.push(poll_member(member.clone(), epochs.clone(), Instant::now() + timeout));
             }
         }
-        let find =
+        let find_response =
             |member: &RosterMember| responses.iter().find(|(other, _)| other == member).cloned();
-        if let Some(members) = roster.iter().map(find).collect::<Option<Vec<_>>>() {
+        if let Some(members) = roster.iter().map(find_response).collect::<Option<Vec<_>>>() {
             break members;
         }
-        let (member, overview, proved) = polls.next().await.expect("a poll is still pending");
+        let (member, overview, member_epochs) =
+            polls.next().await.expect("a poll is still pending");
         responses.push((member, overview));
-        if proved.current().epoch > epochs.current().epoch {
-            epochs = proved;
+        if member_epochs.current().epoch > epochs.current().epoch {
+            epochs = member_epochs;
         }
     };
-    let evidence = distinct(responses.iter().flat_map(|(_, it)| it).flat_map(|it| &it.evidence));
+    let evidence =
+        dedup_evidence(responses.iter().flat_map(|(_, it)| it).flat_map(|it| &it.evidence));
     PbftClusterStatus { epochs, members, evidence }
 }
 
@@ -59,13 +61,13 @@ async fn poll_member(
     mut epochs: EpochChain,
     deadline: Instant,
 ) -> (RosterMember, Result<PbftOverview, String>, EpochChain) {
-    let overview = fetch(&member, &mut epochs, deadline).await;
+    let overview = fetch_overview(&member, &mut epochs, deadline).await;
     let checked = overview.and_then(|overview| verify_overview(&member, &epochs, overview));
     (member, checked, epochs)
 }
 
 /// Fetches a member's overview, and extends `epochs` with its handovers.
-async fn fetch(
+async fn fetch_overview(
     member: &RosterMember,
     epochs: &mut EpochChain,
     deadline: Instant,
@@ -117,7 +119,7 @@ fn verify_overview(
     Err(problem.into())
 }
 
-fn distinct<'a>(all: impl Iterator<Item = &'a Evidence>) -> Vec<Evidence> {
+fn dedup_evidence<'a>(all: impl Iterator<Item = &'a Evidence>) -> Vec<Evidence> {
     let mut distinct = Vec::new();
     for evidence in all {
         let swapped = Evidence { first: evidence.second, second: evidence.first };

@@ -17,7 +17,7 @@ use crate::watching;
 /// Converts a call failure that the members agreed on into a store error.
 #[must_use]
 pub fn to_store_error(failure: PbftCallError) -> Error {
-    let what = match failure {
+    let feature = match failure {
         PbftCallError::Busy => return Error::Busy,
         PbftCallError::ReadOnly => return Error::Denied { reason: failure.to_string() },
         PbftCallError::Rejected(error) => return Error::Rejected(error),
@@ -27,7 +27,7 @@ pub fn to_store_error(failure: PbftCallError) -> Error {
         }
         PbftCallError::Unsupported => "streams or internal commands: it runs PBFT".into(),
     };
-    Error::Unsupported { feature: what }
+    Error::Unsupported { feature }
 }
 
 impl PbftClient {
@@ -42,7 +42,7 @@ impl PbftClient {
         self.apply_once(RequestOrigin::default(), command)
     }
 
-    async fn lease(&self, call: PbftCall) -> Result<LeaseStatus, Error> {
+    async fn execute_lease_call(&self, call: PbftCall) -> Result<LeaseStatus, Error> {
         let CallResult::Lease(LeaseTime { lease, ttl_ms, remaining_ms }) =
             self.execute(call).await?
         else {
@@ -130,7 +130,7 @@ impl Store for PbftClient {
     }
 
     fn lease_keep_alive(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(self.lease(PbftCall::LeaseKeepAlive(id)))
+        Box::pin(self.execute_lease_call(PbftCall::LeaseKeepAlive(id)))
     }
 
     fn lease_keys(&self, id: LeaseId) -> BoxFuture<'_, Result<Vec<AttachedKey>, Error>> {
@@ -142,7 +142,7 @@ impl Store for PbftClient {
     }
 
     fn lease_status(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(self.lease(PbftCall::LeaseStatus(id)))
+        Box::pin(self.execute_lease_call(PbftCall::LeaseStatus(id)))
     }
 
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {

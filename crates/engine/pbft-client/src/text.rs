@@ -45,5 +45,5 @@ pub(crate) fn differing_field<T: Serialize>(claimed: &T, signed: &T) -> Option<S
 /// Makes untrusted text safe to print by removing control characters and truncating it.
 pub(crate) fn sanitize(text: &impl ToString) -> String {
     const CHARS_MAX: usize = 300;
-    text.to_string().chars().filter(|letter| !letter.is_control()).take(CHARS_MAX).collect()
+    text.to_string().chars().filter(|character| !character.is_control()).take(CHARS_MAX).collect()
 }

@@ -29,7 +29,7 @@ struct WatchPage {
 }
 
 pub(crate) async fn start(client: &PbftClient, request: WatchRequest) -> Result<Watch, Error> {
-    let page = read(client, &request).await?;
+    let page = read_page(client, &request).await?;
     let start = request.from.unwrap_or(page.batch.revision.next());
     let (sender, batches) = mpsc::channel(1);
     let task_client = client.clone();
@@ -38,7 +38,7 @@ pub(crate) async fn start(client: &PbftClient, request: WatchRequest) -> Result<
             // Check for a dropped receiver first, to avoid needless reads.
             biased;
             () = sender.closed() => return,
-            error = follow(&task_client, request, page, &sender) => error,
+            error = deliver_pages(&task_client, request, page, &sender) => error,
         };
         drop(sender.send(Err(error)).await);
     });
@@ -46,7 +46,7 @@ pub(crate) async fn start(client: &PbftClient, request: WatchRequest) -> Result<
 }
 
 /// Delivers `page` and all that follows it, until an error ends the watch.
-async fn follow(
+async fn deliver_pages(
     client: &PbftClient,
     mut request: WatchRequest,
     mut page: WatchPage,
@@ -62,10 +62,10 @@ async fn follow(
         }
         if page.is_caught_up {
             // Cannot fail: the notifier keeps the sender while a subscriber exists.
-            let _ = revisions.wait_for(|reached| *reached >= from).await;
+            let _ = revisions.wait_for(|revision| *revision >= from).await;
         }
         page = loop {
-            match read(client, &request).await {
+            match read_page(client, &request).await {
                 Ok(page) => break page,
                 Err(Error::Busy | Error::Unknown { .. }) => tokio::time::sleep(RETRY_DELAY).await,
                 Err(error) => return error,
@@ -75,21 +75,21 @@ async fn follow(
 }
 
 /// Reads complete revisions, using several calls if one revision exceeds a page.
-async fn read(client: &PbftClient, request: &WatchRequest) -> Result<WatchPage, Error> {
+async fn read_page(client: &PbftClient, request: &WatchRequest) -> Result<WatchPage, Error> {
     let mut events: Vec<Arc<Event>> = Vec::new();
     loop {
         let WatchRequest { keyspace, range, from } = request.clone();
         let skip = u32::try_from(events.len()).unwrap_or(u32::MAX);
         let call = PbftCall::Events { keyspace, range, from, skip };
-        let CallResult::Events { events: more, revision, is_caught_up } =
+        let CallResult::Events { events: new_events, revision, is_caught_up } =
             client.execute(call).await?
         else {
             return Err(unexpected_response());
         };
-        events.extend(more.into_iter().map(Arc::new));
-        let whole = events.partition_point(|event| event.kv.mod_revision <= revision);
-        if whole > 0 || events.is_empty() {
-            events.truncate(whole);
+        events.extend(new_events.into_iter().map(Arc::new));
+        let complete_count = events.partition_point(|event| event.kv.mod_revision <= revision);
+        if complete_count > 0 || events.is_empty() {
+            events.truncate(complete_count);
             return Ok(WatchPage { batch: WatchBatch { events, revision }, is_caught_up });
         }
     }

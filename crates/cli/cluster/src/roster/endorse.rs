@@ -73,7 +73,7 @@ fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure
         let reason = match (current.member(member.id), survey.condition(member)) {
             (None, _) => "is new",
             (Some(existing), _) if existing != member => "must be restarted after the change",
-            (_, MemberCondition::Silent) => "does not respond",
+            (_, MemberCondition::Unresponsive) => "does not respond",
             (_, MemberCondition::NonVoter) => "runs with an old key",
             _ => return None,
         };

@@ -89,7 +89,7 @@ fn state_cell(condition: MemberCondition) -> TableCell {
         MemberCondition::Behind | MemberCondition::ChangingView | MemberCondition::NonVoter => {
             Tone::Warning
         }
-        MemberCondition::Silent => Tone::Error,
+        MemberCondition::Unresponsive => Tone::Error,
     };
     TableCell::styled(condition.to_string(), tone)
 }

@@ -36,9 +36,9 @@ pub(crate) struct BenchCluster {
 
 struct BenchNode {
     name: String,
-    etcd: String,
-    peer: String,
-    native: String,
+    etcd_address: String,
+    peer_address: String,
+    native_address: String,
 }
 
 impl BenchCluster {
@@ -85,8 +85,10 @@ impl BenchCluster {
     }
 
     async fn remote(&self, index: usize) -> anyhow::Result<RemoteStore> {
-        Ok(RemoteStore::connect(synod_remote::RemoteOptions::new([&self.nodes[index].native]))
-            .await?)
+        Ok(RemoteStore::connect(synod_remote::RemoteOptions::new([
+            &self.nodes[index].native_address
+        ]))
+        .await?)
     }
 
     async fn find_leader(&self) -> anyhow::Result<usize> {
@@ -103,8 +105,8 @@ impl BenchCluster {
                 cluster_status(options.epochs.clone(), Duration::from_secs(5)).await.members;
             let primaries: Vec<_> =
                 members.iter().flat_map(|(_, it)| it).map(|it| it.primary).collect();
-            let leads = |(member, _): &(RosterMember, _)| primaries == [member.id; 4];
-            match members.iter().position(leads) {
+            let is_agreed_primary = |(member, _): &(RosterMember, _)| primaries == [member.id; 4];
+            match members.iter().position(is_agreed_primary) {
                 Some(index) => return Ok(index),
                 None => tokio::time::sleep(Duration::from_millis(100)).await,
             }
@@ -116,13 +118,14 @@ impl BenchCluster {
         let file = |extension| self.dir.path().join(&node.name).with_extension(extension);
         let mut command = Command::new(synod);
         command.arg("--data-dir").arg(file("data")).arg("server");
-        command.args(["--listen-client", &node.etcd, "--listen-peer", &node.peer]);
-        command.args(["--listen-native", &node.native]);
+        command.args(["--listen-client", &node.etcd_address, "--listen-peer", &node.peer_address]);
+        command.args(["--listen-native", &node.native_address]);
         if self.pbft_options.is_some() {
             command.args(["--consensus", "pbft", "--signing-key"]).arg(file("key"));
             command.arg("--roster").arg(self.dir.path().join("roster.toml"));
         } else {
-            let pairs = self.nodes.iter().map(|it| format!("{}=http://{}", it.name, it.peer));
+            let pairs =
+                self.nodes.iter().map(|it| format!("{}=http://{}", it.name, it.peer_address));
             command.args(["--name", &node.name, "--initial-cluster"]);
             command.arg(pairs.collect::<Vec<_>>().join(","));
         }
@@ -156,9 +159,9 @@ fn allocate_nodes(count: usize) -> anyhow::Result<Vec<BenchNode>> {
             |index: usize| listeners[index].local_addr().map(|address| address.to_string());
         Ok(BenchNode {
             name: format!("m{number}"),
-            etcd: address(0)?,
-            peer: address(1)?,
-            native: address(2)?,
+            etcd_address: address(0)?,
+            peer_address: address(1)?,
+            native_address: address(2)?,
         })
     };
     (1..=count).map(node).collect()
@@ -174,8 +177,8 @@ fn bootstrap_pbft(nodes: &[BenchNode], dir: &Path) -> anyhow::Result<PbftClientO
             id: RosterMember::id_of(&node.name),
             name: node.name.clone(),
             key: Signer::public_key(&key),
-            peer_address: node.peer.clone(),
-            client_address: node.native.clone(),
+            peer_address: node.peer_address.clone(),
+            client_address: node.native_address.clone(),
             operator: String::new(),
         });
     }

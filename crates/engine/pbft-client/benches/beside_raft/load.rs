@@ -26,17 +26,20 @@ pub(crate) async fn put(store: &dyn Store, caller: usize) -> Result<(), Error> {
 }
 
 /// Runs one caller on each store. Measures the puts that finish within `time` after the warm-up.
-pub(crate) async fn run(stores: Vec<Arc<dyn Store>>, time: Duration) -> anyhow::Result<PutStats> {
-    let from = Instant::now() + WARM_UP;
+pub(crate) async fn run(
+    stores: Vec<Arc<dyn Store>>,
+    duration: Duration,
+) -> anyhow::Result<PutStats> {
+    let measure_from = Instant::now() + WARM_UP;
     let mut callers = JoinSet::new();
     for (caller, store) in stores.into_iter().enumerate() {
         callers.spawn(async move {
             let (mut latencies, mut now) = (Vec::new(), Instant::now());
-            while now < from + time {
+            while now < measure_from + duration {
                 put(&*store, caller).await?;
-                let sent = std::mem::replace(&mut now, Instant::now());
-                if (from..from + time).contains(&now) {
-                    latencies.push(now - sent);
+                let sent_at = std::mem::replace(&mut now, Instant::now());
+                if (measure_from..measure_from + duration).contains(&now) {
+                    latencies.push(now - sent_at);
                 }
             }
             Ok::<_, Error>(latencies)
@@ -44,12 +47,13 @@ pub(crate) async fn run(stores: Vec<Arc<dyn Store>>, time: Duration) -> anyhow::
     }
     let latencies: Result<Vec<_>, _> = callers.join_all().await.into_iter().collect();
     let mut latencies = latencies?.concat();
-    ensure!(!latencies.is_empty(), "no put finished within {time:?}");
+    ensure!(!latencies.is_empty(), "no put finished within {duration:?}");
     latencies.sort_unstable();
-    let ms = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
+    let percentile_ms =
+        |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
     Ok(PutStats {
-        rate: latencies.len() as f64 / time.as_secs_f64(),
-        p50_ms: ms(50),
-        p99_ms: ms(99),
+        rate: latencies.len() as f64 / duration.as_secs_f64(),
+        p50_ms: percentile_ms(50),
+        p99_ms: percentile_ms(99),
     })
 }

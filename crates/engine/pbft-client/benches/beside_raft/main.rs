@@ -64,18 +64,18 @@ const CASES: [ConsensusCase; 5] = [
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let options = PbftBenchArgs::parse();
-    let Some(synod) = &options.synod else {
+    let args = PbftBenchArgs::parse();
+    let Some(synod) = &args.synod else {
         eprintln!("SKIPPED: run this as `cargo xtask bench-pbft`");
         return Ok(());
     };
     // Each separate client has a connection to each member.
-    let files = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
-    let start = async |consensus| BenchCluster::start(consensus, synod, &options.dir).await;
+    let open_files_max = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: open_files_max, maximum: open_files_max })?;
+    let start = async |consensus| BenchCluster::start(consensus, synod, &args.dir).await;
     let mut report = report::ComparisonReport::default();
-    for round in 1..=options.rounds {
-        for (clients, case) in [ClientSharing::Separate, ClientSharing::Shared]
+    for round in 1..=args.rounds {
+        for (sharing, case) in [ClientSharing::Separate, ClientSharing::Shared]
             .into_iter()
             .flat_map(|it| CASES.map(|case| (it, case)))
         {
@@ -84,13 +84,13 @@ async fn main() -> anyhow::Result<()> {
             } else {
                 BenchConsensus::Pbft
             });
-            let time = Duration::from_secs(options.seconds);
-            let stats = run_case(&cluster.await?, clients, case, time).await;
-            let stats = stats.with_context(|| format!("{clients:?} clients, {case:?}"))?;
-            eprintln!("round {round}: {clients:?} clients, {case:?}: {:.0} puts/s", stats.rate);
-            report.runs.entry((clients, case)).or_default().push(stats);
+            let duration = Duration::from_secs(args.seconds);
+            let stats = run_case(&cluster.await?, sharing, case, duration).await;
+            let stats = stats.with_context(|| format!("{sharing:?} clients, {case:?}"))?;
+            eprintln!("round {round}: {sharing:?} clients, {case:?}: {:.0} puts/s", stats.rate);
+            report.runs.entry((sharing, case)).or_default().push(stats);
         }
-        report.outages.push(measure_failover(&start(BenchConsensus::Pbft).await?).await?);
+        report.failover_times.push(measure_failover(&start(BenchConsensus::Pbft).await?).await?);
     }
     print!("{report}");
     Ok(())
@@ -98,17 +98,17 @@ async fn main() -> anyhow::Result<()> {
 
 async fn run_case(
     cluster: &BenchCluster,
-    clients: ClientSharing,
+    sharing: ClientSharing,
     case: ConsensusCase,
-    time: Duration,
+    duration: Duration,
 ) -> anyhow::Result<PutStats> {
     let mut stores = vec![cluster.client().await?];
     while stores.len() < CALLERS {
-        let is_shared = clients == ClientSharing::Shared;
+        let is_shared = sharing == ClientSharing::Shared;
         stores.push(if is_shared { stores[0].clone() } else { cluster.client().await? });
     }
     tokio::select! {
-        stats = load::run(stores, time) => stats,
+        stats = load::run(stores, duration) => stats,
         Err(error) = inject_fault(cluster, case) => Err(error),
     }
 }
@@ -116,16 +116,16 @@ async fn run_case(
 /// Stops or slows a member as `case` requires, until the future is dropped.
 async fn inject_fault(cluster: &BenchCluster, case: ConsensusCase) -> anyhow::Result<()> {
     let backup = (cluster.leader() + 1) % cluster.size();
-    let slow = match case {
+    let slow_member = match case {
         ConsensusCase::Pbft | ConsensusCase::Raft => return Ok(()),
         ConsensusCase::SilentBackup => return cluster.signal(backup, Signal::STOP),
         ConsensusCase::SlowBackup => backup,
         ConsensusCase::SlowPrimary => cluster.leader(),
     };
     loop {
-        for (signal, time) in [Signal::STOP, Signal::CONT].into_iter().zip(SLOW_DUTY_CYCLE) {
-            cluster.signal(slow, signal)?;
-            tokio::time::sleep(time).await;
+        for (signal, duration) in [Signal::STOP, Signal::CONT].into_iter().zip(SLOW_DUTY_CYCLE) {
+            cluster.signal(slow_member, signal)?;
+            tokio::time::sleep(duration).await;
         }
     }
 }
@@ -135,7 +135,7 @@ async fn measure_failover(cluster: &BenchCluster) -> anyhow::Result<Duration> {
     let store = cluster.client().await?;
     load::put(&*store, 0).await?;
     cluster.signal(cluster.leader(), Signal::KILL)?;
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     load::put(&*store, 0).await.context("failed to commit after killing the primary")?;
-    Ok(killed.elapsed())
+    Ok(killed_at.elapsed())
 }

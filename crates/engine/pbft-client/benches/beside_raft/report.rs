@@ -9,22 +9,22 @@ use crate::{CASES, ClientSharing, ConsensusCase, SLOW_DUTY_CYCLE};
 
 /// The targets: PBFT's share of Raft's rate, its latency, the share of its rate that a slow or silent
 /// member may cost, and the time from the timeout to the first commit.
-const SHARE_MIN: f64 = 0.2;
+const RATE_RATIO_MIN: f64 = 0.2;
 const P50_MS_MAX: f64 = 40.0;
-const COST_MAX: f64 = 0.2;
+const RATE_LOSS_MAX: f64 = 0.2;
 const VIEW_CHANGE_S_MAX: f64 = 1.0;
 
 #[derive(Default)]
 pub(crate) struct ComparisonReport {
     pub(crate) runs: BTreeMap<(ClientSharing, ConsensusCase), Vec<PutStats>>,
     /// From the primary's death to the first commit.
-    pub(crate) outages: Vec<Duration>,
+    pub(crate) failover_times: Vec<Duration>,
 }
 
 impl ComparisonReport {
-    fn median_stats(&self, clients: ClientSharing, case: ConsensusCase) -> PutStats {
+    fn median_stats(&self, sharing: ClientSharing, case: ConsensusCase) -> PutStats {
         let median_of =
-            |figure: fn(&PutStats) -> f64| median(self.runs[&(clients, case)].iter().map(figure));
+            |figure: fn(&PutStats) -> f64| median(self.runs[&(sharing, case)].iter().map(figure));
         PutStats {
             rate: median_of(|it| it.rate),
             p50_ms: median_of(|it| it.p50_ms),
@@ -32,23 +32,27 @@ impl ComparisonReport {
         }
     }
 
-    fn against_target(&self, clients: ClientSharing, case: ConsensusCase) -> String {
-        let PutStats { rate, p50_ms, .. } = self.median_stats(clients, case);
+    fn compare_with_target(&self, sharing: ClientSharing, case: ConsensusCase) -> String {
+        let PutStats { rate, p50_ms, .. } = self.median_stats(sharing, case);
         match case {
             ConsensusCase::Raft => String::new(),
             ConsensusCase::Pbft => {
-                let share = rate / self.median_stats(clients, ConsensusCase::Raft).rate;
-                let (fast, prompt) = (verdict(share >= SHARE_MIN), verdict(p50_ms <= P50_MS_MAX));
+                let ratio = rate / self.median_stats(sharing, ConsensusCase::Raft).rate;
+                let (rate_verdict, latency_verdict) =
+                    (verdict(ratio >= RATE_RATIO_MIN), verdict(p50_ms <= P50_MS_MAX));
                 format!(
-                    "{share:.2} × Raft (≥ {SHARE_MIN}: {fast}); p50 ≤ {P50_MS_MAX} ms: {prompt}"
+                    "{ratio:.2} × Raft (≥ {RATE_RATIO_MIN}: {rate_verdict}); p50 ≤ {P50_MS_MAX} \
+                     ms: {latency_verdict}"
                 )
             }
             ConsensusCase::SilentBackup
             | ConsensusCase::SlowBackup
             | ConsensusCase::SlowPrimary => {
-                let (share, min) =
-                    (rate / self.median_stats(clients, ConsensusCase::Pbft).rate, 1.0 - COST_MAX);
-                format!("{share:.2} × PBFT (≥ {min}: {})", verdict(share >= min))
+                let (ratio, min) = (
+                    rate / self.median_stats(sharing, ConsensusCase::Pbft).rate,
+                    1.0 - RATE_LOSS_MAX,
+                );
+                format!("{ratio:.2} × PBFT (≥ {min}: {})", verdict(ratio >= min))
             }
         }
     }
@@ -56,35 +60,37 @@ impl ComparisonReport {
 
 impl fmt::Display for ComparisonReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (clients, title) in [
+        for (sharing, title) in [
             (ClientSharing::Separate, format!("{CALLERS} separate clients")),
             (ClientSharing::Shared, format!("{CALLERS} callers, one client")),
         ] {
             writeln!(f, "\n{title:<26}{:>9}{:>9}{:>9}", "puts/s", "p50 ms", "p99 ms")?;
             for case in CASES {
-                let PutStats { rate, p50_ms, p99_ms } = self.median_stats(clients, case);
-                let (name, target) = (name(case), self.against_target(clients, case));
+                let PutStats { rate, p50_ms, p99_ms } = self.median_stats(sharing, case);
+                let (name, target) = (case_label(case), self.compare_with_target(sharing, case));
                 writeln!(f, "{name:<26}{rate:>9.0}{p50_ms:>9.1}{p99_ms:>9.1}  {target}")?;
             }
         }
         let timeout = synod_pbft::PbftOptions::default().timeout;
-        let past = median(self.outages.iter().map(Duration::as_secs_f64)) - timeout.as_secs_f64();
-        let met = verdict(past <= VIEW_CHANGE_S_MAX);
+        let seconds_past_timeout =
+            median(self.failover_times.iter().map(Duration::as_secs_f64)) - timeout.as_secs_f64();
+        let failover_verdict = verdict(seconds_past_timeout <= VIEW_CHANGE_S_MAX);
         writeln!(
             f,
-            "\nprimary killed: first commit {past:.2} s past the timeout of {timeout:?} \
-             (≤ {VIEW_CHANGE_S_MAX} s: {met})"
+            "\nprimary killed: first commit {seconds_past_timeout:.2} s past the timeout of {timeout:?} \
+             (≤ {VIEW_CHANGE_S_MAX} s: {failover_verdict})"
         )?;
-        let [still, running] = SLOW_DUTY_CYCLE;
+        let [stopped, running] = SLOW_DUTY_CYCLE;
         writeln!(
             f,
-            "values have {VALUE_BYTES} bytes; a slow member is stopped for {still:?} of every {:?}",
-            still + running
+            "values have {VALUE_BYTES} bytes; a slow member is stopped for {stopped:?} of every \
+             {:?}",
+            stopped + running
         )
     }
 }
 
-fn name(case: ConsensusCase) -> &'static str {
+fn case_label(case: ConsensusCase) -> &'static str {
     match case {
         ConsensusCase::Pbft => "PBFT, 4 members",
         ConsensusCase::Raft => "Raft, 3 members",

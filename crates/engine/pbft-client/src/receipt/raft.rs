@@ -39,7 +39,7 @@ pub(super) struct AttestRequest<'a> {
 
 impl AttestRequest<'_> {
     /// Collects a majority's signatures at the revision chosen by the first member to respond.
-    pub(super) async fn get(&self) -> Result<(RaftProof, VerifiedReceipt), Error> {
+    pub(super) async fn collect_proof(&self) -> Result<(RaftProof, VerifiedReceipt), Error> {
         let first = self.collect_signatures(None, 1).await?;
         let proof = self
             .collect_signatures(Some(first.statement.0.revision), majority(self.roster))
@@ -52,7 +52,7 @@ impl AttestRequest<'_> {
     async fn collect_signatures(
         &self,
         revision: Option<Revision>,
-        needed: usize,
+        signatures_needed: usize,
     ) -> Result<RaftProof, Error> {
         let request = async |member| (member, self.request_statement(member, revision).await);
         let mut requests: FuturesUnordered<_> = self.roster.members().iter().map(request).collect();
@@ -61,18 +61,20 @@ impl AttestRequest<'_> {
             details.push(format!("{name}: {}", result.as_ref().err().map_or("signed", |it| it)));
             let Ok(SignedStatement { statement, signature }) = result else { continue };
             signed.push((name, statement.clone(), signature));
-            let same = signed.iter().filter(|(_, other, _)| *other == statement);
-            let signatures: BTreeMap<_, _> = same
+            let matching = signed.iter().filter(|(_, other, _)| *other == statement);
+            let signatures: BTreeMap<_, _> = matching
                 .map(|(name, _, signature)| ((*name).clone(), Base64Encoded(*signature)))
                 .collect();
-            if signatures.len() >= needed {
+            if signatures.len() >= signatures_needed {
                 return Ok(RaftProof { statement: Base64Encoded(statement), signatures });
             }
         }
         details.sort_unstable();
-        let (needed, details) = (majority(self.roster), details.join("; "));
-        let reason =
-            format!("fewer than {needed} members have signed the same statement ({details})");
+        let (signatures_needed, details) = (majority(self.roster), details.join("; "));
+        let reason = format!(
+            "fewer than {signatures_needed} members have signed the same statement \
+                 ({details})"
+        );
         Err(Error::Unreachable { reason })
     }
 
@@ -83,7 +85,7 @@ impl AttestRequest<'_> {
     ) -> Result<SignedStatement, String> {
         let call = NativeCall::Attest { keyspace: self.keyspace, key: self.key.clone(), revision };
         match call_once(&member.client_address, self.security, call, self.timeout).await? {
-            NativeReply::Attested(signed) if self.matches(&signed.statement, revision) => {
+            NativeReply::Attested(signed) if self.matches_request(&signed.statement, revision) => {
                 match Ed25519.verify(&signed.statement.claim(member.key, signed.signature)) {
                     true => Ok(signed),
                     false => Err("its signing key does not match the roster".into()),
@@ -93,7 +95,7 @@ impl AttestRequest<'_> {
         }
     }
 
-    fn matches(&self, statement: &KeyStatement, revision: Option<Revision>) -> bool {
+    fn matches_request(&self, statement: &KeyStatement, revision: Option<Revision>) -> bool {
         (statement.keyspace, &statement.key) == (self.keyspace, &self.key)
             && revision.is_none_or(|revision| revision == statement.revision)
     }

@@ -23,14 +23,14 @@ struct RosterTable<'a> {
     items: &'a TomlNode,
 }
 
-pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, RosterParseError> {
+pub(super) fn parse_file(path: &Path, text: &str) -> Result<RosterFile, RosterParseError> {
     let document = TomlNode::parse(text).map_err(|error| RosterParseError {
         offset: error.span().map_or(0, |span| span.start),
         problem: format!("invalid TOML: {}", error.message().trim()),
     })?;
     let root = RosterTable { name: "", title: "the roster".into(), offset: 0, items: &document };
     root.check_known_keys(&["cluster", "handovers", "member", "client"])?;
-    let cluster = root.required("cluster")?.to_owned();
+    let cluster = root.required_string("cluster")?.to_owned();
     let (members, clients) = (root.tables("member")?, root.tables("client")?);
     if members.is_empty() {
         return Err(root.error("member", "is missing: add a table `[member.NAME]` for each"));
@@ -40,45 +40,45 @@ pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, RosterParseErr
     Ok(RosterFile {
         path: path.to_owned(),
         cluster,
-        members: members.iter().map(member).collect::<Result<_, _>>()?,
-        clients: clients.iter().map(client).collect::<Result<_, _>>()?,
-        handovers: handovers(&root)?,
+        members: members.iter().map(parse_member).collect::<Result<_, _>>()?,
+        clients: clients.iter().map(parse_client).collect::<Result<_, _>>()?,
+        handovers: parse_handovers(&root)?,
     })
 }
 
-fn member(table: &RosterTable<'_>) -> Result<RosterMember, RosterParseError> {
+fn parse_member(table: &RosterTable<'_>) -> Result<RosterMember, RosterParseError> {
     table.check_known_keys(&["key", "peer", "client", "operator"])?;
     Ok(RosterMember {
         id: RosterMember::id_of(table.name),
         name: table.name.to_owned(),
-        key: table.key()?,
+        key: table.public_key()?,
         peer_address: table.address("peer")?,
         client_address: table.address("client")?,
-        operator: table.text("operator")?.unwrap_or_default().to_owned(),
+        operator: table.optional_string("operator")?.unwrap_or_default().to_owned(),
     })
 }
 
-fn client(table: &RosterTable<'_>) -> Result<RosterClient, RosterParseError> {
+fn parse_client(table: &RosterTable<'_>) -> Result<RosterClient, RosterParseError> {
     table.check_known_keys(&["key", "access"])?;
-    let access = match table.required("access")? {
+    let access = match table.required_string("access")? {
         "read" => AccessLevel::Read,
         "write" => AccessLevel::Write,
         _ => return Err(table.error("access", "must be \"read\" or \"write\"")),
     };
-    Ok(RosterClient { name: table.name.to_owned(), key: table.key()?, access })
+    Ok(RosterClient { name: table.name.to_owned(), key: table.public_key()?, access })
 }
 
-fn handovers(root: &RosterTable<'_>) -> Result<Vec<Handover>, RosterParseError> {
+fn parse_handovers(root: &RosterTable<'_>) -> Result<Vec<Handover>, RosterParseError> {
     let Some(item) = root.items.get("handovers") else { return Ok(Vec::new()) };
-    let one = |value: &TomlNode| value.as_str().and_then(decode_base64);
-    let all = item.as_array().and_then(|values| values.iter().map(one).collect());
-    all.ok_or_else(|| root.error("handovers", "is damaged: run `synod roster export` again"))
+    let decode = |value: &TomlNode| value.as_str().and_then(decode_base64);
+    let handovers = item.as_array().and_then(|values| values.iter().map(decode).collect());
+    handovers.ok_or_else(|| root.error("handovers", "is damaged: run `synod roster export` again"))
 }
 
 fn check_unique_keys(tables: &[RosterTable<'_>]) -> Result<(), RosterParseError> {
     let mut owners = std::collections::BTreeMap::new();
     for table in tables {
-        if let Some(other) = owners.insert(table.key()?, &table.title) {
+        if let Some(other) = owners.insert(table.public_key()?, &table.title) {
             return Err(
                 table.error("key", &format!("is the same as that of {other}: give each its own"))
             );
@@ -106,7 +106,7 @@ impl<'a> RosterTable<'a> {
         }
     }
 
-    fn text(&self, key: &str) -> Result<Option<&'a str>, RosterParseError> {
+    fn optional_string(&self, key: &str) -> Result<Option<&'a str>, RosterParseError> {
         let text = |item: &'a TomlNode| {
             let text = item.as_str().filter(|text| !text.contains(char::is_control));
             text.ok_or_else(|| self.error(key, "must be one line of text in quotes"))
@@ -114,13 +114,13 @@ impl<'a> RosterTable<'a> {
         self.items.get(key).map(text).transpose()
     }
 
-    fn required(&self, key: &str) -> Result<&'a str, RosterParseError> {
-        let text = self.text(key)?.filter(|text| !text.is_empty());
+    fn required_string(&self, key: &str) -> Result<&'a str, RosterParseError> {
+        let text = self.optional_string(key)?.filter(|text| !text.is_empty());
         text.ok_or_else(|| self.error(key, &format!("is missing: add `{key} = \"...\"`")))
     }
 
-    fn key(&self) -> Result<PublicKey, RosterParseError> {
-        let problem = match PublicKey::from_hex(self.required("key")?) {
+    fn public_key(&self) -> Result<PublicKey, RosterParseError> {
+        let problem = match PublicKey::from_hex(self.required_string("key")?) {
             Some(key) if !is_weak(&key.0) => return Ok(key),
             Some(_) => "is weak or not an ed25519 key: make one with `synod keygen`",
             None => "must be 64 hexadecimal digits, as `synod keygen` prints them",
@@ -129,7 +129,7 @@ impl<'a> RosterTable<'a> {
     }
 
     fn address(&self, key: &str) -> Result<String, RosterParseError> {
-        let address = self.required(key)?;
+        let address = self.required_string(key)?;
         let is_valid = address.rsplit_once(':').is_some_and(|(host, port)| {
             !host.is_empty() && !host.contains(['/', ' ']) && port.parse::<u16>().is_ok()
         });

@@ -7,7 +7,7 @@ fn key(seed: u8) -> String {
 }
 
 /// Returns a roster file in which each member takes five lines, starting at line 3.
-fn text(members: u8) -> String {
+fn roster_text(members: u8) -> String {
     let member = |n| {
         format!("\n[member.m{n}]\nkey = \"{}\"\npeer = \"h:1{n}\"\nclient = \"h:2{n}\"\n", key(n))
     };
@@ -21,13 +21,13 @@ fn parse(text: &str) -> Result<RosterFile, RosterFileError> {
 
 #[test]
 fn roster_round_trips() {
-    let text = text(4).replace("h:21\"\n", "h:21\"\noperator = \"North\"\n");
+    let text = roster_text(4).replace("h:21\"\n", "h:21\"\noperator = \"North\"\n");
     assert_eq!(write_roster(&parse(&text).unwrap().epochs().unwrap()), text);
 }
 
 #[test]
 fn three_members_parse_but_are_too_few_for_pbft() {
-    let file = parse(&text(3)).unwrap();
+    let file = parse(&roster_text(3)).unwrap();
     assert_eq!(file.members().len(), 3);
     let error = file.epochs().unwrap_err().to_string();
     assert!(error.starts_with("r.toml: PBFT needs 4 to 16 members, not 3"), "{error}");
@@ -35,9 +35,9 @@ fn three_members_parse_but_are_too_few_for_pbft() {
 
 #[test]
 fn reports_errors_with_line_numbers() {
-    let identity = format!("01{}", "0".repeat(62));
+    let identity_point = format!("01{}", "0".repeat(62));
     for (from, to, expected) in [
-        (&*key(2), &*identity, "9: `key` of [member.m2] is weak"),
+        (&*key(2), &*identity_point, "9: `key` of [member.m2] is weak"),
         (&key(2), "abc", "9: `key` of [member.m2] must be 64 hexadecimal digits"),
         (&key(2), &key(1), "9: `key` of [member.m2] is the same as that of [member.m1]"),
         ("\"h:12\"", "\"http://h:12\"", "10: `peer` of [member.m2] must be HOST:PORT"),
@@ -48,22 +48,24 @@ fn reports_errors_with_line_numbers() {
         ("\"c\"\n", "\"c\"\nhandovers = [\"AA\"]\n", "2: `handovers` of the roster is damaged"),
         ("[member.m2]", "[member.m2", "8: invalid TOML"),
     ] {
-        let error = parse(&text(4).replace(from, to)).unwrap_err().to_string();
+        let error = parse(&roster_text(4).replace(from, to)).unwrap_err().to_string();
         assert!(error.starts_with(&format!("r.toml:{expected}")), "{error}");
     }
-    assert!(parse(&text(0)).unwrap_err().to_string().contains("add a table `[member.NAME]`"));
+    assert!(
+        parse(&roster_text(0)).unwrap_err().to_string().contains("add a table `[member.NAME]`")
+    );
 }
 
 #[test]
 fn reports_duplicate_address() {
-    let shared =
+    let find_duplicate =
         |text: &str| duplicate_address(&parse(text).unwrap().epochs().unwrap().first().roster);
-    assert_eq!(shared(&text(4)), None);
-    for (from, users) in [
+    assert_eq!(find_duplicate(&roster_text(4)), None);
+    for (from, expected) in [
         ("h:12", "peer address of m1 and the peer address of m2"),
         ("h:21", "peer address of m1 and the client address of m1"),
     ] {
-        let problem = shared(&text(4).replace(from, "H:11")).unwrap();
-        assert!(problem.contains(users), "{problem}");
+        let problem = find_duplicate(&roster_text(4).replace(from, "H:11")).unwrap();
+        assert!(problem.contains(expected), "{problem}");
     }
 }

@@ -18,15 +18,15 @@ pub fn write_roster(epochs: &EpochChain) -> String {
         );
         text += "]\n";
     }
-    text.extend(founders.members().iter().map(member));
-    text.extend(founders.clients().iter().map(client));
+    text.extend(founders.members().iter().map(member_table));
+    text.extend(founders.clients().iter().map(client_table));
     text
 }
 
-fn member(member: &RosterMember) -> String {
+fn member_table(member: &RosterMember) -> String {
     let mut table = format!(
         "\n[member.{}]\nkey = \"{}\"\npeer = {}\nclient = {}\n",
-        name(&member.name),
+        toml_key(&member.name),
         member.key,
         quoted(&member.peer_address),
         quoted(&member.client_address),
@@ -37,15 +37,19 @@ fn member(member: &RosterMember) -> String {
     table
 }
 
-fn client(client: &RosterClient) -> String {
+fn client_table(client: &RosterClient) -> String {
     let access = match client.access {
         AccessLevel::Read => "read",
         AccessLevel::Write => "write",
     };
-    format!("\n[client.{}]\nkey = \"{}\"\naccess = \"{access}\"\n", name(&client.name), client.key)
+    format!(
+        "\n[client.{}]\nkey = \"{}\"\naccess = \"{access}\"\n",
+        toml_key(&client.name),
+        client.key
+    )
 }
 
-fn name(name: &str) -> String {
+fn toml_key(name: &str) -> String {
     let is_bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if is_bare { name.to_owned() } else { quoted(name) }
 }
