@@ -91,7 +91,7 @@ async fn maybe_tls(
     let RemoteSecurity::Tls(config) = security else { return Ok(Box::new(stream)) };
     let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let name = ServerName::try_from(host).map_err(invalid)?;
+    let name = ServerName::try_from(host).map_err(invalid_data)?;
     Ok(Box::new(TlsConnector::from(config.clone()).connect(name, stream).await?))
 }
 
@@ -106,15 +106,17 @@ async fn handshake(
     stream.write_all(&out).await?;
     stream.flush().await?;
     let mut inbox = FrameBuffer::new(HELLO_BYTES_MAX);
-    let welcome = inbox.receive(&mut stream).await.map_err(invalid)?;
-    match decode_all(&welcome).map_err(|error| invalid(format!("not a Synod member: {error}")))? {
+    let response = inbox.receive(&mut stream).await.map_err(invalid_data)?;
+    match decode_all(&response)
+        .map_err(|error| invalid_data(format!("not a Synod member: {error}")))?
+    {
         HelloResponse::Rejected { reason } => {
-            Err(invalid(format!("the member rejected the connection: {reason}")))
+            Err(invalid_data(format!("the member rejected the connection: {reason}")))
         }
         HelloResponse::Accepted { cluster: found, .. }
-            if cluster.is_some_and(|known| known != found) =>
+            if cluster.is_some_and(|expected| expected != found) =>
         {
-            Err(invalid(format!("it belongs to another cluster, {found}")))
+            Err(invalid_data(format!("it belongs to another cluster, {found}")))
         }
         HelloResponse::Accepted { cluster, member, capabilities } => {
             inbox.set_limit(RESPONSE_BYTES_MAX);
@@ -128,6 +130,6 @@ async fn handshake(
     }
 }
 
-fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+fn invalid_data(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

@@ -106,18 +106,19 @@ impl ClusterLink {
     /// Returns the next address to try in this round. The list may have changed since the round
     /// started.
     fn next_untried(&self, tried: &[String]) -> Option<DialTarget> {
-        self.endpoints.addresses().into_iter().find(|one| !tried.contains(&one.address))
+        self.endpoints.addresses().into_iter().find(|target| !tried.contains(&target.address))
     }
 
     /// Connects to a member and uses the connection until it fails. Returns whether connecting
     /// succeeded.
-    async fn connect_and_run(&mut self, address: &DialTarget) -> Result<bool, ClientDropped> {
-        let endpoint = address.address.as_str();
-        let (to, security) = (endpoint.to_owned(), self.security.clone());
-        let cluster = self.peer.borrow().as_ref().ok().map(|peer| peer.cluster).or(address.cluster);
-        let dialled =
-            self.while_disconnected(async move { dial(&to, &security, cluster).await }).await?;
-        let (was_connected, reason) = match dialled {
+    async fn connect_and_run(&mut self, target: &DialTarget) -> Result<bool, ClientDropped> {
+        let endpoint = target.address.as_str();
+        let (owned_endpoint, security) = (endpoint.to_owned(), self.security.clone());
+        let cluster = self.peer.borrow().as_ref().ok().map(|peer| peer.cluster).or(target.cluster);
+        let dial_result = self
+            .while_disconnected(async move { dial(&owned_endpoint, &security, cluster).await })
+            .await?;
+        let (was_connected, reason) = match dial_result {
             Ok(connection) => match self.run_connection(endpoint, connection).await {
                 DisconnectReason::Lost(reason) => (true, reason),
                 DisconnectReason::ClientDropped => return Err(ClientDropped),
@@ -171,7 +172,7 @@ impl ClusterLink {
         let mut ticks = tokio::time::interval(PING_INTERVAL);
         outbox.put(|out| self.multiplexer.on_connected(out));
         loop {
-            let (is_full, retry) = (outbox.is_full(), self.multiplexer.next_retry());
+            let (is_full, retry_at) = (outbox.is_full(), self.multiplexer.next_retry());
             let step = tokio::select! {
                 // Poll the writer first, so that queued frames are sent immediately. Responses come
                 // next, because they free permits.
@@ -192,14 +193,14 @@ impl ClusterLink {
                     None => Err(DisconnectReason::ClientDropped),
                 },
                 () = outbox.drained(), if is_full => Ok(()),
-                () = sleep_until(retry), if retry.is_some() => {
+                () = sleep_until(retry_at), if retry_at.is_some() => {
                     outbox.put(|out| self.multiplexer.retry(Instant::now(), out));
                     Ok(())
                 }
                 _ = ticks.tick() => outbox.put(|out| keepalive.tick(&mut self.multiplexer, out)),
             };
-            if let Err(end) = step {
-                return end;
+            if let Err(reason) = step {
+                return reason;
             }
             if !is_full {
                 outbox.put(|out| self.drain_commands(out));
@@ -274,8 +275,8 @@ impl MemberKeepalive {
             Some(pong) if pong.has_leader => self.leaderless_since = None,
             Some(_) => {
                 let since = *self.leaderless_since.get_or_insert(now);
-                let has_others = self.endpoints.addresses().len() > 1;
-                if has_others && now.duration_since(since) >= LEADERLESS_TIMEOUT {
+                let has_other_endpoints = self.endpoints.addresses().len() > 1;
+                if has_other_endpoints && now.duration_since(since) >= LEADERLESS_TIMEOUT {
                     return Err(DisconnectReason::Lost("the member has no leader".into()));
                 }
             }

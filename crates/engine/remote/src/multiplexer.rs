@@ -77,7 +77,7 @@ pub(crate) struct Multiplexer {
     streams: BTreeMap<u64, IncomingStream>,
     session: WriteSession,
     /// Writes that wait for the session, or for room in its window.
-    waiting: VecDeque<u64>,
+    waiting_writes: VecDeque<u64>,
     /// Calls to retry on this connection, with their due times.
     retries: VecDeque<(Instant, u64)>,
     pong: Option<Pong>,
@@ -89,7 +89,7 @@ struct InFlightCall {
     result_tx: oneshot::Sender<NativeResult>,
     _permit: OwnedSemaphorePermit,
     /// The start of the timeout: the submission time, plus the wait of a long poll.
-    since: Instant,
+    timeout_start: Instant,
     attempts: u32,
 }
 
@@ -110,7 +110,7 @@ impl Multiplexer {
             calls: BTreeMap::new(),
             streams: BTreeMap::new(),
             session: WriteSession::default(),
-            waiting: VecDeque::new(),
+            waiting_writes: VecDeque::new(),
             retries: VecDeque::new(),
             pong: None,
         }
@@ -125,17 +125,19 @@ impl Multiplexer {
     ) {
         let OutgoingCall { id, body, result_tx, permit } = request;
         let needs_sequence = matches!(body, CallBody::Write { origin: None, .. });
-        let since = match &body {
+        let timeout_start = match &body {
             CallBody::LongPoll(_, wait) => now.checked_add(*wait).unwrap_or(now),
             _ => now,
         };
-        self.calls
-            .insert(id, InFlightCall { body, result_tx, _permit: permit, since, attempts: 0 });
+        self.calls.insert(
+            id,
+            InFlightCall { body, result_tx, _permit: permit, timeout_start, attempts: 0 },
+        );
         if needs_sequence {
-            self.waiting.push_back(id);
+            self.waiting_writes.push_back(id);
         }
         match out {
-            Some(out) if needs_sequence => self.send_waiting(out),
+            Some(out) if needs_sequence => self.send_waiting_writes(out),
             Some(out) => self.send(id, out),
             None => {}
         }
@@ -148,16 +150,16 @@ impl Multiplexer {
         let ids: Vec<u64> = self.calls.keys().copied().collect();
         for id in ids {
             if is_cancelled(&self.calls[&id]) {
-                self.finish(id);
+                self.remove_call(id);
             } else if !self.needs_sequence(id) {
                 self.send(id, out);
             }
         }
-        self.waiting.retain(|id| self.calls.contains_key(id));
+        self.waiting_writes.retain(|id| self.calls.contains_key(id));
         let streams: Vec<u64> = self.streams.keys().copied().collect();
         streams.into_iter().for_each(|id| self.send(id, out));
         self.session.is_opening = false;
-        self.send_waiting(out);
+        self.send_waiting_writes(out);
     }
 
     /// Fails the calls and streams that cannot be resumed on another connection.
@@ -170,7 +172,7 @@ impl Multiplexer {
         let lost: Vec<u64> =
             self.calls.iter().filter(|(_, call)| lost(call)).map(|(id, _)| *id).collect();
         for id in lost {
-            self.complete(id, Err(unknown(reason).into()));
+            self.complete(id, Err(unknown_outcome(reason).into()));
         }
         let broken: Vec<u64> = self
             .streams
@@ -178,20 +180,20 @@ impl Multiplexer {
             .filter_map(|(id, stream)| (!stream.on_disconnected()).then_some(*id))
             .collect();
         for id in broken {
-            self.streams.remove(&id).expect("checked above").fail(unknown(reason));
+            self.streams.remove(&id).expect("checked above").fail(unknown_outcome(reason));
         }
     }
 
     /// Fails the calls that timed out while disconnected. `reason` is the last connection error.
     pub(crate) fn expire(&mut self, now: Instant, reason: &str) {
         let is_due =
-            |call: &InFlightCall| now.saturating_duration_since(call.since) >= self.timeout;
+            |call: &InFlightCall| now.saturating_duration_since(call.timeout_start) >= self.timeout;
         let due: Vec<u64> =
             self.calls.iter().filter(|(_, call)| is_due(call)).map(|(id, _)| *id).collect();
         for id in due {
             let call = &self.calls[&id];
             let error = match call.body {
-                CallBody::Write { .. } if call.attempts > 0 => unknown(reason),
+                CallBody::Write { .. } if call.attempts > 0 => unknown_outcome(reason),
                 _ => Error::Unreachable { reason: reason.into() },
             };
             self.complete(id, Err(error.into()));
@@ -264,7 +266,7 @@ impl Multiplexer {
 
     /// Cancels a stream or call whose receiver was dropped.
     pub(crate) fn on_dropped(&mut self, id: u64, out: Option<&mut Vec<u8>>) {
-        let was_open = self.streams.remove(&id).is_some() || self.finish(id).is_some();
+        let was_open = self.streams.remove(&id).is_some() || self.remove_call(id).is_some();
         if let (true, Some(out)) = (was_open, out) {
             push_message(out, &ToMember::Close { id });
         }
@@ -298,24 +300,24 @@ impl Multiplexer {
 
     /// Assigns sequence numbers to waiting writes and sends them, as far as the window allows.
     /// Opens a session first if needed.
-    fn send_waiting(&mut self, out: &mut Vec<u8>) {
+    fn send_waiting_writes(&mut self, out: &mut Vec<u8>) {
         if !self.session.is_open() {
-            if !self.waiting.is_empty() && !self.session.is_opening {
+            if !self.waiting_writes.is_empty() && !self.session.is_opening {
                 self.session.is_opening = true;
                 let open = NativeCall::Apply(RequestOrigin::default(), Command::SessionOpen);
                 push_call(OPEN_SESSION_ID, out, |out| open.encode(out));
             }
             return;
         }
-        while let Some(id) = self.waiting.front().copied() {
+        while let Some(id) = self.waiting_writes.front().copied() {
             if let Some(InFlightCall { body: CallBody::Write { origin, .. }, .. }) =
                 self.calls.get_mut(&id)
             {
-                let Some(number) = self.session.allocate() else { return };
-                *origin = Some(number);
+                let Some(allocated_origin) = self.session.allocate() else { return };
+                *origin = Some(allocated_origin);
                 self.send(id, out);
             }
-            self.waiting.pop_front();
+            self.waiting_writes.pop_front();
         }
     }
 
@@ -344,7 +346,7 @@ impl Multiplexer {
         let error = match result {
             Ok(NativeReply::Applied(CommandOutcome::SessionOpened(client))) => {
                 self.session.open(client);
-                self.send_waiting(out);
+                self.send_waiting_writes(out);
                 return Ok(());
             }
             Err(ClusterChangeError::Store(Error::Stopped { reason })) => {
@@ -356,7 +358,7 @@ impl Multiplexer {
             // If a session was opened anyway, it expires on its own.
             _ => Error::Busy,
         };
-        for id in std::mem::take(&mut self.waiting) {
+        for id in std::mem::take(&mut self.waiting_writes) {
             self.complete(id, Err(error.clone().into()));
         }
         Ok(())
@@ -381,20 +383,20 @@ impl Multiplexer {
                 | CallBody::Write { .. },
                 Err(error),
             ) if has_stopped(&error) => Err(BadConnectionError(error.to_string())),
-            (CallBody::Stream(_), Ok(reply)) => self.on_started(id, reply, out),
+            (CallBody::Stream(_), Ok(reply)) => self.on_stream_started(id, reply, out),
             (CallBody::Write { .. }, Err(ClusterChangeError::Store(error))) => {
                 self.on_write_failed(now, id, error, out);
                 Ok(())
             }
             (_, result) => {
                 self.complete(id, result);
-                self.send_waiting(out);
+                self.send_waiting_writes(out);
                 Ok(())
             }
         }
     }
 
-    fn on_started(
+    fn on_stream_started(
         &mut self,
         id: u64,
         reply: NativeReply,
@@ -457,43 +459,43 @@ impl Multiplexer {
             unreachable!("it is a write")
         };
         let was_sent_before = pending.attempts > 1;
-        let has_time_left = now.saturating_duration_since(pending.since) < timeout;
+        let has_time_left = now.saturating_duration_since(pending.timeout_start) < timeout;
         let final_error = match error {
             Error::Rejected(KeyspaceError::SessionExpired { client }) if *is_own_session => {
                 self.session.close(client);
                 if !was_sent_before {
                     // The only attempt had no effect, so the write can be retried in a new session.
                     (*origin, pending.attempts) = (None, 0);
-                    self.waiting.push_back(id);
-                    return self.send_waiting(out);
+                    self.waiting_writes.push_back(id);
+                    return self.send_waiting_writes(out);
                 }
-                unknown("the session expired before the response arrived")
+                unknown_outcome("the session expired before the response arrived")
             }
             Error::Rejected(KeyspaceError::ResponseEvicted { .. }) if *is_own_session => {
-                unknown("the write was applied, but its response is no longer available")
+                unknown_outcome("the write was applied, but its response is no longer available")
             }
             Error::Busy | Error::Unreachable { .. } if !was_sent_before => error,
             Error::Busy | Error::Unreachable { .. } | Error::Unknown { .. } if has_time_left => {
                 return self.retries.push_back((now + RETRY_DELAY, id));
             }
             Error::Busy | Error::Unreachable { .. } => {
-                unknown("the connection was lost, and the store has been busy since")
+                unknown_outcome("the connection was lost, and the store has been busy since")
             }
             other => other,
         };
         self.complete(id, Err(final_error.into()));
-        self.send_waiting(out);
+        self.send_waiting_writes(out);
     }
 
     fn complete(&mut self, id: u64, result: NativeResult) {
-        if let Some(pending) = self.finish(id) {
+        if let Some(pending) = self.remove_call(id) {
             // The caller may have cancelled.
             let _ = pending.result_tx.send(result);
         }
     }
 
     /// Removes a call and releases its sequence number.
-    fn finish(&mut self, id: u64) -> Option<InFlightCall> {
+    fn remove_call(&mut self, id: u64) -> Option<InFlightCall> {
         let pending = self.calls.remove(&id)?;
         if let CallBody::Write { origin: Some(origin), .. } = &pending.body {
             self.session.release(origin);
@@ -506,7 +508,7 @@ fn has_stopped(error: &ClusterChangeError) -> bool {
     matches!(error, ClusterChangeError::Store(Error::Stopped { .. }))
 }
 
-fn unknown(reason: &str) -> Error {
+fn unknown_outcome(reason: &str) -> Error {
     Error::Unknown { reason: reason.into() }
 }
 

@@ -26,7 +26,7 @@ use crate::pump;
 use crate::wire::{NativeCall, NativeReply, REQUEST_BYTES_MAX, SIGNED_ONLY};
 
 /// Maximum number of in-flight calls; further callers wait. A member accepts twice as many.
-const PERMITS: u32 = 1024;
+const CALL_PERMITS: u32 = 1024;
 /// Long polls for records have a separate limit, so that they cannot block other calls.
 const LONG_POLLS_MAX: usize = 1 << 15;
 /// A large call takes one extra permit per this many bytes.
@@ -45,7 +45,7 @@ const PUMP: TaskKind = TaskKind::transient("store-flow");
 /// Cancel safety: as documented on [`Store`] and [`Cluster`].
 #[derive(Clone, Debug)]
 pub struct RemoteStore {
-    shared: Arc<RemoteStoreInner>,
+    inner: Arc<RemoteStoreInner>,
 }
 
 #[derive(Debug)]
@@ -74,27 +74,28 @@ impl RemoteStore {
                 return Err(Error::Unreachable { reason: "no endpoint was given".into() });
             }
             let (commands, receiver) = mpsc::unbounded_channel();
-            let (found, mut peer) = watch::channel(Err("no response yet".into()));
-            options.tasks.spawn(LINK, ClusterLink::new(&options, receiver, found).run());
+            let (member, mut peer) = watch::channel(Err("no response yet".into()));
+            options.tasks.spawn(LINK, ClusterLink::new(&options, receiver, member).run());
             let connected = async { peer.wait_for(Result::is_ok).await.is_ok() };
             // Allow time to try every address, so that dead machines cannot use up the timeout
             // before their replacements are tried.
-            let has_learned = addresses.iter().any(|address| address.cluster.is_some());
-            let round = addresses.iter().filter(|_| has_learned).map(|_| STEP_TIMEOUT).sum();
-            let _ = tokio::time::timeout(options.timeout.max(round), connected).await;
-            let found = peer.borrow().clone().map_err(|reason| Error::Unreachable { reason })?;
-            if found.capabilities == SIGNED_ONLY {
+            let has_learned_address = addresses.iter().any(|address| address.cluster.is_some());
+            let round_timeout =
+                addresses.iter().filter(|_| has_learned_address).map(|_| STEP_TIMEOUT).sum();
+            let _ = tokio::time::timeout(options.timeout.max(round_timeout), connected).await;
+            let member = peer.borrow().clone().map_err(|reason| Error::Unreachable { reason })?;
+            if member.capabilities == SIGNED_ONLY {
                 return Err(Error::runs_pbft());
             }
-            let shared = RemoteStoreInner {
+            let inner = RemoteStoreInner {
                 commands,
-                permits: Arc::new(Semaphore::new(PERMITS as usize)),
+                permits: Arc::new(Semaphore::new(CALL_PERMITS as usize)),
                 long_poll_permits: Arc::new(Semaphore::new(LONG_POLLS_MAX)),
                 next_id: AtomicU64::new(FIRST_ID),
                 tasks: options.tasks,
                 peer,
             };
-            Ok(Self { shared: Arc::new(shared) })
+            Ok(Self { inner: Arc::new(inner) })
         })
     }
 
@@ -110,11 +111,11 @@ impl RemoteStore {
     }
 
     fn peer(&self) -> ConnectedMember {
-        *self.shared.peer.borrow().as_ref().expect("the client has connected before")
+        *self.inner.peer.borrow().as_ref().expect("the client has connected before")
     }
 
     fn next_id(&self) -> u64 {
-        self.shared.next_id.fetch_add(1, Ordering::Relaxed)
+        self.inner.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Acquires permits, submits the call and waits for its result.
@@ -125,7 +126,7 @@ impl RemoteStore {
             return (id, Err(Error::TooLarge { len, max }.into()));
         }
         let permits = u32::try_from(1 + len / BYTES_PER_PERMIT).expect("requests are bounded");
-        let permits = Arc::clone(&self.shared.permits).acquire_many_owned(permits).await;
+        let permits = Arc::clone(&self.inner.permits).acquire_many_owned(permits).await;
         (
             id,
             self.submit_with_permit(id, body, permits.expect("the semaphore is never closed"))
@@ -141,7 +142,7 @@ impl RemoteStore {
     ) -> NativeResult {
         let (result_tx, result_rx) = oneshot::channel();
         send_command(
-            &self.shared.commands,
+            &self.inner.commands,
             LinkCommand::Call(OutgoingCall { id, body, result_tx, permit }),
         );
         let shut_down =
@@ -152,9 +153,9 @@ impl RemoteStore {
     /// Makes a call that the member may hold for up to `wait`. Dropping the future cancels the call
     /// on the member.
     async fn long_poll(&self, call: NativeCall, wait: Duration) -> Result<NativeReply, Error> {
-        let permit = Arc::clone(&self.shared.long_poll_permits).acquire_owned().await;
+        let permit = Arc::clone(&self.inner.long_poll_permits).acquire_owned().await;
         let id = self.next_id();
-        let _guard = LongPollGuard { id, commands: &self.shared.commands };
+        let _guard = LongPollGuard { id, commands: &self.inner.commands };
         let body = CallBody::LongPoll(encode_to_vec(&call), wait);
         self.submit_with_permit(id, body, permit.expect("the semaphore is never closed"))
             .await
@@ -179,13 +180,13 @@ impl RemoteStore {
 
     /// Fails if the member predates streams. It would close the connection on a call that it cannot
     /// decode, leaving the outcome of all in-flight calls unknown.
-    fn check_streams(&self) -> Result<(), Error> {
+    fn ensure_streams_supported(&self) -> Result<(), Error> {
         if self.capabilities().streams {
             return Ok(());
         }
-        let what =
+        let feature =
             "streams yet: the connected member runs an earlier release; upgrade every member";
-        Err(Error::Unsupported { feature: what.into() })
+        Err(Error::Unsupported { feature: feature.into() })
     }
 
     async fn write(
@@ -194,7 +195,7 @@ impl RemoteStore {
         command: Command,
     ) -> Result<CommandOutcome, Error> {
         if command.feature_level() >= STREAMS_LEVEL {
-            self.check_streams()?;
+            self.ensure_streams_supported()?;
         }
         let command = encode_to_vec(&command);
         let (len, is_own_session) = (command.len(), origin.is_none());
@@ -215,8 +216,8 @@ impl RemoteStore {
         let (id, result) = self.submit(CallBody::Stream(new_stream(sender)), 0).await;
         let reply = result.map_err(store_error)?;
         let (reader, receiver) = mpsc::channel(1);
-        let commands = self.shared.commands.clone();
-        self.shared.tasks.spawn(PUMP, pump::run(id, parts, reader, commands));
+        let commands = self.inner.commands.clone();
+        self.inner.tasks.spawn(PUMP, pump::run(id, parts, reader, commands));
         Ok((reply, receiver))
     }
 }
@@ -308,7 +309,7 @@ impl Store for RemoteStore {
         let wait = request.wait;
         let call = NativeCall::Records(request, consistency);
         Box::pin(async move {
-            self.check_streams()?;
+            self.ensure_streams_supported()?;
             match wait.is_zero() {
                 true => expect!(Records, self.read(call).await),
                 false => expect!(Records, self.long_poll(call, wait).await),

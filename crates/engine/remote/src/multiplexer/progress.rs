@@ -15,35 +15,35 @@ pub(super) const WINDOW: u32 = 4;
 pub(super) struct StreamProgress {
     /// For a watch, the first revision not yet queued; initially the requested one. `None` means
     /// "from now", until a member reports the start revision.
-    next: Option<Revision>,
+    next_revision: Option<Revision>,
     /// Parts in the reader's queue.
-    unread: u32,
+    unread_parts: u32,
     /// Whether the connected member is serving the stream and therefore counts credit.
     is_running: bool,
 }
 
 impl StreamProgress {
     pub(super) fn new(from: Option<Revision>) -> Self {
-        Self { next: from, unread: 0, is_running: false }
+        Self { next_revision: from, unread_parts: 0, is_running: false }
     }
 
     /// Returns the revision at which to start or resume.
-    pub(super) fn next(&self) -> Option<Revision> {
-        self.next
+    pub(super) fn next_revision(&self) -> Option<Revision> {
+        self.next_revision
     }
 
     /// Records that the stream has started, a watch at `start`. Returns the credit to grant.
     pub(super) fn on_started(&mut self, start: Option<Revision>) -> u32 {
-        self.next = start;
+        self.next_revision = start;
         self.is_running = true;
-        WINDOW - self.unread
+        WINDOW - self.unread_parts
     }
 
     /// Records that a member resumed the watch at `start`. Returns the credit to grant, or `None`
     /// if revisions would be skipped.
     pub(super) fn on_resumed(&mut self, start: Revision) -> Option<u32> {
-        self.is_running = self.next.is_some_and(|next| start <= next);
-        self.is_running.then_some(WINDOW - self.unread)
+        self.is_running = self.next_revision.is_some_and(|next| start <= next);
+        self.is_running.then_some(WINDOW - self.unread_parts)
     }
 
     pub(super) fn on_disconnected(&mut self) {
@@ -52,18 +52,18 @@ impl StreamProgress {
 
     /// Returns whether the member may send a part now.
     pub(super) fn has_capacity(&self) -> bool {
-        self.is_running && self.unread < WINDOW
+        self.is_running && self.unread_parts < WINDOW
     }
 
     /// Records a queued part. For a watch, the part covers all events up to `revision`.
     pub(super) fn on_queued(&mut self, revision: Option<Revision>) {
-        self.unread += 1;
-        self.next = self.next.max(revision.map(Revision::next));
+        self.unread_parts += 1;
+        self.next_revision = self.next_revision.max(revision.map(Revision::next));
     }
 
     /// Records that the reader consumed a part. Returns the credit to grant.
     pub(super) fn on_consumed(&mut self) -> u32 {
-        self.unread -= 1;
+        self.unread_parts -= 1;
         self.is_running.into()
     }
 }
@@ -85,9 +85,9 @@ mod tests {
         /// Batches in the reader's queue, each by its first and last revision.
         queue: VecDeque<(u64, u64)>,
         /// The last revision that the reader has seen.
-        seen: u64,
+        last_consumed: u64,
         /// The store's latest revision.
-        newest: u64,
+        store_revision: u64,
         disconnects: u32,
         to_member: VecDeque<ModelRequest>,
         to_client: VecDeque<ModelResponse>,
@@ -124,8 +124,8 @@ mod tests {
             Self {
                 progress,
                 queue: VecDeque::new(),
-                seen: 0,
-                newest: 0,
+                last_consumed: 0,
+                store_revision: 0,
                 disconnects: 0,
                 to_member: [ModelRequest::Credit(credit)].into(),
                 to_client: VecDeque::new(),
@@ -152,15 +152,15 @@ mod tests {
         }
 
         fn write(&mut self) -> Option<()> {
-            self.newest += 1;
-            (self.newest <= REVISIONS).then_some(())
+            self.store_revision += 1;
+            (self.store_revision <= REVISIONS).then_some(())
         }
 
         /// Drops all messages in flight and resumes at another member.
         fn disconnect(&mut self) -> Option<()> {
             self.disconnects += 1;
             self.progress.on_disconnected();
-            let next = self.progress.next().expect("the watch has started").get();
+            let next = self.progress.next_revision().expect("the watch has started").get();
             (self.to_member, self.to_client) =
                 ([ModelRequest::Watch(next)].into(), VecDeque::new());
             self.member = ModelMember::Idle;
@@ -187,10 +187,10 @@ mod tests {
 
         fn member_sends(&mut self) -> Option<()> {
             let ModelMember::Running { next, credit } = &mut self.member else { return None };
-            let is_due = *credit > 0 && *next <= self.newest;
+            let is_due = *credit > 0 && *next <= self.store_revision;
             is_due.then(|| {
-                self.to_client.push_back(ModelResponse::Batch(*next, self.newest));
-                (*next, *credit) = (self.newest + 1, *credit - 1);
+                self.to_client.push_back(ModelResponse::Batch(*next, self.store_revision));
+                (*next, *credit) = (self.store_revision + 1, *credit - 1);
             })
         }
 
@@ -211,8 +211,12 @@ mod tests {
 
         fn reader_consumes(&mut self) -> Option<()> {
             let (first, last) = self.queue.pop_front()?;
-            assert_eq!(first, self.seen + 1, "a revision was skipped or repeated: {self:?}");
-            self.seen = last;
+            assert_eq!(
+                first,
+                self.last_consumed + 1,
+                "a revision was skipped or repeated: {self:?}"
+            );
+            self.last_consumed = last;
             match self.progress.on_consumed() {
                 0 => {}
                 parts => self.to_member.push_back(ModelRequest::Credit(parts)),
@@ -223,19 +227,23 @@ mod tests {
 
     #[test]
     fn delivers_each_revision_once_in_all_interleavings() {
-        let mut known = HashSet::from([WatchModel::new()]);
-        let mut waiting = vec![WatchModel::new()];
-        let mut ends = 0;
-        while let Some(state) = waiting.pop() {
+        let mut visited = HashSet::from([WatchModel::new()]);
+        let mut unexplored = vec![WatchModel::new()];
+        let mut terminal_states = 0;
+        while let Some(state) = unexplored.pop() {
             let successors = state.successors();
             if successors.is_empty() {
                 // In a terminal state, every revision must have been delivered.
-                assert_eq!(state.seen, REVISIONS, "{state:?}");
-                ends += 1;
+                assert_eq!(state.last_consumed, REVISIONS, "{state:?}");
+                terminal_states += 1;
             }
-            waiting.extend(successors.into_iter().filter(|next| known.insert(next.clone())));
+            unexplored.extend(successors.into_iter().filter(|next| visited.insert(next.clone())));
         }
-        assert!(ends > 0 && known.len() > 10_000, "{} states, {ends} terminal", known.len());
+        assert!(
+            terminal_states > 0 && visited.len() > 10_000,
+            "{} states, {terminal_states} terminal",
+            visited.len()
+        );
     }
 
     #[test]

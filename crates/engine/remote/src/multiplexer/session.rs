@@ -9,8 +9,8 @@ use synod_keyspace::{RequestOrigin, SESSION_WINDOW};
 #[derive(Debug, Default)]
 pub(super) struct WriteSession {
     client: Option<ClientId>,
-    last: u64,
-    in_use: BTreeSet<u64>,
+    last_sequence: u64,
+    in_flight: BTreeSet<u64>,
     /// Whether a request to open a session is in flight.
     pub(super) is_opening: bool,
 }
@@ -35,19 +35,19 @@ impl WriteSession {
     /// in-flight write would fall out of the group's deduplication window.
     pub(super) fn allocate(&mut self) -> Option<RequestOrigin> {
         let client = self.client?;
-        let next = self.last + 1;
-        if self.in_use.first().is_some_and(|oldest| next - oldest >= SESSION_WINDOW) {
+        let next = self.last_sequence + 1;
+        if self.in_flight.first().is_some_and(|oldest| next - oldest >= SESSION_WINDOW) {
             return None;
         }
-        self.last = next;
-        self.in_use.insert(next);
+        self.last_sequence = next;
+        self.in_flight.insert(next);
         Some(RequestOrigin { client, sequence: next, signature: None })
     }
 
     /// Releases the sequence number of a write that will not be resent.
     pub(super) fn release(&mut self, origin: &RequestOrigin) {
         if self.client == Some(origin.client) {
-            self.in_use.remove(&origin.sequence);
+            self.in_flight.remove(&origin.sequence);
         }
     }
 }

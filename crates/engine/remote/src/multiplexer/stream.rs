@@ -48,9 +48,10 @@ impl IncomingStream {
     pub(super) fn call(&self) -> NativeCall {
         match &self.sink {
             StreamSink::Snapshot(_) => NativeCall::Snapshot,
-            StreamSink::Watch { request, .. } => {
-                NativeCall::Watch(WatchRequest { from: self.progress.next(), ..request.clone() })
-            }
+            StreamSink::Watch { request, .. } => NativeCall::Watch(WatchRequest {
+                from: self.progress.next_revision(),
+                ..request.clone()
+            }),
         }
     }
 
@@ -84,22 +85,22 @@ impl IncomingStream {
     pub(super) fn on_events(
         &mut self,
         events: Vec<Arc<Event>>,
-        end: Option<Revision>,
+        batch_revision: Option<Revision>,
     ) -> Result<(), BadConnectionError> {
         let StreamSink::Watch { partial, batches, .. } = &mut self.sink else {
             return Err(BadConnectionError("the member sent events for a snapshot".into()));
         };
         partial.extend(events);
-        let Some(revision) = end else { return Ok(()) };
+        let Some(revision) = batch_revision else { return Ok(()) };
         let batch = WatchBatch { events: std::mem::take(partial), revision };
-        queue(&mut self.progress, batches, batch, Some(revision))
+        enqueue_part(&mut self.progress, batches, batch, Some(revision))
     }
 
     pub(super) fn on_part(&mut self, bytes: Bytes) -> Result<(), BadConnectionError> {
         let StreamSink::Snapshot(parts) = &self.sink else {
             return Err(BadConnectionError("the member sent a snapshot for a watch".into()));
         };
-        queue(&mut self.progress, parts, bytes, None)
+        enqueue_part(&mut self.progress, parts, bytes, None)
     }
 
     /// Ends the stream with an error.
@@ -113,7 +114,7 @@ impl IncomingStream {
 }
 
 /// Puts a part into the reader's queue. A dropped reader is not an error.
-fn queue<T>(
+fn enqueue_part<T>(
     progress: &mut StreamProgress,
     parts: &mpsc::Sender<Result<T, Error>>,
     part: T,

@@ -40,7 +40,7 @@ impl MultiplexerHarness {
         );
         client.respond(FIRST_ID, applied());
         assert!(first.blocking_recv().unwrap().is_ok());
-        client.sent();
+        client.take_sent();
         client
     }
 
@@ -73,7 +73,7 @@ impl MultiplexerHarness {
     }
 
     /// Drains and decodes the sent messages.
-    fn sent(&mut self) -> Vec<ToMember> {
+    fn take_sent(&mut self) -> Vec<ToMember> {
         let (mut bytes, mut sent) = (&self.out[..], Vec::new());
         while let Some((len, rest)) = bytes.split_first_chunk() {
             let (frame, rest) = rest.split_at(u32::from_le_bytes(*len) as usize);
@@ -85,12 +85,12 @@ impl MultiplexerHarness {
     }
 
     /// Drains the sent messages and returns the writes' sequence numbers.
-    fn sequences(&mut self) -> Vec<u64> {
+    fn take_sequences(&mut self) -> Vec<u64> {
         let number = |message| match message {
             ToMember::Call { call: NativeCall::Apply(origin, _), .. } => Some(origin.sequence),
             _ => None,
         };
-        self.sent().into_iter().filter_map(number).collect()
+        self.take_sent().into_iter().filter_map(number).collect()
     }
 }
 
@@ -114,26 +114,26 @@ fn try_result(mut receiver: ResultReceiver) -> Option<Result<NativeReply, Error>
 fn write_keeps_sequence_after_reconnect() {
     let mut client = MultiplexerHarness::with_session();
     let receiver = client.write();
-    assert_eq!(client.sequences(), [2]);
+    assert_eq!(client.take_sequences(), [2]);
     client.reconnect();
-    assert_eq!(client.sequences(), [2]);
+    assert_eq!(client.take_sequences(), [2]);
     client.respond(3, applied());
     assert!(try_result(receiver).unwrap().is_ok());
     client.reconnect();
-    assert_eq!(client.sequences(), [] as [u64; 0]);
+    assert_eq!(client.take_sequences(), [] as [u64; 0]);
 }
 
 #[test]
 fn limits_writes_to_session_window() {
     let mut client = MultiplexerHarness::with_session();
-    let mut receiver: Vec<_> = (0..=SESSION_WINDOW).map(|_| client.write()).collect();
-    assert_eq!(client.sequences().len() as u64, SESSION_WINDOW);
+    let mut receivers: Vec<_> = (0..=SESSION_WINDOW).map(|_| client.write()).collect();
+    assert_eq!(client.take_sequences().len() as u64, SESSION_WINDOW);
     // Completing a later write does not move the window past the first.
     client.respond(4, applied());
-    assert!(client.sequences().is_empty());
+    assert!(client.take_sequences().is_empty());
     client.respond(3, applied());
-    assert_eq!(client.sequences(), [SESSION_WINDOW + 2]);
-    assert!(try_result(receiver.remove(0)).unwrap().is_ok());
+    assert_eq!(client.take_sequences(), [SESSION_WINDOW + 2]);
+    assert!(try_result(receivers.remove(0)).unwrap().is_ok());
 }
 
 #[test]
@@ -145,12 +145,12 @@ fn returns_busy_only_for_first_attempt() {
 
     let second = client.write();
     client.reconnect();
-    client.sent();
+    client.take_sent();
     client.respond(4, Err(Error::Busy.into()));
-    assert!(client.sequences().is_empty(), "the retry is delayed");
+    assert!(client.take_sequences().is_empty(), "the retry is delayed");
     client.now += RETRY_DELAY;
     client.multiplexer.retry(client.now, &mut client.out);
-    assert_eq!(client.sequences(), [3], "the retry keeps the sequence number");
+    assert_eq!(client.take_sequences(), [3], "the retry keeps the sequence number");
     client.now += Duration::from_secs(10);
     client.respond(4, Err(Error::Busy.into()));
     assert!(matches!(try_result(second), Some(Err(Error::Unknown { .. }))));
@@ -165,7 +165,7 @@ fn retries_in_new_session_only_after_single_attempt() {
         client.reconnect();
         [first, client.write()]
     };
-    client.sent();
+    client.take_sent();
     client.respond(3, expired());
     client.respond(4, expired());
     assert!(matches!(try_result(sent_twice), Some(Err(Error::Unknown { .. }))));
@@ -173,12 +173,12 @@ fn retries_in_new_session_only_after_single_attempt() {
         id: OPEN_SESSION_ID,
         call: NativeCall::Apply(RequestOrigin::default(), Command::SessionOpen),
     };
-    assert_eq!(client.sent(), [open]);
+    assert_eq!(client.take_sent(), [open]);
     client.respond(
         OPEN_SESSION_ID,
         Ok(NativeReply::Applied(CommandOutcome::SessionOpened(ClientId::new(10)))),
     );
-    assert_eq!(client.sequences(), [1]);
+    assert_eq!(client.take_sequences(), [1]);
     client.respond(4, applied());
     assert!(try_result(sent_once).unwrap().is_ok());
 }
@@ -188,9 +188,9 @@ fn never_resends_cluster_change() {
     let mut client = MultiplexerHarness::new();
     let receiver =
         client.submit(CallBody::AtMostOnce(encode_to_vec(&NativeCall::TransferLeadership(None))));
-    assert_eq!(client.sent().len(), 1);
+    assert_eq!(client.take_sent().len(), 1);
     client.reconnect();
-    assert!(client.sent().is_empty());
+    assert!(client.take_sent().is_empty());
     assert!(matches!(try_result(receiver), Some(Err(Error::Unknown { .. }))));
 }
 
@@ -224,10 +224,10 @@ fn watch_resumes_after_last_complete_batch() {
     client.reconnect();
     let from = Some(Revision::new(8));
     let call = NativeCall::Watch(WatchRequest { from, ..request });
-    assert_eq!(client.sent(), [ToMember::Call { id: FIRST_ID, call }]);
+    assert_eq!(client.take_sent(), [ToMember::Call { id: FIRST_ID, call }]);
     // One part has not been reported as consumed.
     client.respond(FIRST_ID, Ok(NativeReply::Watching(Revision::new(8))));
-    assert_eq!(client.sent(), [ToMember::Credit { id: FIRST_ID, parts: 3 }]);
+    assert_eq!(client.take_sent(), [ToMember::Credit { id: FIRST_ID, parts: 3 }]);
     let compacted =
         KeyspaceError::Compacted { requested: Revision::new(8), compacted: Revision::new(9) };
     client.reconnect();
@@ -243,7 +243,7 @@ fn start_watch(client: &mut MultiplexerHarness) -> mpsc::Receiver<Result<WatchBa
     let receiver = client.submit(CallBody::Stream(IncomingStream::watch(request, batches)));
     client.respond(FIRST_ID, Ok(NativeReply::Watching(Revision::new(5))));
     assert!(try_result(receiver).unwrap().is_ok());
-    client.sent();
+    client.take_sent();
     watch
 }
 
@@ -257,12 +257,12 @@ fn part_consumed_before_resume_is_credited_once() {
     let mut watch = start_watch(&mut client);
     (5..9).for_each(|revision| client.deliver(batch(revision)));
     client.reconnect();
-    client.sent();
+    client.take_sent();
     assert!(watch.try_recv().unwrap().is_ok());
     client.multiplexer.on_consumed(FIRST_ID, Some(&mut client.out));
-    assert_eq!(client.sent(), [], "no credit before the watch has resumed");
+    assert_eq!(client.take_sent(), [], "no credit before the watch has resumed");
     client.respond(FIRST_ID, Ok(NativeReply::Watching(Revision::new(9))));
-    assert_eq!(client.sent(), [ToMember::Credit { id: FIRST_ID, parts: 1 }]);
+    assert_eq!(client.take_sent(), [ToMember::Credit { id: FIRST_ID, parts: 1 }]);
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn reconnects_without_loss_if_member_exceeds_credit() {
     client.multiplexer.receive(client.now, batch(9), &mut client.out).unwrap_err();
     client.reconnect();
     let [ToMember::Call { call: NativeCall::Watch(WatchRequest { from, .. }), .. }] =
-        &client.sent()[..]
+        &client.take_sent()[..]
     else {
         panic!("expected the watch to resume");
     };
@@ -283,19 +283,19 @@ fn reconnects_without_loss_if_member_exceeds_credit() {
 #[test]
 fn cancelled_long_poll_frees_permit_and_sends_close() {
     let mut client = MultiplexerHarness::new();
-    let records = NativeCall::Status;
+    let call = NativeCall::Status;
     let wait = Duration::from_secs(60);
-    let receiver = client.submit(CallBody::LongPoll(encode_to_vec(&records), wait));
+    let receiver = client.submit(CallBody::LongPoll(encode_to_vec(&call), wait));
     // The long poll's wait does not count toward the timeout, even across a reconnect.
     client.now += wait;
     client.multiplexer.expire(client.now, "cut");
-    client.sent();
+    client.take_sent();
     client.reconnect();
-    assert_eq!(client.sent().len(), 1);
+    assert_eq!(client.take_sent().len(), 1);
     client.multiplexer.on_dropped(FIRST_ID, Some(&mut client.out));
     drop(receiver);
-    assert_eq!(client.sent(), [ToMember::Close { id: FIRST_ID }]);
+    assert_eq!(client.take_sent(), [ToMember::Close { id: FIRST_ID }]);
     assert_eq!(client.permits.available_permits(), 1024);
     client.multiplexer.on_dropped(FIRST_ID, Some(&mut client.out));
-    assert_eq!(client.sent(), []);
+    assert_eq!(client.take_sent(), []);
 }

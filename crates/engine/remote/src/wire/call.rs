@@ -209,7 +209,7 @@ impl Encode for NativeCall {
                 out.push(18);
                 request.encode(out);
             }
-            Self::Overview(known) => (19_u8, *known).encode(out),
+            Self::Overview(known_epoch) => (19_u8, *known_epoch).encode(out),
             Self::WaitForRevision(keyspace, revision) => {
                 (20_u8, (*keyspace, *revision)).encode(out)
             }

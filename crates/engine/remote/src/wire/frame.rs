@@ -60,7 +60,7 @@ pub enum FrameError {
         "this port serves HTTP; native clients must connect to a member's `--listen-native` \
          address"
     )]
-    Http,
+    UnexpectedHttp,
     /// The connection ended or failed.
     #[error("the connection was lost: {0}")]
     Lost(#[from] io::Error),
@@ -115,7 +115,7 @@ impl FrameBuffer {
             return Ok(None);
         };
         if length == b"HTTP" {
-            return Err(FrameError::Http);
+            return Err(FrameError::UnexpectedHttp);
         }
         let len = u32::from_le_bytes(*length) as usize;
         if len > self.len_max {

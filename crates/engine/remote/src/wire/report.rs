@@ -22,8 +22,8 @@ impl PbftMemberReport {
 
     /// Creates the report for a client that knows the epochs up to `known`.
     #[must_use]
-    pub fn new(overview: PbftOverview, epochs: &EpochChain, known: Epoch) -> Self {
-        let handovers = epochs.handovers_from(known).iter().take(Self::HANDOVERS_MAX);
+    pub fn new(overview: PbftOverview, epochs: &EpochChain, known_epoch: Epoch) -> Self {
+        let handovers = epochs.handovers_from(known_epoch).iter().take(Self::HANDOVERS_MAX);
         Self { cluster: epochs.first().cluster, overview, handovers: handovers.cloned().collect() }
     }
 }

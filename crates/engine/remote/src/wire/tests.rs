@@ -24,11 +24,11 @@ const ID: &str = "0700000000000000";
 /// them decodes.
 fn assert_golden<T: Encode + Decode + Debug>(value: &T, hex: &str) {
     let bytes = encode_to_vec(value);
-    let found: String = synod_base::hex(&bytes);
-    let wanted: String = hex.split_whitespace().collect();
-    assert_eq!(found, wanted, "the bytes of {value:?}");
-    let read = decode_all::<T>(&bytes).expect("canonical bytes decode");
-    assert_eq!(format!("{read:?}"), format!("{value:?}"));
+    let actual: String = synod_base::hex(&bytes);
+    let expected: String = hex.split_whitespace().collect();
+    assert_eq!(actual, expected, "the bytes of {value:?}");
+    let decoded = decode_all::<T>(&bytes).expect("canonical bytes decode");
+    assert_eq!(format!("{decoded:?}"), format!("{value:?}"));
     for cut in 0..bytes.len() {
         assert!(decode_all::<T>(&bytes[..cut]).is_err(), "cut at {cut} decodes");
     }
@@ -55,14 +55,15 @@ fn handshake_encoding_is_stable() {
         detaching_leases: false,
         max_ops: 7,
     };
-    let welcome = HelloResponse::Accepted { cluster, member: MemberId::new(7), capabilities };
-    assert_golden(&welcome, &format!("01 {ID} {ID} 01 01 00 01 01 01 01 00 {ID}"));
+    let hello_response =
+        HelloResponse::Accepted { cluster, member: MemberId::new(7), capabilities };
+    assert_golden(&hello_response, &format!("01 {ID} {ID} 01 01 00 01 01 01 01 00 {ID}"));
 }
 
 #[test]
 fn decodes_version_of_newer_hello() {
-    let later = [2, 0, 0, 0, 0xff, 0xff];
-    assert_eq!(decode_all(&later), Ok(NativeHello { version: 2, cluster: None }));
+    let newer_hello = [2, 0, 0, 0, 0xff, 0xff];
+    assert_eq!(decode_all(&newer_hello), Ok(NativeHello { version: 2, cluster: None }));
 }
 
 #[test]
@@ -72,14 +73,14 @@ fn request_encoding_is_stable() {
     let (member, lease) = (MemberId::new(7), LeaseId::new(7));
     let origin = RequestOrigin { client: ClientId::new(7), sequence: 7, signature: None };
     let range = RangeRequest::new(SYNOD, KeyRange::all());
-    let all = "02 00000000 00 00 00 00 00 00 00 00 00";
-    let new = NewMember { peer_urls: vec!["p".into()], is_learner: false };
+    let range_hex = "02 00000000 00 00 00 00 00 00 00 00 00";
+    let new_member = NewMember { peer_urls: vec!["p".into()], is_learner: false };
     let watch = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
-    let records = |pick| {
+    let records = |selector| {
         NativeCall::Records(
             RecordsRequest {
                 keyspace: SYNOD,
-                selector: pick,
+                selector,
                 bytes_max: 7,
                 wait: Duration::from_nanos(7),
             },
@@ -89,7 +90,10 @@ fn request_encoding_is_stable() {
     for (call, hex) in [
         (NativeCall::Status, "00".into()),
         (NativeCall::Apply(origin, Command::SessionOpen), format!("01 {ID} {ID} 00 07")),
-        (NativeCall::Range(range, Consistency::Serializable), format!("02 01000000 {all} 01")),
+        (
+            NativeCall::Range(range, Consistency::Serializable),
+            format!("02 01000000 {range_hex} 01"),
+        ),
         (NativeCall::Watch(watch), "03 01000000 02 00000000 00".into()),
         (NativeCall::Stats(SYNOD), "04 01000000".into()),
         (NativeCall::LeaseKeepAlive(lease), format!("05 {ID}")),
@@ -97,7 +101,7 @@ fn request_encoding_is_stable() {
         (NativeCall::LeaseStatus(lease), format!("07 {ID}")),
         (NativeCall::Leases, "08".into()),
         (NativeCall::Members(Consistency::Linearizable), "09 00".into()),
-        (NativeCall::AddMember(new), "0a 01000000 01000000 70 00".into()),
+        (NativeCall::AddMember(new_member), "0a 01000000 01000000 70 00".into()),
         (NativeCall::RemoveMember(member), format!("0b {ID}")),
         (NativeCall::PromoteMember(member), format!("0c {ID}")),
         (
@@ -250,14 +254,14 @@ fn frames_are_length_prefixed_and_limited() {
 #[tokio::test]
 async fn detects_http_response() {
     let response = FrameBuffer::new(4096).receive(&mut &b"HTTP/1.1 400 Bad Request"[..]).await;
-    assert!(matches!(response, Err(FrameError::Http)), "{response:?}");
+    assert!(matches!(response, Err(FrameError::UnexpectedHttp)), "{response:?}");
 }
 
 /// Mutates, truncates and extends valid messages. Any input that decodes must re-encode to the same
 /// bytes.
 #[test]
 fn only_canonical_bytes_decode() {
-    fn check<T: Encode + Decode>(bytes: &[u8]) -> bool {
+    fn decodes_canonically<T: Encode + Decode>(bytes: &[u8]) -> bool {
         let Ok(value) = decode_all::<T>(bytes) else { return false };
         assert_eq!(encode_to_vec(&value), bytes, "not canonical");
         true
@@ -268,7 +272,7 @@ fn only_canonical_bytes_decode() {
     let mut seeds: Vec<_> =
         messages_to_clients().iter().map(|(message, _)| encode_to_vec(message)).collect();
     seeds.push(encode_to_vec(&ToMember::Call { id: 7, call: write }));
-    let (mut read, mut refused) = (0, 0);
+    let (mut decoded, mut rejected) = (0, 0);
     for round in 0..60_000 {
         let mut bytes = seeds[round % seeds.len()].clone();
         for _ in 0..=rng.next_u64() % 3 {
@@ -279,9 +283,10 @@ fn only_canonical_bytes_decode() {
                 _ => bytes[index] = rng.next_u64() as u8,
             }
         }
-        let is_read =
-            check::<ToClient>(&bytes) | check::<ToMember>(&bytes) | check::<HelloResponse>(&bytes);
-        *if is_read { &mut read } else { &mut refused } += 1;
+        let is_decoded = decodes_canonically::<ToClient>(&bytes)
+            | decodes_canonically::<ToMember>(&bytes)
+            | decodes_canonically::<HelloResponse>(&bytes);
+        *if is_decoded { &mut decoded } else { &mut rejected } += 1;
     }
-    assert!(read > 1000 && refused > 1000, "{read} read, {refused} refused");
+    assert!(decoded > 1000 && rejected > 1000, "{decoded} read, {rejected} refused");
 }
