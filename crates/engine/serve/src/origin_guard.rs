@@ -19,7 +19,7 @@ use http::{Request, Version};
 #[derive(Clone, Debug, Default)]
 pub struct OriginGuard {
     /// The names under which this machine is advertised.
-    names: Arc<[String]>,
+    advertised_names: Arc<[String]>,
     /// Whether an origin on any port of this machine is allowed.
     is_behind_proxy: bool,
 }
@@ -29,9 +29,9 @@ pub struct OriginGuard {
 pub enum OriginGuardError {
     /// The host name is unknown, which may indicate DNS rebinding.
     #[error("the host must be localhost, an IP address, or an advertised name of this machine")]
-    Host,
+    UnknownHost,
     #[error("cross-origin requests are not allowed")]
-    Origin,
+    CrossOrigin,
 }
 
 impl OriginGuard {
@@ -39,7 +39,7 @@ impl OriginGuard {
     #[must_use]
     pub fn new(names: &[String]) -> Self {
         let names = names.iter().map(|name| name.to_ascii_lowercase()).collect();
-        Self { names, is_behind_proxy: false }
+        Self { advertised_names: names, is_behind_proxy: false }
     }
 
     /// Creates a guard for a unix socket. Browsers reach it only through a proxy, so the origin has
@@ -59,7 +59,7 @@ impl OriginGuard {
             || hosts(request).all(|host| host.is_some_and(|host| self.is_safe_host(&host)));
         match request.version() == Version::HTTP_2 || are_hosts_safe() {
             true => self.check_origin(request),
-            false => Err(OriginGuardError::Host),
+            false => Err(OriginGuardError::UnknownHost),
         }
     }
 
@@ -81,7 +81,7 @@ impl OriginGuard {
         };
         match header_values(request, &ORIGIN).all(is_same_origin) {
             true => Ok(()),
-            false => Err(OriginGuardError::Origin),
+            false => Err(OriginGuardError::CrossOrigin),
         }
     }
 
@@ -95,7 +95,7 @@ impl OriginGuard {
         let host = host.host().to_ascii_lowercase();
         matches!(&*host, "127.0.0.1" | "[::1]")
             || host.rsplit('.').next() == Some("localhost")
-            || self.names.contains(&host)
+            || self.advertised_names.contains(&host)
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
             (&["a b"], false),
             (&[""], false),
         ] {
-            let expected = (!is_allowed).then_some(OriginGuardError::Host);
+            let expected = (!is_allowed).then_some(OriginGuardError::UnknownHost);
             assert_eq!(check(&advertised_guard(), hosts, &[]), expected, "{hosts:?}");
             let behind_proxy = check(&OriginGuard::for_unix_socket(), hosts, &[]);
             assert_eq!(
@@ -173,7 +173,10 @@ mod tests {
             advertised_guard().check(&request.body(()).unwrap()).err()
         };
         assert_eq!(check("http://localhost/", Version::HTTP_11), None);
-        assert_eq!(check("http://page.test/", Version::HTTP_11), Some(OriginGuardError::Host));
+        assert_eq!(
+            check("http://page.test/", Version::HTTP_11),
+            Some(OriginGuardError::UnknownHost)
+        );
         assert_eq!(check("http://page.test/", Version::HTTP_2), None);
     }
 
@@ -195,7 +198,7 @@ mod tests {
             ("localhost:7979", &["null"], false),
             ("localhost:7979", &[""], false),
         ] {
-            let expected = (!is_allowed).then_some(OriginGuardError::Origin);
+            let expected = (!is_allowed).then_some(OriginGuardError::CrossOrigin);
             assert_eq!(
                 check(&advertised_guard(), &[host], origins),
                 expected,
@@ -213,6 +216,6 @@ mod tests {
             let request = Request::get("/").header(HOST, "page.test").header(ORIGIN, origin);
             advertised_guard().check_origin(&request.body(()).unwrap())
         };
-        assert_eq!(check("http://page.test"), Err(OriginGuardError::Origin));
+        assert_eq!(check("http://page.test"), Err(OriginGuardError::CrossOrigin));
     }
 }

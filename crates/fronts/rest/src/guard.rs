@@ -40,8 +40,8 @@ impl AccessPolicy {
     fn check<B>(&self, request: &http::Request<B>) -> Result<(), Problem> {
         self.guard.check(request).map_err(|rejection| {
             let kind = match rejection {
-                OriginGuardError::Host => ProblemKind::HostNotAllowed,
-                OriginGuardError::Origin => ProblemKind::OriginNotAllowed,
+                OriginGuardError::UnknownHost => ProblemKind::HostNotAllowed,
+                OriginGuardError::CrossOrigin => ProblemKind::OriginNotAllowed,
             };
             Problem::new(kind, rejection.to_string())
         })?;
