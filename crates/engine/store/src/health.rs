@@ -96,14 +96,14 @@ impl Decode for MemberHealth {
             disk: Decode::decode(input)?,
             certificates: Decode::decode(input)?,
             has_authority: Decode::decode(input)?,
-            rejected: decode_appended(input)?,
-            diverged: decode_appended(input)?,
+            rejected: decode_trailing_field(input)?,
+            diverged: decode_trailing_field(input)?,
         })
     }
 }
 
 /// Decodes a trailing field that release 0.2.0 does not send.
-fn decode_appended<T: Decode + Default>(input: &mut Reader<'_>) -> Result<T, DecodeError> {
+fn decode_trailing_field<T: Decode + Default>(input: &mut Reader<'_>) -> Result<T, DecodeError> {
     if input.remaining() == 0 { Ok(T::default()) } else { T::decode(input) }
 }
 
