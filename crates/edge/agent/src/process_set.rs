@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use synod_shim::{BlockingLink, InstanceDirectory, MARK_VARIABLE};
 use synod_sys::cgroup::Cgroup;
-use synod_sys::process::{Process, env_var, signal_group, with_environment};
+use synod_sys::process::{Process, env_var, find_by_environment, signal_group};
 use synod_sys::signal::Signal;
 
 /// The longest wait for killed processes to exit. They normally exit at once, unless they are
@@ -89,7 +89,7 @@ impl ProcessSet {
         let mark = format!("{PROBE_VARIABLE}={}", self.mark);
         let deadline = Instant::now() + KILL_TIMEOUT;
         loop {
-            let marked = with_environment(&mark);
+            let marked = find_by_environment(&mark);
             if marked.is_empty() || Instant::now() > deadline {
                 return;
             }
@@ -122,7 +122,7 @@ impl ProcessSet {
             if let Some(cgroup) = &cgroup {
                 kill_error = cgroup.kill().err().or(kill_error);
             }
-            let marked = with_environment(&mark);
+            let marked = find_by_environment(&mark);
             for process in &marked {
                 kill_error = process.signal(Signal::KILL).err().or(kill_error);
             }

@@ -159,7 +159,7 @@ fn check_port(name: &str, number: u16) -> Result<(), InstanceStartError> {
     match synod_sys::port::check(number) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            let by = synod_sys::port::listener(number);
+            let by = synod_sys::port::listener_pid(number);
             let by = by.map_or_else(String::new, |pid| format!(" by process {pid}"));
             Err(InstanceStartError::PortInUse { name, number, by })
         }

@@ -40,8 +40,9 @@ pub(crate) fn read(directory: &Path) -> io::Result<DirectoryOrigin> {
     if let Some(end) = bytes.strip_prefix(SOLE_COPY_PREFIX).and_then(|end| decode_all(end).ok()) {
         return Ok(DirectoryOrigin::SoleCopy(end));
     }
-    let is_original = stored
-        .is_some_and(|(inode, time_ns)| file_identity.matches(FileIdentity { inode, time_ns }));
+    let is_original = stored.is_some_and(|(inode, time_ns)| {
+        file_identity.matches(FileIdentity { inode, created_ns: time_ns })
+    });
     Ok(if is_original { DirectoryOrigin::Original } else { DirectoryOrigin::Copy })
 }
 
@@ -50,7 +51,7 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
     let temp_path = directory.join(TEMP_FILE_NAME);
     let mut options = File::options();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-    let FileIdentity { inode, time_ns } = FileIdentity::from_file(&file)?;
+    let FileIdentity { inode, created_ns: time_ns } = FileIdentity::from_file(&file)?;
     file.write_all(&encode_to_vec(&(inode, time_ns)))?;
     file.sync_all()?;
     fs::rename(temp_path, directory.join(FILE_NAME))?;

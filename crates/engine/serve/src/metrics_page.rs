@@ -118,11 +118,11 @@ impl MetricsPage {
                 self.gauge(name, help, value);
             }
         }
-        if let Some(cpu) = synod_sys::usage::own_cpu() {
+        if let Some(cpu) = synod_sys::usage::process_cpu_time() {
             let help = "Total user and system CPU time in seconds.";
             self.counter("process_cpu_seconds_total", help, cpu.as_secs_f64());
         }
-        if let Some(start) = synod_sys::usage::own_start() {
+        if let Some(start) = synod_sys::usage::process_start_time() {
             let help = "Start time of the process, in seconds since the Unix epoch.";
             self.gauge("process_start_time_seconds", help, start.as_secs_f64());
         }

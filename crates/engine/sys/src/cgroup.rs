@@ -48,7 +48,7 @@ impl Cgroup {
     /// there is none.
     #[must_use]
     pub fn create(name: &str) -> Option<Self> {
-        parents().into_iter().find_map(|parent| {
+        current_cgroups().into_iter().find_map(|parent| {
             let group = Self { directory: parent.join(name) };
             match fs::create_dir(&group.directory) {
                 Ok(()) => {}
@@ -211,14 +211,14 @@ fn is_gone(error: &io::Error) -> bool {
 }
 
 /// Returns this process's cgroups, best hierarchy first.
-fn parents() -> Vec<PathBuf> {
+fn current_cgroups() -> Vec<PathBuf> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    hierarchies(&groups, &mounts)
+    parse_cgroup_paths(&groups, &mounts)
 }
 
-fn hierarchies(groups: &str, mounts: &str) -> Vec<PathBuf> {
-    let mounted = |kind: &str, option: Option<&str>| {
+fn parse_cgroup_paths(groups: &str, mounts: &str) -> Vec<PathBuf> {
+    let find_mount = |kind: &str, option: Option<&str>| {
         mounts.lines().find_map(|line| {
             let fields: Vec<&str> = line.split(' ').collect();
             let [_, mount_point, found, options, ..] = fields[..] else { return None };
@@ -227,7 +227,7 @@ fn hierarchies(groups: &str, mounts: &str) -> Vec<PathBuf> {
             matches.then(|| PathBuf::from(mount_point))
         })
     };
-    let own = |controllers: &str| {
+    let path = |controllers: &str| {
         groups.lines().find_map(|line| {
             let mut fields = line.splitn(3, ':');
             let found = fields.nth(1)?;
@@ -236,9 +236,9 @@ fn hierarchies(groups: &str, mounts: &str) -> Vec<PathBuf> {
             matches.then(|| path.trim_start_matches('/').to_owned())
         })
     };
-    let v2 = mounted("cgroup2", None).zip(own(""));
-    let v1 = mounted("cgroup", Some("freezer")).zip(own("freezer"));
-    [v2, v1].into_iter().flatten().map(|(mount, own)| mount.join(own)).collect()
+    let v2 = find_mount("cgroup2", None).zip(path(""));
+    let v1 = find_mount("cgroup", Some("freezer")).zip(path("freezer"));
+    [v2, v1].into_iter().flatten().map(|(mount, path)| mount.join(path)).collect()
 }
 
 #[cfg(test)]
@@ -256,18 +256,21 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
     #[test]
     fn prefers_cgroup_v2() {
         let groups = "3:cpu,cpuacct:/a\n2:freezer:/b/c\n0::/d\n";
-        let found = hierarchies(groups, MOUNTS);
+        let found = parse_cgroup_paths(groups, MOUNTS);
         let expected = ["/sys/fs/cgroup/unified/d", "/sys/fs/cgroup/freezer/b/c"];
         assert_eq!(found, expected.map(PathBuf::from));
-        assert_eq!(hierarchies("", MOUNTS), [] as [PathBuf; 0]);
-        assert_eq!(hierarchies("0::/\n", "cgroup2 /c cgroup2 rw 0 0"), [PathBuf::from("/c/")]);
+        assert_eq!(parse_cgroup_paths("", MOUNTS), [] as [PathBuf; 0]);
+        assert_eq!(
+            parse_cgroup_paths("0::/\n", "cgroup2 /c cgroup2 rw 0 0"),
+            [PathBuf::from("/c/")]
+        );
     }
 
     /// Starts a process that forks children out of its group, and kills them in each hierarchy
     /// that this machine has.
     #[test]
     fn kills_processes_outside_process_group() {
-        for parent in parents() {
+        for parent in current_cgroups() {
             let name = format!("synod-test-{}", crate::random::hex(8).unwrap());
             let group = Cgroup::from_path(parent.join(name));
             if fs::create_dir(group.path()).is_err() {

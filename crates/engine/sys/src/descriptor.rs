@@ -17,12 +17,12 @@ const RECEIVED_MAX: usize = 16;
 ///
 /// # Errors
 /// Fails if nothing can be sent.
-pub fn send(socket: impl AsFd, bytes: &[u8], passed: Option<BorrowedFd<'_>>) -> io::Result<usize> {
+pub fn send(socket: impl AsFd, bytes: &[u8], fd: Option<BorrowedFd<'_>>) -> io::Result<usize> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
-    let passed = passed.map(|passed| [passed]);
-    if let Some(passed) = &passed {
-        control.push(SendAncillaryMessage::ScmRights(passed));
+    let fd = fd.map(|fd| [fd]);
+    if let Some(fd) = &fd {
+        control.push(SendAncillaryMessage::ScmRights(fd));
     }
     let sent = sendmsg(socket, &[IoSlice::new(bytes)], &mut control, SendFlags::NOSIGNAL);
     Ok(sent?)
@@ -45,8 +45,8 @@ pub fn receive(
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let received = recvmsg(socket, &mut [IoSliceMut::new(buffer)], &mut control, flags)?;
     for message in control.drain() {
-        if let RecvAncillaryMessage::ScmRights(passed) = message {
-            descriptors.extend(passed);
+        if let RecvAncillaryMessage::ScmRights(fd) = message {
+            descriptors.extend(fd);
         }
     }
     Ok(received.bytes)

@@ -62,7 +62,7 @@ impl From<DirectoryLock> for OwnedFd {
 /// Returns the processes that hold the lock and are visible to this user.
 #[must_use]
 pub fn lock_holders(path: &Path) -> Vec<u32> {
-    crate::process::with_lock(path)
+    crate::process::find_lock_holders(path)
 }
 
 #[cfg(test)]
@@ -85,9 +85,10 @@ mod tests {
 
         // A grandchild inherits the lock and outlives its parent.
         let (read, write) = pipe().unwrap();
-        let (hold, release) = (dir.path().join("hold"), "while [ -e hold ]; do sleep 0.01; done");
-        std::fs::write(&hold, "").unwrap();
-        let script = format!("( {release} ) > /dev/null 2>&1 & echo started");
+        let (hold_file, wait_loop) =
+            (dir.path().join("hold"), "while [ -e hold ]; do sleep 0.01; done");
+        std::fs::write(&hold_file, "").unwrap();
+        let script = format!("( {wait_loop} ) > /dev/null 2>&1 & echo started");
         let spawn = SpawnOptions {
             program: "/bin/sh".into(),
             args: vec!["sh".into(), "-c".into(), script.into()],
@@ -107,7 +108,7 @@ mod tests {
         assert!(DirectoryLock::acquire(&path).unwrap().is_none());
         // Children being forked by the script or by another test also hold the lock briefly.
         assert!(!lock_holders(&path).is_empty());
-        std::fs::remove_file(&hold).unwrap();
+        std::fs::remove_file(&hold_file).unwrap();
         while DirectoryLock::acquire(&path).unwrap().is_none() {
             std::thread::yield_now();
         }

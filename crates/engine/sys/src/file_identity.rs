@@ -10,28 +10,28 @@ use std::os::unix::fs::MetadataExt;
 pub struct FileIdentity {
     pub inode: u64,
     /// Nanoseconds since the Unix epoch; `None` where the file system does not keep the time.
-    pub time_ns: Option<u64>,
+    pub created_ns: Option<u64>,
 }
 
 impl FileIdentity {
     /// # Errors
     /// Fails if the file's metadata cannot be read.
     pub fn from_file(file: &File) -> io::Result<Self> {
-        Ok(Self { inode: file.metadata()?.ino(), time_ns: time_ns(file) })
+        Ok(Self { inode: file.metadata()?.ino(), created_ns: creation_time_ns(file) })
     }
 
     /// Returns whether both may identify the same file. The times are compared only if both are
     /// known.
     #[must_use]
     pub fn matches(self, other: Self) -> bool {
-        let times = self.time_ns.zip(other.time_ns);
+        let times = self.created_ns.zip(other.created_ns);
         self.inode == other.inode && times.is_none_or(|(own, other)| own == other)
     }
 }
 
 /// Returns the creation time. Calls `statx` directly, because the standard library does not under
 /// musl.
-fn time_ns(file: &File) -> Option<u64> {
+fn creation_time_ns(file: &File) -> Option<u64> {
     use rustix::fs::{AtFlags, StatxFlags, statx};
 
     let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;

@@ -26,7 +26,7 @@ impl MeteredAllocator {
     }
 }
 
-fn count(bytes: usize) {
+fn record_allocation(bytes: usize) {
     let allocated = ALLOCATED.fetch_add(bytes, Relaxed) + bytes;
     PEAK.fetch_max(allocated, Relaxed);
 }
@@ -34,13 +34,13 @@ fn count(bytes: usize) {
 // SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for MeteredAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size());
+        record_allocation(layout.size());
         // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(layout.size());
+        record_allocation(layout.size());
         // SAFETY: as above.
         unsafe { System.alloc_zeroed(layout) }
     }
@@ -52,7 +52,7 @@ unsafe impl GlobalAlloc for MeteredAllocator {
     }
 
     unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count(size);
+        record_allocation(size);
         ALLOCATED.fetch_sub(layout.size(), Relaxed);
         // SAFETY: as above.
         unsafe { System.realloc(ptr, layout, size) }

@@ -75,7 +75,7 @@ impl Namespaces {
     ///
     /// # Errors
     /// Fails if `target` is not a directory.
-    pub fn scratch(&self, target: &Path) -> io::Result<()> {
+    pub fn mount_scratch(&self, target: &Path) -> io::Result<()> {
         Ok(mount::mount("synod", target, "tmpfs", MountFlags::NOSUID, c"mode=1777")?)
     }
 

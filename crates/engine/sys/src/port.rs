@@ -29,9 +29,9 @@ pub fn check(port: u16) -> io::Result<()> {
 
 /// Returns the id of this user's process that listens on `port` at any local address, if known.
 #[must_use]
-pub fn listener(port: u16) -> Option<u32> {
+pub fn listener_pid(port: u16) -> Option<u32> {
     let (_, inode) = listening_sockets().into_iter().find(|(number, _)| *number == port)?;
-    process::with_socket(inode)
+    process::find_socket_owner(inode)
 }
 
 /// Returns the ports on which a process or its descendants are known to listen.
@@ -70,7 +70,7 @@ mod tests {
         let port = taken.local_addr().unwrap().port();
         assert_eq!(check(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         assert_ne!(free().unwrap(), port);
-        assert_eq!(listener(port), Some(std::process::id()));
+        assert_eq!(listener_pid(port), Some(std::process::id()));
         assert!(listening_ports(std::process::id()).contains(&port));
         drop(taken);
         // A child that another test has just forked holds the socket until it executes.

@@ -215,7 +215,7 @@ pub fn boot_id() -> Option<String> {
 /// Children inherit the environment, so this also finds descendants that left their group and lost
 /// their parent.
 #[must_use]
-pub fn with_environment(entry: &str) -> Vec<Process> {
+pub fn find_by_environment(entry: &str) -> Vec<Process> {
     let has_entry = |pid: &u32| {
         let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         environment.split(|&byte| byte == 0).any(|pair| pair == entry.as_bytes())
@@ -240,7 +240,7 @@ pub fn out_of_memory_kills() -> Option<u64> {
     count.trim().parse().ok()
 }
 
-pub(crate) fn with_socket(inode: u64) -> Option<u32> {
+pub(crate) fn find_socket_owner(inode: u64) -> Option<u32> {
     pids().find(|pid| sockets(*pid).contains(&inode))
 }
 
@@ -254,7 +254,7 @@ pub(crate) fn sockets(pid: u32) -> Vec<u64> {
 }
 
 /// Returns the processes that hold an `flock` on the file. Having it open is not enough.
-pub(crate) fn with_lock(path: &Path) -> Vec<u32> {
+pub(crate) fn find_lock_holders(path: &Path) -> Vec<u32> {
     let Ok(file) = fs::metadata(path) else { return Vec::new() };
     let holds = |pid: &u32| {
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd"));
@@ -382,11 +382,11 @@ mod tests {
         let all = descendants(std::process::id());
         let found = all.iter().find(|entry| entry.process == grandchild).unwrap();
         assert_eq!((found.parent, descendants(child.id())), (child.id(), vec![*found]));
-        let own = all.iter().find(|entry| entry.process.pid == child.id()).unwrap();
-        assert_eq!((own.parent, own.group), (std::process::id(), found.group));
+        let child_entry = all.iter().find(|entry| entry.process.pid == child.id()).unwrap();
+        assert_eq!((child_entry.parent, child_entry.group), (std::process::id(), found.group));
         assert!(program(std::process::id()).unwrap().starts_with("synod_sys"));
         assert_eq!(name(child.id()).unwrap(), "sh");
-        let marked = with_environment(&entry);
+        let marked = find_by_environment(&entry);
         assert!(marked.contains(&grandchild) && marked.len() == 2, "{marked:?}");
 
         grandchild.signal(Signal::KILL).unwrap();

@@ -98,9 +98,9 @@ impl SignalPipe {
         let (read, write) = (OwnedFd::from(read), OwnedFd::from(write));
         crate::poll::set_nonblocking(&read)?;
         crate::poll::set_nonblocking(&write)?;
-        let free =
+        let claimed =
             WRITE_END.compare_exchange(-1, write.as_raw_fd(), Ordering::SeqCst, Ordering::SeqCst);
-        if free.is_err() {
+        if claimed.is_err() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         // The handlers use the write end until the process exits.

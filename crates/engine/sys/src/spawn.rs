@@ -51,7 +51,7 @@ impl SpawnOptions {
     ///
     /// # Errors
     /// Fails if the program or directory is missing or inaccessible, or if the cgroup is gone.
-    pub fn start(&self, streams: ChildStdio, data: Option<&DirectoryLock>) -> io::Result<u32> {
+    pub fn start(&self, streams: ChildStdio, data_lock: Option<&DirectoryLock>) -> io::Result<u32> {
         let (name, args) = self.args.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let cgroup = self.cgroup.as_ref().map(Cgroup::open_procs).transpose()?;
         let parent = self.dies_with_parent.then(std::process::id);
@@ -65,7 +65,7 @@ impl SpawnOptions {
             .stdout(streams.stdout)
             .stderr(streams.stderr)
             .process_group(0);
-        let data = data.map(DirectoryLock::raw_fd);
+        let data_lock = data_lock.map(DirectoryLock::raw_fd);
         let context = ChildContext::new(&self.directory, self.credentials.clone())?;
         let (open_files, umask) = (self.open_files, self.umask);
         let prepare = move || {
@@ -80,7 +80,7 @@ impl SpawnOptions {
             // This must follow the user switch, which clears the parent-death signal.
             parent.map_or(Ok(()), die_with_parent)?;
             close_on_exec();
-            data.into_iter().for_each(keep_on_exec);
+            data_lock.into_iter().for_each(keep_on_exec);
             Ok(())
         };
         // SAFETY: between fork and exec `prepare` makes system calls only; it neither allocates
@@ -172,7 +172,7 @@ pub fn adopt_orphans() -> io::Result<()> {
 pub fn close_on_exec() {
     const FIRST: RawFd = 3;
     // SAFETY: only sets a flag on descriptors, and accesses no memory.
-    let done = unsafe {
+    let result = unsafe {
         libc::syscall(
             libc::SYS_close_range,
             FIRST as libc::c_uint,
@@ -180,7 +180,7 @@ pub fn close_on_exec() {
             libc::CLOSE_RANGE_CLOEXEC,
         )
     };
-    if done == 0 {
+    if result == 0 {
         return;
     }
     // Before Linux 5.11, set the flag on each descriptor that a shell is likely to pass.
@@ -297,9 +297,9 @@ fn reset_signals() {
     // SAFETY: a zeroed set is valid input for `sigemptyset`, and the pointer for the old mask may
     // be null.
     unsafe {
-        let mut none: libc::sigset_t = std::mem::zeroed();
-        libc::sigemptyset(&raw mut none);
-        libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut());
+        let mut empty_set: libc::sigset_t = std::mem::zeroed();
+        libc::sigemptyset(&raw mut empty_set);
+        libc::sigprocmask(libc::SIG_SETMASK, &raw const empty_set, std::ptr::null_mut());
     }
 }
 

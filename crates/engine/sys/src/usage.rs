@@ -29,42 +29,42 @@ pub fn descendant_usage(parents: &[u32]) -> Vec<ResourceUsage> {
             stats.insert(pid, stat);
         }
     }
-    parents.iter().map(|parent| sum(*parent, &children, &stats)).collect()
+    parents.iter().map(|parent| sum_descendants(*parent, &children, &stats)).collect()
 }
 
-fn sum(
+fn sum_descendants(
     parent: u32,
     children: &BTreeMap<u32, Vec<u32>>,
     stats: &BTreeMap<u32, UsageStat>,
 ) -> ResourceUsage {
     let children_of = |pid: &u32| children.get(pid).into_iter().flatten().copied();
-    let mut found: Vec<u32> = children_of(&parent).collect();
+    let mut descendants: Vec<u32> = children_of(&parent).collect();
     let (mut next, mut pages) = (0, 0);
     let mut ticks = stats.get(&parent).map_or(0, |stat| stat.reaped_ticks);
-    while let Some(pid) = found.get(next).copied() {
+    while let Some(pid) = descendants.get(next).copied() {
         let stat = &stats[&pid];
         ticks += stat.own_ticks + stat.reaped_ticks;
         pages += stat.resident_pages;
-        found.extend(children_of(&pid));
+        descendants.extend(children_of(&pid));
         next += 1;
     }
-    let page = u64::try_from(rustix::param::page_size()).unwrap_or_default();
+    let page_bytes = u64::try_from(rustix::param::page_size()).unwrap_or_default();
     ResourceUsage {
         cpu: ticks_to_duration(ticks),
-        memory_bytes: pages * page,
-        open_files: found.into_iter().map(open_files).sum(),
+        memory_bytes: pages * page_bytes,
+        open_files: descendants.into_iter().map(open_files).sum(),
     }
 }
 
 /// Returns this process's CPU time, excluding its children.
 #[must_use]
-pub fn own_cpu() -> Option<Duration> {
+pub fn process_cpu_time() -> Option<Duration> {
     Some(ticks_to_duration(UsageStat::read(std::process::id())?.own_ticks))
 }
 
 /// Returns this process's start time since the Unix epoch.
 #[must_use]
-pub fn own_start() -> Option<Duration> {
+pub fn process_start_time() -> Option<Duration> {
     let system = fs::read_to_string("/proc/stat").ok()?;
     let boot = system.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
     Some(

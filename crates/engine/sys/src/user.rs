@@ -78,7 +78,12 @@ impl SystemUser {
         // still alive.
         let (user, group, home, shell) = unsafe {
             let entry = entry.assume_init();
-            (entry.pw_uid, entry.pw_gid, path(entry.pw_dir), path(entry.pw_shell))
+            (
+                entry.pw_uid,
+                entry.pw_gid,
+                path_from_c_str(entry.pw_dir),
+                path_from_c_str(entry.pw_shell),
+            )
         };
         let credentials = UserCredentials { user, group, groups: groups(&c_name, group)? };
         Ok(Some(Self { name: name.to_owned(), credentials, home, shell }))
@@ -129,7 +134,7 @@ fn has_acl(path: &Path) -> bool {
 
 /// # Safety
 /// `text` must be null or end with a zero byte.
-unsafe fn path(text: *const libc::c_char) -> PathBuf {
+unsafe fn path_from_c_str(text: *const libc::c_char) -> PathBuf {
     if text.is_null() {
         return PathBuf::new();
     }
@@ -144,10 +149,10 @@ fn groups(name: &CStr, group: u32) -> io::Result<Vec<u32>> {
         let mut count =
             libc::c_int::try_from(groups.len()).expect("the length is at most GROUPS_MAX");
         // SAFETY: `count` is the length of `groups`, whose elements have the size of a group id.
-        let fits = unsafe {
+        let result = unsafe {
             libc::getgrouplist(name.as_ptr(), group, groups.as_mut_ptr().cast(), &raw mut count)
         };
-        if fits >= 0 {
+        if result >= 0 {
             groups.truncate(usize::try_from(count).unwrap_or_default());
             return Ok(groups);
         }

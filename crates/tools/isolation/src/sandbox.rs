@@ -72,7 +72,7 @@ impl Sandbox {
         }
         if network == NetworkMode::Private {
             for dir in SOCKET_DIRS.map(Path::new).into_iter().filter(|dir| dir.is_dir()) {
-                namespaces.scratch(dir).with_context(|| cannot_hide(dir))?;
+                namespaces.mount_scratch(dir).with_context(|| cannot_hide(dir))?;
             }
         }
         Ok(Self { namespaces, working_dir: env::current_dir()?, mount_points: RefCell::default() })

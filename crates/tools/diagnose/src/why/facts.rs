@@ -240,6 +240,6 @@ pub(super) fn ago_us(ago: Duration) -> Result<u64> {
 }
 
 fn port_holder(port: u16) -> Option<(u32, String)> {
-    let pid = synod_sys::port::listener(port)?;
+    let pid = synod_sys::port::listener_pid(port)?;
     Some((pid, synod_sys::process::name(pid)?))
 }
