@@ -27,7 +27,7 @@ impl TaskKind {
     /// Any earlier exit stops the node.
     #[must_use]
     pub const fn long_running(name: &'static str) -> Self {
-        let (on_cancel, on_failure) = (OnCancel::Abort, OnFailure::StopNode);
+        let (on_cancel, on_failure) = (OnCancel::Abort, OnFailure::Fatal);
         Self { name, lifetime: TaskLifetime::LongRunning, on_cancel, on_failure }
     }
 
@@ -40,7 +40,7 @@ impl TaskKind {
     /// Makes a failure of the task stop the node.
     #[must_use]
     pub const fn critical(self) -> Self {
-        Self { on_failure: OnFailure::StopNode, ..self }
+        Self { on_failure: OnFailure::Fatal, ..self }
     }
 }
 
@@ -67,7 +67,7 @@ pub enum OnFailure {
     /// Log the failure and continue.
     Log,
     /// The failure is fatal, and [`Tasks::failed`](crate::Tasks::failed) returns it.
-    StopNode,
+    Fatal,
 }
 
 /// The output of a task's future: `()` or `Result<(), E>`.

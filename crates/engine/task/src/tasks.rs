@@ -20,7 +20,7 @@ use crate::{BoxFuture, OnCancel, OnFailure, TaskKind, TaskLifetime, TaskOutput};
 /// A node of the task tree. Clones refer to the same node.
 #[derive(Clone, Debug)]
 pub struct Tasks {
-    root: Arc<TaskRegistry>,
+    registry: Arc<TaskRegistry>,
     /// The IDs from the root to this node. A task belongs to every node whose path is a prefix of
     /// its own.
     path: Arc<[u64]>,
@@ -74,20 +74,20 @@ impl Tasks {
     /// Creates the root of a new tree.
     #[must_use]
     pub fn new() -> Self {
-        let root = TaskRegistry {
+        let registry = TaskRegistry {
             next_id: AtomicU64::new(0),
             running: Mutex::default(),
             task_exited: watch::Sender::new(()),
             failure: watch::Sender::new(None),
         };
-        Self { root: Arc::new(root), path: Arc::from([]), token: CancellationToken::new() }
+        Self { registry: Arc::new(registry), path: Arc::from([]), token: CancellationToken::new() }
     }
 
     /// Creates a child node. Cancelling it does not affect its parent.
     #[must_use]
     pub fn child(&self) -> Self {
-        let path = self.path.iter().copied().chain([self.root.new_id()]).collect();
-        Self { root: self.root.clone(), path, token: self.token.child_token() }
+        let path = self.path.iter().copied().chain([self.registry.new_id()]).collect();
+        Self { registry: self.registry.clone(), path, token: self.token.child_token() }
     }
 
     /// Starts `future` as a task of this node. On a cancelled node an [`Abort`](OnCancel::Abort)
@@ -113,20 +113,20 @@ impl Tasks {
 
     /// Not generic, so that all tasks share one instantiation of tokio's task harness.
     fn spawn_erased(&self, kind: TaskKind, future: Pin<Box<dyn TaskFuture>>) {
-        let id = self.root.new_id();
+        let id = self.registry.new_id();
         let running = RunningTask { name: kind.name, path: self.path.clone(), abort: None };
-        self.root.running().insert(id, running);
+        self.registry.running().insert(id, running);
         // Created outside the future, so that a task dropped before its first poll is still
         // deregistered.
-        let registration = TaskRegistration { root: self.root.clone(), id };
+        let registration = TaskRegistration { registry: self.registry.clone(), id };
         let token = self.token.clone();
         let handle = tokio::spawn(async move {
             let registration = registration;
             if let Some(reason) = drive(kind, &token, future).await {
-                registration.root.on_failure(kind, reason);
+                registration.registry.on_failure(kind, reason);
             }
         });
-        if let Some(running) = self.root.running().get_mut(&id) {
+        if let Some(running) = self.registry.running().get_mut(&id) {
             running.abort = Some(handle.abort_handle());
         }
     }
@@ -148,7 +148,7 @@ impl Tasks {
 
     /// Waits for the first fatal task failure anywhere in the tree. Cancel safe.
     pub async fn failed(&self) -> TaskFailure {
-        let mut failure = self.root.failure.subscribe();
+        let mut failure = self.registry.failure.subscribe();
         let failure = failure.wait_for(Option::is_some).await;
         let failure = failure.expect("self owns the sender");
         failure.clone().expect("wait_for returned a failure")
@@ -157,7 +157,7 @@ impl Tasks {
     /// Returns the names of the running tasks in this subtree, oldest first.
     #[must_use]
     pub fn running(&self) -> Vec<&'static str> {
-        self.root.subtree(&self.path).names()
+        self.registry.subtree(&self.path).names()
     }
 
     /// Cancels this subtree and waits for its tasks to exit. After `deadline`, aborts the remaining
@@ -166,16 +166,16 @@ impl Tasks {
     /// A task must not shut down a node that it belongs to, because it would wait for itself.
     pub async fn shutdown(&self, deadline: Duration) -> AbortedTasks {
         self.cancel();
-        let mut task_exited = self.root.task_exited.subscribe();
+        let mut task_exited = self.registry.task_exited.subscribe();
         let joined = async {
-            while !self.root.subtree(&self.path).is_empty() {
+            while !self.registry.subtree(&self.path).is_empty() {
                 task_exited.changed().await.expect("self owns the sender");
             }
         };
         if tokio::time::timeout(deadline, joined).await.is_ok() {
             return AbortedTasks(Vec::new());
         }
-        let remaining = self.root.subtree(&self.path);
+        let remaining = self.registry.subtree(&self.path);
         for task in remaining.0.iter().filter_map(|(_, abort)| abort.as_ref()) {
             task.abort();
         }
@@ -218,7 +218,7 @@ impl TaskRegistry {
     fn on_failure(&self, kind: TaskKind, reason: String) {
         match kind.on_failure {
             OnFailure::Log => tracing::warn!(task = kind.name, reason, "task failed"),
-            OnFailure::StopNode => {
+            OnFailure::Fatal => {
                 let failed = TaskFailure { task: kind.name, reason };
                 self.failure.send_if_modified(|failure| {
                     let first = failure.is_none();
@@ -237,14 +237,14 @@ impl TaskRegistry {
 
 /// Deregisters a task when its future is dropped.
 struct TaskRegistration {
-    root: Arc<TaskRegistry>,
+    registry: Arc<TaskRegistry>,
     id: u64,
 }
 
 impl Drop for TaskRegistration {
     fn drop(&mut self) {
-        self.root.running().remove(&self.id);
-        self.root.task_exited.send_replace(());
+        self.registry.running().remove(&self.id);
+        self.registry.task_exited.send_replace(());
     }
 }
 

@@ -94,7 +94,7 @@ async fn logged_failure_is_not_fatal() {
     tasks.spawn(KIND.graceful(), panics("one connection"));
     tasks.spawn(KIND.graceful(), async { Err("another") });
     assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
-    assert_eq!(*tasks.root.failure.borrow(), None);
+    assert_eq!(*tasks.registry.failure.borrow(), None);
 }
 
 #[tokio::test]
@@ -123,5 +123,5 @@ async fn long_running_task_may_exit_after_cancellation() {
         async move { handle.cancelled().await },
     );
     assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
-    assert_eq!(*tasks.root.failure.borrow(), None);
+    assert_eq!(*tasks.registry.failure.borrow(), None);
 }
