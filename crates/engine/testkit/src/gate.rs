@@ -20,7 +20,7 @@ impl Default for WriteGate {
 
 impl WriteGate {
     /// Waits until `writes` writes have reached the gate that no earlier call has counted.
-    pub async fn arrived(&self, writes: u32) {
+    pub async fn wait_for_writes(&self, writes: u32) {
         self.arrivals.acquire_many(writes).await.expect("the semaphore is never closed").forget();
     }
 

@@ -28,7 +28,7 @@ const WATCH_BATCHES: usize = 4;
 /// Clones share their state. The store must be used within a tokio runtime.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStore {
-    shared: Arc<MemoryStoreInner>,
+    inner: Arc<MemoryStoreInner>,
 }
 
 #[derive(Debug)]
@@ -74,8 +74,8 @@ impl MemoryStore {
 
     /// Expires a lease immediately. Returns whether it existed.
     pub fn expire(&self, lease: LeaseId) -> bool {
-        let generation = self.shared.state().leases.get(&lease).map(|timer| timer.generation);
-        generation.is_some_and(|generation| self.shared.expire(LeaseExpiry { lease, generation }))
+        let generation = self.inner.state().leases.get(&lease).map(|timer| timer.generation);
+        generation.is_some_and(|generation| self.inner.expire(LeaseExpiry { lease, generation }))
     }
 }
 
@@ -148,7 +148,7 @@ impl MemoryStoreState {
         Ok(applied)
     }
 
-    fn read(&self, request: &RecordsRequest) -> Result<RecordsResponse, KeyspaceError> {
+    fn read_records(&self, request: &RecordsRequest) -> Result<RecordsResponse, KeyspaceError> {
         let newest = self.keyspaces.position(request.keyspace)?;
         let oldest = self.keyspaces.oldest_record(request.keyspace)?;
         let all = self.records.get(&request.keyspace).map_or(&[][..], Vec::as_slice);
@@ -237,7 +237,7 @@ impl Store for MemoryStore {
     ) -> BoxFuture<'a, Result<KeyspaceId, Error>> {
         Box::pin(async move {
             let create = Command::CreateKeyspace { name: name.into(), quota_bytes };
-            match self.shared.apply(create)?.outcome {
+            match self.inner.apply(create)?.outcome {
                 CommandOutcome::Keyspace { id, .. } => Ok(id),
                 other => unreachable!("expected a keyspace outcome, got {other:?}"),
             }
@@ -246,7 +246,7 @@ impl Store for MemoryStore {
 
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
         Box::pin(async move {
-            match self.shared.apply(Command::Txn(txn))?.outcome {
+            match self.inner.apply(Command::Txn(txn))?.outcome {
                 CommandOutcome::Txn(response) => Ok(response),
                 other => unreachable!("expected a transaction outcome, got {other:?}"),
             }
@@ -258,24 +258,24 @@ impl Store for MemoryStore {
         request: RangeRequest,
         _: Consistency,
     ) -> BoxFuture<'_, Result<RangeResponse, Error>> {
-        Box::pin(async move { Ok(self.shared.state().keyspaces.range(&request)?) })
+        Box::pin(async move { Ok(self.inner.state().keyspaces.range(&request)?) })
     }
 
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>> {
         Box::pin(async move {
             let WatchRequest { keyspace, range, from } = request;
             // Subscribe before creating the cursor, so that no change is missed.
-            let changed = self.shared.changed.subscribe();
-            let cursor = self.shared.state().keyspaces.watch(keyspace, range, from)?;
+            let changed = self.inner.changed.subscribe();
+            let cursor = self.inner.state().keyspaces.watch(keyspace, range, from)?;
             let start = cursor.next;
             let (batches, receiver) = mpsc::channel(WATCH_BATCHES);
-            tokio::spawn(feed(Arc::downgrade(&self.shared), cursor, changed, batches));
+            tokio::spawn(forward_events(Arc::downgrade(&self.inner), cursor, changed, batches));
             Ok(Watch::new(receiver, start))
         })
     }
 
     fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
-        Box::pin(async move { Ok(self.shared.state().keyspaces.stats(keyspace)?) })
+        Box::pin(async move { Ok(self.inner.state().keyspaces.stats(keyspace)?) })
     }
 
     fn compact(
@@ -284,7 +284,7 @@ impl Store for MemoryStore {
         revision: Revision,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            self.shared.apply(Command::Compact { keyspace, revision })?;
+            self.inner.apply(Command::Compact { keyspace, revision })?;
             Ok(())
         })
     }
@@ -296,8 +296,8 @@ impl Store for MemoryStore {
     ) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
         Box::pin(async move {
             let id = id.unwrap_or_default();
-            let applied = self.shared.apply(Command::LeaseGrant { id, ttl })?;
-            self.shared.schedule_expiry(&applied);
+            let applied = self.inner.apply(Command::LeaseGrant { id, ttl })?;
+            self.inner.schedule_expiry(&applied);
             match applied.outcome {
                 CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl, remaining: ttl })
@@ -309,7 +309,7 @@ impl Store for MemoryStore {
 
     fn lease_keep_alive(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
         Box::pin(async move {
-            let mut state = self.shared.state();
+            let mut state = self.inner.state();
             let timer = state.leases.get_mut(&id).ok_or(KeyspaceError::LeaseNotFound(id))?;
             timer.deadline = Instant::now() + timer.ttl;
             Ok(state.lease_status(id)?)
@@ -317,23 +317,23 @@ impl Store for MemoryStore {
     }
 
     fn lease_keys(&self, id: LeaseId) -> BoxFuture<'_, Result<Vec<AttachedKey>, Error>> {
-        Box::pin(async move { Ok(self.shared.state().keyspaces.lease_keys(id)?) })
+        Box::pin(async move { Ok(self.inner.state().keyspaces.lease_keys(id)?) })
     }
 
     fn lease_revoke(&self, id: LeaseId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            self.shared.apply(Command::LeaseRevoke { id })?;
+            self.inner.apply(Command::LeaseRevoke { id })?;
             Ok(())
         })
     }
 
     fn lease_status(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(async move { Ok(self.shared.state().lease_status(id)?) })
+        Box::pin(async move { Ok(self.inner.state().lease_status(id)?) })
     }
 
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {
         Box::pin(async move {
-            let state = self.shared.state();
+            let state = self.inner.state();
             Ok(state.keyspaces.leases().map(|lease| lease.id).collect())
         })
     }
@@ -344,10 +344,10 @@ impl Store for MemoryStore {
         _: Consistency,
     ) -> BoxFuture<'_, Result<RecordsResponse, Error>> {
         Box::pin(async move {
-            let mut changed = self.shared.changed.subscribe();
+            let mut changed = self.inner.changed.subscribe();
             let deadline = Instant::now() + request.wait;
             loop {
-                let found = self.shared.state().read(&request)?;
+                let found = self.inner.state().read_records(&request)?;
                 let timed_out = Instant::now() >= deadline;
                 if timed_out || !found.records.is_empty() {
                     return Ok(found);
@@ -363,15 +363,15 @@ impl Store for MemoryStore {
         command: Command,
     ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
         Box::pin(async move {
-            let applied = self.shared.apply_from(origin, command)?;
-            self.shared.schedule_expiry(&applied);
+            let applied = self.inner.apply_from(origin, command)?;
+            self.inner.schedule_expiry(&applied);
             Ok(applied.outcome)
         })
     }
 }
 
 /// Forwards events from the history until the store or the watch is dropped.
-async fn feed(
+async fn forward_events(
     store: Weak<MemoryStoreInner>,
     mut cursor: WatchCursor,
     mut changed: watch::Receiver<()>,
@@ -380,9 +380,9 @@ async fn feed(
     loop {
         let Ok(permit) = batches.reserve().await else { return };
         changed.mark_unchanged();
-        let Some(shared) = store.upgrade() else { return };
-        let poll = shared.state().keyspaces.poll(&mut cursor, PollBudget::default());
-        drop(shared);
+        let Some(inner) = store.upgrade() else { return };
+        let poll = inner.state().keyspaces.poll(&mut cursor, PollBudget::default());
+        drop(inner);
         match poll {
             Err(error) => return permit.send(Err(error.into())),
             Ok(poll) => {
@@ -404,16 +404,16 @@ async fn feed(
 /// Expires one generation of a lease at its deadline, which renewals extend.
 async fn expire_at_deadline(store: Weak<MemoryStoreInner>, expiry: LeaseExpiry) {
     loop {
-        let Some(shared) = store.upgrade() else { return };
-        let timer = shared.state().leases.get(&expiry.lease).copied();
+        let Some(inner) = store.upgrade() else { return };
+        let timer = inner.state().leases.get(&expiry.lease).copied();
         let Some(timer) = timer.filter(|timer| timer.generation == expiry.generation) else {
             return;
         };
         if timer.deadline <= Instant::now() {
-            shared.expire(expiry);
+            inner.expire(expiry);
             return;
         }
-        drop(shared);
+        drop(inner);
         tokio::time::sleep_until(timer.deadline).await;
     }
 }

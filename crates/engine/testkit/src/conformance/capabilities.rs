@@ -8,7 +8,7 @@ use synod_store::{
     LeaseChange, OnExpiry, Op, OpResponse, Put, SYNOD, Txn, ValueChange,
 };
 
-use super::fixture::{StoreFixture, after, expect_rejected, put, request, text};
+use super::fixture::{StoreFixture, expect_rejected, put, request, revision_plus, text};
 
 pub(super) async fn dense_revisions_advance_by_one(fixture: StoreFixture) {
     let dense = fixture.store.capabilities().dense_revisions;
@@ -19,7 +19,7 @@ pub(super) async fn dense_revisions_advance_by_one(fixture: StoreFixture) {
             fixture.txn(Txn::new(vec![Op::Put(Put::new(elsewhere, "key", "value"))])).await;
         }
         let now = fixture.write(vec![put("a", "1"), put("b", "2")]).await;
-        assert!(now == after(last, 1) || (!dense && now > last), "{now} follows {last}");
+        assert!(now == revision_plus(last, 1) || (!dense && now > last), "{now} follows {last}");
         last = now;
     }
 }
@@ -39,28 +39,33 @@ pub(super) async fn detaching_leases_match_capability(fixture: StoreFixture) {
 }
 
 pub(super) async fn key_suffixes_match_capability(fixture: StoreFixture) {
-    let with =
+    let put_with_suffix =
         |key: &str, suffix| Op::Put(Put { suffix: Some(suffix), ..Put::new(SYNOD, key, "value") });
     if !fixture.store.capabilities().apply_suffix {
-        let rejected = fixture.store.txn(Txn::new(vec![with("key-", KeySuffix::Counter)])).await;
+        let rejected =
+            fixture.store.txn(Txn::new(vec![put_with_suffix("key-", KeySuffix::Counter)])).await;
         assert!(matches!(rejected, Err(Error::Unsupported { .. })), "{rejected:?}");
         return;
     }
-    let written = async |key, suffix| {
-        let response = fixture.txn(Txn::new(vec![with(key, suffix)])).await;
+    let write_with_suffix = async |key, suffix| {
+        let response = fixture.txn(Txn::new(vec![put_with_suffix(key, suffix)])).await;
         let [OpResponse::Put { key, .. }] = response.responses.as_slice() else {
             panic!("expected one matching response per operation: {response:?}");
         };
         assert!(fixture.get(&text(key)).await.is_some(), "the response contains the generated key");
         (text(key), response.changed[0].1)
     };
-    assert_eq!(written("a-", KeySuffix::Counter).await.0, "a-0000000000");
-    assert_eq!(written("a-", KeySuffix::Counter).await.0, "a-0000000001");
-    assert_eq!(written("b-", KeySuffix::Counter).await.0, "b-0000000000");
-    let (key, revision) = written("a-", KeySuffix::Revision).await;
+    assert_eq!(write_with_suffix("a-", KeySuffix::Counter).await.0, "a-0000000000");
+    assert_eq!(write_with_suffix("a-", KeySuffix::Counter).await.0, "a-0000000001");
+    assert_eq!(write_with_suffix("b-", KeySuffix::Counter).await.0, "b-0000000000");
+    let (key, revision) = write_with_suffix("a-", KeySuffix::Revision).await;
     assert_eq!(key, format!("a-{:020}", revision.get()));
     fixture.delete("a-0000000001").await;
-    assert_eq!(written("a-", KeySuffix::Counter).await.0, "a-0000000002", "counters never go back");
+    assert_eq!(
+        write_with_suffix("a-", KeySuffix::Counter).await.0,
+        "a-0000000002",
+        "counters never go back"
+    );
 }
 
 pub(super) async fn bounded_reads_match_capability(fixture: StoreFixture) {
@@ -89,8 +94,8 @@ pub(super) async fn enforces_max_ops(fixture: StoreFixture) {
     ] {
         assert_eq!(expect_rejected(fixture.store.txn(txn).await), expected);
     }
-    let most = Txn { compares: compares(max), then: puts(max), ..Txn::default() };
-    assert!(fixture.txn(most).await.succeeded);
+    let largest_txn = Txn { compares: compares(max), then: puts(max), ..Txn::default() };
+    assert!(fixture.txn(largest_txn).await.succeeded);
     assert_eq!(fixture.range(request(KeyRange::prefix("key-"))).await.count, max);
 }
 

@@ -99,21 +99,21 @@ pub(super) async fn full_keyspace_rejects_puts_but_not_deletes(fixture: StoreFix
     let keyspace =
         fixture.store.create_keyspace("small", QUOTA_BYTES).await.expect("create keyspace");
     let put = |n: usize| Op::Put(Put::new(keyspace, format!("key-{n}"), vec![b'v'; 4 << 10]));
-    let mut fitted = 0;
+    let mut accepted_puts = 0;
     let rejected = loop {
-        assert!(fitted < 64, "256 KiB do not fit into {QUOTA_BYTES} bytes");
-        match fixture.store.txn(Txn::new(vec![put(fitted)])).await {
-            Ok(_) => fitted += 1,
+        assert!(accepted_puts < 64, "256 KiB do not fit into {QUOTA_BYTES} bytes");
+        match fixture.store.txn(Txn::new(vec![put(accepted_puts)])).await {
+            Ok(_) => accepted_puts += 1,
             Err(error) => break expect_rejected::<()>(Err(error)),
         }
     };
-    assert!(fitted > 0, "an empty keyspace accepts a put");
+    assert!(accepted_puts > 0, "an empty keyspace accepts a put");
     let KeyspaceError::QuotaExceeded { keyspace: full, quota, .. } = rejected else {
         panic!("expected QuotaExceeded, got {rejected:?}");
     };
     assert_eq!((full, quota), (keyspace, QUOTA_BYTES));
     let all = RangeRequest::new(keyspace, KeyRange::all());
-    assert_eq!(fixture.range(all.clone()).await.count, fitted);
+    assert_eq!(fixture.range(all.clone()).await.count, accepted_puts);
     let delete = Op::Delete(DeleteRange::new(keyspace, KeyRange::all()));
     fixture.write(vec![delete]).await;
     assert_eq!(fixture.range(all).await.count, 0);

@@ -156,8 +156,8 @@ pub(super) async fn expiry_deletes_or_detaches_keys(fixture: StoreFixture) {
     let [deleted, detached] = seen;
     assert_eq!(deleted.kind(), EventKind::Delete, "{}", format_event(&deleted));
     assert_eq!((detached.kv.lease, detached.kv.mod_revision), (None, deleted.kv.mod_revision));
-    let left = Some("value").filter(|_| detaching == OnExpiry::Detach);
-    assert_eq!(fixture.value("detached").await.as_deref(), left);
+    let expected_value = Some("value").filter(|_| detaching == OnExpiry::Detach);
+    assert_eq!(fixture.value("detached").await.as_deref(), expected_value);
     let gone = fixture.store.lease_status(lease).await;
     assert_eq!(expect_rejected(gone), KeyspaceError::LeaseNotFound(lease));
     let late = fixture.store.lease_keep_alive(lease).await;
@@ -171,13 +171,13 @@ pub(super) async fn expiry_deletes_or_detaches_keys(fixture: StoreFixture) {
 pub(super) async fn keep_alive_prevents_expiry(fixture: StoreFixture) {
     // The renewed lease has a longer TTL, so that it survives between renewals on a slow machine.
     // Without renewals, it would still expire before the third round ends.
-    let kept = grant(&fixture, 7, SHORT_TTL * 2).await;
-    fixture.write(vec![put("kept", kept, OnExpiry::Delete)]).await;
+    let renewed_lease = grant(&fixture, 7, SHORT_TTL * 2).await;
+    fixture.write(vec![put("kept", renewed_lease, OnExpiry::Delete)]).await;
     let mut events = fixture.watch(KeyRange::all(), None).await;
     for round in 0..3 {
-        let lost = grant(&fixture, 10 + round, SHORT_TTL).await;
+        let expiring_lease = grant(&fixture, 10 + round, SHORT_TTL).await;
         let key = format!("lost-{round}");
-        let revision = fixture.write(vec![put(&key, lost, OnExpiry::Delete)]).await;
+        let revision = fixture.write(vec![put(&key, expiring_lease, OnExpiry::Delete)]).await;
         assert_eq!(events.take(1).await, [format!("{revision} {key}=value")]);
         let expired = events.next();
         tokio::pin!(expired);
@@ -185,7 +185,7 @@ pub(super) async fn keep_alive_prevents_expiry(fixture: StoreFixture) {
             tokio::select! {
                 event = &mut expired => break event,
                 () = tokio::time::sleep(SHORT_TTL / 10) => {
-                    fixture.store.lease_keep_alive(kept).await.expect("is kept alive");
+                    fixture.store.lease_keep_alive(renewed_lease).await.expect("is kept alive");
                 }
             }
         };

@@ -8,7 +8,7 @@ use synod_store::{
     SortTarget,
 };
 
-use super::fixture::{StoreFixture, after, expect_rejected, keys, request, text};
+use super::fixture::{StoreFixture, expect_rejected, keys, request, revision_plus, text};
 
 /// Writes the keys `a`, `b`, `ba` and `c`, and overwrites `ba` and `a`. The values sort in the
 /// opposite order to the keys.
@@ -85,10 +85,10 @@ pub(super) async fn sorts_by_target(fixture: StoreFixture) {
 
 pub(super) async fn supports_keys_only_and_count_only(fixture: StoreFixture) {
     put_sample_keys(&fixture).await;
-    let only = RangeRequest { keys_only: true, ..request(KeyRange::all()) };
-    let only = fixture.range(only).await;
-    assert_eq!((keys(&only).len(), only.count), (4, 4));
-    assert!(only.kvs.iter().all(|kv| kv.value.is_empty() && kv.version > 0));
+    let keys_only = RangeRequest { keys_only: true, ..request(KeyRange::all()) };
+    let keys_only = fixture.range(keys_only).await;
+    assert_eq!((keys(&keys_only).len(), keys_only.count), (4, 4));
+    assert!(keys_only.kvs.iter().all(|kv| kv.value.is_empty() && kv.version > 0));
     let count = RangeRequest { count_only: true, ..request(KeyRange::prefix("b")) };
     let count = fixture.range(count).await;
     assert_eq!((count.kvs.len(), count.count), (0, 2));
@@ -102,12 +102,15 @@ pub(super) async fn filters_do_not_change_count(fixture: StoreFixture) {
         assert_eq!(response.count, 4);
         keys(&response)
     };
-    let open = RevisionFilter::default();
+    let no_filter = RevisionFilter::default();
     let (create, modified) = (Some(ba.create_revision), Some(ba.mod_revision));
-    assert_eq!(filtered(RevisionFilter { min_create: create, ..open }).await, ["a", "ba"]);
-    assert_eq!(filtered(RevisionFilter { max_create: create, ..open }).await, ["b", "ba", "c"]);
-    assert_eq!(filtered(RevisionFilter { min_mod: modified, ..open }).await, ["a", "ba"]);
-    assert_eq!(filtered(RevisionFilter { max_mod: modified, ..open }).await, ["b", "ba", "c"]);
+    assert_eq!(filtered(RevisionFilter { min_create: create, ..no_filter }).await, ["a", "ba"]);
+    assert_eq!(
+        filtered(RevisionFilter { max_create: create, ..no_filter }).await,
+        ["b", "ba", "c"]
+    );
+    assert_eq!(filtered(RevisionFilter { min_mod: modified, ..no_filter }).await, ["a", "ba"]);
+    assert_eq!(filtered(RevisionFilter { max_mod: modified, ..no_filter }).await, ["b", "ba", "c"]);
 }
 
 pub(super) async fn old_revisions_stay_readable_until_compacted(fixture: StoreFixture) {
@@ -141,7 +144,7 @@ pub(super) async fn old_revisions_stay_readable_until_compacted(fixture: StoreFi
 
 pub(super) async fn rejects_future_revision(fixture: StoreFixture) {
     let newest = fixture.put("key", "1").await;
-    let requested = after(newest, 1);
+    let requested = revision_plus(newest, 1);
     let expected = KeyspaceError::FutureRevision { requested, newest };
     let ahead = RangeRequest { revision: Some(requested), ..request(KeyRange::all()) };
     let range = fixture.store.range(ahead, Consistency::Linearizable).await;

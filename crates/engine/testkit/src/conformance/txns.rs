@@ -13,13 +13,13 @@ use super::fixture::{StoreFixture, delete, expect_rejected, put, request, text};
 
 const LEASE: LeaseId = LeaseId::new(77);
 
-fn when(range: KeyRange, check: KeyCheck) -> Compare {
+fn compare(range: KeyRange, check: KeyCheck) -> Compare {
     Compare { keyspace: SYNOD, range, check }
 }
 
 /// Evaluates a compare in the store.
 async fn holds(fixture: &StoreFixture, range: &KeyRange, check: &KeyCheck) -> bool {
-    let txn = Txn::default().when(when(range.clone(), check.clone()));
+    let txn = Txn::default().when(compare(range.clone(), check.clone()));
     fixture.txn(txn).await.succeeded
 }
 
@@ -106,12 +106,12 @@ pub(super) async fn failed_compare_runs_other_branch(fixture: StoreFixture) {
         then: vec![put("branch", "then")],
         otherwise: vec![put("branch", "otherwise"), put("more", "otherwise")],
     };
-    let absent = when(KeyRange::key("branch"), KeyCheck::Absent);
+    let absent = compare(KeyRange::key("branch"), KeyCheck::Absent);
     let first = fixture.txn(txn(vec![absent.clone()])).await;
     assert!(first.succeeded && first.responses.len() == 1);
     assert_eq!(fixture.value("branch").await.as_deref(), Some("then"));
-    let holding = when(KeyRange::key("more"), KeyCheck::Absent);
-    let second = fixture.txn(txn(vec![holding, absent])).await;
+    let true_compare = compare(KeyRange::key("more"), KeyCheck::Absent);
+    let second = fixture.txn(txn(vec![true_compare, absent])).await;
     assert!(!second.succeeded && second.responses.len() == 2);
     assert_eq!(fixture.value("branch").await.as_deref(), Some("otherwise"));
 }
@@ -120,7 +120,7 @@ pub(super) async fn failed_compare_runs_other_branch(fixture: StoreFixture) {
 /// the first write. Reads see the earlier writes.
 pub(super) async fn nested_txn_compares_old_state_and_reads_new(fixture: StoreFixture) {
     let inner = Txn {
-        compares: vec![when(KeyRange::key("a"), KeyCheck::Absent)],
+        compares: vec![compare(KeyRange::key("a"), KeyCheck::Absent)],
         then: vec![put("b", "inner"), Op::Range(request(KeyRange::all()))],
         otherwise: vec![],
     };
@@ -156,12 +156,12 @@ pub(super) async fn rejected_txn_changes_nothing(fixture: StoreFixture) {
 
 pub(super) async fn rejects_duplicate_key(fixture: StoreFixture) {
     let nested = Op::Txn(Txn::new(vec![put("a", "2")]));
-    for twice in [
+    for ops in [
         vec![put("a", "1"), put("a", "2")],
         vec![put("a", "1"), nested],
         vec![put("b/1", "1"), delete(KeyRange::prefix("b/"))],
     ] {
-        let rejected = expect_rejected(fixture.store.txn(Txn::new(twice)).await);
+        let rejected = expect_rejected(fixture.store.txn(Txn::new(ops)).await);
         assert_eq!(rejected, KeyspaceError::DuplicateKey);
     }
     assert_eq!(fixture.range(request(KeyRange::all())).await.count, 0);
@@ -227,8 +227,8 @@ pub(super) async fn returns_previous_versions_on_request(fixture: StoreFixture) 
         panic!("unexpected responses: {response:?}");
     };
     assert_eq!((text(&old.value).as_str(), text(&prev[0].value).as_str()), ("1", "2"));
-    let silent = fixture.txn(Txn::new(vec![super::fixture::put("a", "5")])).await;
-    assert!(matches!(silent.responses.as_slice(), [OpResponse::Put { prev: None, .. }]));
+    let without_prev = fixture.txn(Txn::new(vec![super::fixture::put("a", "5")])).await;
+    assert!(matches!(without_prev.responses.as_slice(), [OpResponse::Put { prev: None, .. }]));
 }
 
 pub(super) async fn only_writes_advance_revision(fixture: StoreFixture) {
@@ -241,14 +241,14 @@ pub(super) async fn only_writes_advance_revision(fixture: StoreFixture) {
         };
         assert!(now > last, "{now} follows {last}");
         last = now;
-        let nothing = Txn {
-            compares: vec![when(KeyRange::all(), KeyCheck::Version(CompareOp::Equal, 404))],
+        let no_op_txn = Txn {
+            compares: vec![compare(KeyRange::all(), KeyCheck::Version(CompareOp::Equal, 404))],
             then: vec![put("never", "written")],
             otherwise: vec![Op::Range(request(KeyRange::all())), delete(KeyRange::key("missing"))],
         };
-        let nothing = fixture.txn(nothing).await;
-        assert!(!nothing.succeeded);
-        assert_eq!(nothing.changed, Vec::<(KeyspaceId, Revision)>::new());
+        let no_op_txn = fixture.txn(no_op_txn).await;
+        assert!(!no_op_txn.succeeded);
+        assert_eq!(no_op_txn.changed, Vec::<(KeyspaceId, Revision)>::new());
         assert_eq!(fixture.revision().await, last);
     }
     // A put of the same value is a change.
@@ -296,7 +296,7 @@ async fn increment(fixture: &StoreFixture) {
         let revision = current.map_or(Revision::ZERO, |kv| kv.mod_revision);
         let unchanged = KeyCheck::ModRevision(CompareOp::Equal, revision);
         let swap = Txn::new(vec![put("counter", &(count + 1).to_string())])
-            .when(when(KeyRange::key("counter"), unchanged));
+            .when(compare(KeyRange::key("counter"), unchanged));
         let response = fixture.txn(swap).await;
         assert_eq!(response.succeeded, !response.changed.is_empty());
         if let [(_, revision)] = response.changed.as_slice() {

@@ -7,12 +7,14 @@ use synod_keyspace::Error as KeyspaceError;
 use synod_store::{Error, EventKind, KeyRange, Revision, SYNOD, WatchRequest};
 use tokio::task::JoinSet;
 
-use super::fixture::{StoreFixture, after, delete, expect_rejected, format_event, put, text};
+use super::fixture::{
+    StoreFixture, delete, expect_rejected, format_event, put, revision_plus, text,
+};
 
 pub(super) async fn watch_defaults_to_new_events(fixture: StoreFixture) {
     let before = fixture.put("old", "1").await;
     let mut events = fixture.watch(KeyRange::all(), None).await;
-    assert_eq!(events.start(), after(before, 1));
+    assert_eq!(events.start(), revision_plus(before, 1));
     let revision = fixture.put("new", "2").await;
     assert_eq!(events.take(1).await, [format!("{revision} new=2")]);
 }
@@ -25,7 +27,7 @@ pub(super) async fn watch_replays_history_then_follows(fixture: StoreFixture) {
     expected.push(format!("{} a deleted", fixture.delete("a").await));
     let mut whole = fixture.watch(KeyRange::all(), Some(first)).await;
     assert_eq!(whole.start(), first);
-    let mut middle = fixture.watch(KeyRange::all(), Some(after(first, 1))).await;
+    let mut middle = fixture.watch(KeyRange::all(), Some(revision_plus(first, 1))).await;
     expected.push(format!("{} c=4", fixture.put("c", "4").await));
     expected.push(format!("{} b deleted", fixture.delete("b").await));
     assert_eq!(whole.take(expected.len()).await, expected);
@@ -34,7 +36,7 @@ pub(super) async fn watch_replays_history_then_follows(fixture: StoreFixture) {
 
 pub(super) async fn watch_waits_for_future_revision(fixture: StoreFixture) {
     let newest = fixture.put("key", "0").await;
-    let from = after(newest, 3);
+    let from = revision_plus(newest, 3);
     let mut events = fixture.watch(KeyRange::all(), Some(from)).await;
     assert_eq!(events.start(), from);
     let mut expected = Vec::new();
@@ -112,7 +114,7 @@ pub(super) async fn batches_never_split_revision(fixture: StoreFixture) {
 pub(super) async fn watch_is_complete_under_concurrent_writes(fixture: StoreFixture) {
     const WRITERS: usize = 4;
     const PUTS: usize = 100;
-    let first = after(fixture.revision().await, 1);
+    let first = revision_plus(fixture.revision().await, 1);
     let mut early = fixture.watch(KeyRange::all(), None).await;
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
@@ -167,7 +169,7 @@ pub(super) async fn watch_rejects_compacted_start(fixture: StoreFixture) {
 pub(super) async fn compaction_never_skips_events_silently(fixture: StoreFixture) {
     const PUTS: usize = 2000;
     const WRITERS: usize = 4;
-    let first = after(fixture.revision().await, 1);
+    let first = revision_plus(fixture.revision().await, 1);
     // This watch is not read during the writes, so that compaction overtakes it if its buffer is
     // small.
     let mut events = fixture.watch(KeyRange::all(), None).await;

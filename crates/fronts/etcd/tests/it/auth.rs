@@ -114,7 +114,7 @@ async fn revoke_checks_concurrently_attached_keys() {
         tokio::spawn(async move { leases.lease_revoke(LeaseRevokeRequest { id: 1 }).await })
     };
     let revoked = revoke(leases.clone());
-    gate.arrived(1).await;
+    gate.wait_for_writes(1).await;
     let mut root = secured.kv("root").await;
     root.put(PutRequest { lease: 1, ..put("z") }).await.unwrap();
     gate.open();
@@ -216,7 +216,7 @@ async fn revocation_rejects_in_flight_writes() {
     );
     let other = tokio::spawn(async move { other.put(put("k")).await });
     // All three writes are authorized and in flight.
-    gate.arrived(3).await;
+    gate.wait_for_writes(3).await;
     secured.revoke("a", "a", "b").await;
     gate.open();
     for call in calls {

@@ -132,7 +132,7 @@ async fn cancelling_during_join_leaves_no_key() {
     let mut client = LockClient::with_origin(GrpcTestConnection::open(&front).await, origin());
     let request = LockRequest { name: bytes("name"), lease: 1 };
     let call = tokio::spawn(async move { client.lock(request).await });
-    gate.arrived(1).await;
+    gate.wait_for_writes(1).await;
     assert!(server.get("name/1").await.is_some(), "the entry was written");
     call.abort();
     assert!(call.await.unwrap_err().is_cancelled());
