@@ -85,7 +85,7 @@ impl EtcdFront {
         let hub = WatchHub::start(&store, keyspace, Arc::clone(&status_cache), &tasks).await?;
         tasks.spawn(STATUS_POLLER, Arc::clone(&status_cache).refresh_loop(Arc::clone(&cluster)));
         let access = AccessOptions {
-            data: keyspace,
+            data_keyspace: keyspace,
             records_keyspace: format!("{}-auth", options.keyspace),
             token_ttl: options.token_ttl,
         };

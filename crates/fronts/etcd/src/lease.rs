@@ -70,7 +70,7 @@ async fn revoke(ctx: &CallContext, id: LeaseId) -> Result<(), Error> {
     let mut permit = ctx.permit.clone();
     while let Some(keys) = permit.writable_keys() {
         let keys = keys.into_iter().map(|key| (ctx.keyspace, key)).collect();
-        let compares = vec![ctx.auth.guard(&permit)];
+        let compares = vec![ctx.auth.no_revocation_compare(&permit)];
         let revoke = Command::LeaseRevokeIf { id, keys, compares };
         match ctx.store.apply_once(RequestOrigin::default(), revoke).await {
             Ok(CommandOutcome::LeaseRevoked(_)) => return Ok(()),

@@ -19,7 +19,7 @@ impl AccessControl {
     /// Enables authentication. The root user must exist and have the root role.
     pub async fn enable(&self, permit: &Permit) -> Result<(), AdminError> {
         let signing_key: Sha256Digest = random().map_err(|_| AccessError::Crypto)?;
-        self.change(permit, &|state| {
+        self.apply_change(permit, &|state| {
             if state.is_enabled {
                 return Ok(None);
             }
@@ -36,7 +36,7 @@ impl AccessControl {
     /// Disables authentication, after which every request is permitted.
     pub async fn disable(&self, permit: &Permit) -> Result<(), AdminError> {
         let disable = || AuthChange::default().delete(key::ENABLED);
-        self.change(permit, &|state| Ok(state.is_enabled.then(disable))).await
+        self.apply_change(permit, &|state| Ok(state.is_enabled.then(disable))).await
     }
 
     pub async fn status(&self) -> Result<AuthStatus, AccessError> {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::error::AccessError;
 use crate::state::AuthState;
 
-const FOLLOW: TaskKind = TaskKind::long_running("access-cache");
+const CACHE_UPDATER: TaskKind = TaskKind::long_running("access-cache");
 
 /// The time to wait for the cache to reach a revision.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,10 +30,10 @@ impl StateCache {
         keyspace: KeyspaceId,
         tasks: &Tasks,
     ) -> Result<Arc<Self>, StoreError> {
-        let mut follow = RangeWatcher::new(store.clone(), keyspace, [KeyRange::all()]);
+        let mut watcher = RangeWatcher::new(store.clone(), keyspace, [KeyRange::all()]);
         let cache = Arc::new(Self { store, keyspace, state: watch::Sender::default() });
-        cache.apply(follow.try_next().await?);
-        tasks.spawn(FOLLOW, Arc::clone(&cache).follow(follow));
+        cache.apply(watcher.try_next().await?);
+        tasks.spawn(CACHE_UPDATER, Arc::clone(&cache).apply_updates(watcher));
         Ok(cache)
     }
 
@@ -76,9 +76,9 @@ impl StateCache {
         }
     }
 
-    async fn follow(self: Arc<Self>, mut follow: RangeWatcher) {
+    async fn apply_updates(self: Arc<Self>, mut watcher: RangeWatcher) {
         loop {
-            self.apply(follow.next().await);
+            self.apply(watcher.next().await);
         }
     }
 

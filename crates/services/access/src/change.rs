@@ -48,7 +48,7 @@ impl AuthChange {
 impl AccessControl {
     /// Applies the change that `decide` derives from the newest state. `decide` returns `None` if
     /// there is nothing to do.
-    pub(crate) async fn change(
+    pub(crate) async fn apply_change(
         &self,
         permit: &Permit,
         decide: &ChangeFn<'_>,

@@ -28,13 +28,13 @@ pub struct AccessControl {
     pub(crate) passwords: PasswordHasher,
     pub(crate) tokens: TokenCache,
     /// The keyspace that permissions apply to.
-    data: KeyspaceId,
+    data_keyspace: KeyspaceId,
 }
 
 #[derive(Clone, Debug)]
 pub struct AccessOptions {
     /// The keyspace that permissions apply to.
-    pub data: KeyspaceId,
+    pub data_keyspace: KeyspaceId,
     /// The name of the keyspace that stores users and roles. It is created if it does not exist.
     pub records_keyspace: String,
     /// The lifetime of a token after it was issued or last used.
@@ -89,7 +89,7 @@ impl AccessControl {
             cache,
             passwords,
             tokens: TokenCache::new(options.token_ttl),
-            data: options.data,
+            data_keyspace: options.data_keyspace,
         })
     }
 
@@ -182,7 +182,7 @@ impl AccessControl {
                 attached => attached.map_err(AccessError::Read)?,
             };
             resolved.extend(attached.into_iter().map(|attached| {
-                match attached.keyspace == self.data {
+                match attached.keyspace == self.data_keyspace {
                     true => to_access(KeyRange::Key(attached.key)),
                     false => key.clone(),
                 }
@@ -221,7 +221,7 @@ impl AccessControl {
         permit: &Permit,
         mut txn: Txn,
     ) -> Result<Option<TxnResponse>, StoreError> {
-        let guard = self.guard(permit);
+        let guard = self.no_revocation_compare(permit);
         if txn.compares.is_empty() && txn.otherwise.is_empty() {
             txn.compares.push(guard);
             let response = self.cache.store.txn(txn).await?;
@@ -247,7 +247,7 @@ impl AccessControl {
     }
 
     /// Returns a compare that holds if no rights were revoked since `permit` was checked.
-    pub fn guard(&self, permit: &Permit) -> Compare {
+    pub fn no_revocation_compare(&self, permit: &Permit) -> Compare {
         Compare {
             keyspace: self.cache.keyspace,
             range: KeyRange::key(key::REVOCATIONS),

@@ -25,7 +25,7 @@ impl KeyRangeSet {
             return;
         }
         // Merge all overlapping and adjacent intervals.
-        while let Some((from, to)) = self.last_until(&end)
+        while let Some((from, to)) = self.last_starting_by(&end)
             && *to >= RangeEnd::Excluded(start.clone())
         {
             (start, end) = (start.min(from.clone()), end.max(to.clone()));
@@ -44,7 +44,7 @@ impl KeyRangeSet {
     }
 
     /// Returns the last interval that starts at or before `end`.
-    fn last_until(&self, end: &RangeEnd) -> Option<(&Bytes, &RangeEnd)> {
+    fn last_starting_by(&self, end: &RangeEnd) -> Option<(&Bytes, &RangeEnd)> {
         match end {
             RangeEnd::Excluded(end) => {
                 self.intervals.range::<Bytes, _>((Bound::Unbounded, Bound::Included(end))).last()

@@ -17,7 +17,7 @@ impl AccessControl {
             return Err(AdminError::EmptyRoleName);
         }
         let role = RoleRecord { name: name.to_owned().into(), permissions: Vec::new() };
-        self.change(permit, &|state| match state.roles.contains_key(name) {
+        self.apply_change(permit, &|state| match state.roles.contains_key(name) {
             true => Err(AdminError::RoleExists),
             false => Ok(Some(AuthChange::default().put(role_key(name), &role))),
         })
@@ -30,17 +30,17 @@ impl AccessControl {
 
     pub async fn role_permissions(&self, name: &str) -> Result<Vec<Permission>, AdminError> {
         let state = self.cache.newest().await?;
-        Ok(find(&state, name)?.permissions.clone())
+        Ok(find_role(&state, name)?.permissions.clone())
     }
 
     /// Revokes a role from its users and deletes it, so that they do not inherit a new role of that name.
     pub async fn delete_role(&self, permit: &Permit, name: &str) -> Result<(), AdminError> {
         loop {
-            self.change(permit, &|state| {
+            self.apply_change(permit, &|state| {
                 if state.is_enabled && name == ROOT {
                     return Err(AdminError::RootRequired);
                 }
-                find(state, name)?;
+                find_role(state, name)?;
                 Ok(Some(deletion_step(state, name)))
             })
             .await?;
@@ -55,23 +55,23 @@ impl AccessControl {
         &self,
         permit: &Permit,
         name: &str,
-        new: Permission,
+        permission: Permission,
     ) -> Result<(), AdminError> {
-        if matches!(new.range(), KeyRange::Span(start, end) if start >= end) {
+        if matches!(permission.range(), KeyRange::Span(start, end) if start >= end) {
             return Err(AdminError::EmptyRange);
         }
-        self.change(permit, &|state| {
-            let mut role = find(state, name)?.clone();
+        self.apply_change(permit, &|state| {
+            let mut role = find_role(state, name)?.clone();
             let change = AuthChange::default();
-            let change = match search_permission(&role, &new.key, &new.range_end) {
-                Ok(index) if role.permissions[index] == new => return Ok(None),
+            let change = match search_permission(&role, &permission.key, &permission.range_end) {
+                Ok(index) if role.permissions[index] == permission => return Ok(None),
                 // The new permission may be narrower than the old one.
                 Ok(index) => {
-                    role.permissions[index] = new.clone();
+                    role.permissions[index] = permission.clone();
                     change.revoking()
                 }
                 Err(index) => {
-                    role.permissions.insert(index, new.clone());
+                    role.permissions.insert(index, permission.clone());
                     change
                 }
             };
@@ -88,8 +88,8 @@ impl AccessControl {
         key: &[u8],
         range_end: &[u8],
     ) -> Result<(), AdminError> {
-        self.change(permit, &|state| {
-            let mut role = find(state, name)?.clone();
+        self.apply_change(permit, &|state| {
+            let mut role = find_role(state, name)?.clone();
             let index = search_permission(&role, key, range_end);
             role.permissions.remove(index.map_err(|_| AdminError::PermissionNotGranted)?);
             Ok(Some(AuthChange::default().put(role_key(name), &role).revoking()))
@@ -114,7 +114,7 @@ fn deletion_step(state: &AuthState, role: &str) -> AuthChange {
     }
 }
 
-fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a RoleRecord, AdminError> {
+fn find_role<'a>(state: &'a AuthState, name: &str) -> Result<&'a RoleRecord, AdminError> {
     state.roles.get(name).ok_or(AdminError::RoleNotFound)
 }
 

@@ -26,7 +26,7 @@ impl AccessControl {
         };
         let user =
             UserRecord { name: name.to_owned().into(), password, roles: Vec::new(), options };
-        self.change(permit, &|state| match state.users.contains_key(name) {
+        self.apply_change(permit, &|state| match state.users.contains_key(name) {
             true => Err(AdminError::UserExists),
             false => Ok(Some(AuthChange::default().put(user_key(name), &user))),
         })
@@ -39,15 +39,15 @@ impl AccessControl {
 
     pub async fn user_roles(&self, name: &str) -> Result<Vec<String>, AdminError> {
         let state = self.cache.newest().await?;
-        Ok(find(&state, name)?.roles.clone())
+        Ok(find_user(&state, name)?.roles.clone())
     }
 
     pub async fn delete_user(&self, permit: &Permit, name: &str) -> Result<(), AdminError> {
-        self.change(permit, &|state| {
+        self.apply_change(permit, &|state| {
             if state.is_enabled && name == ROOT {
                 return Err(AdminError::RootRequired);
             }
-            find(state, name)?;
+            find_user(state, name)?;
             Ok(Some(AuthChange::default().delete(user_key(name)).revoking()))
         })
         .await
@@ -61,8 +61,8 @@ impl AccessControl {
         password: String,
     ) -> Result<(), AdminError> {
         let password = self.passwords.hash(password).await?;
-        self.change(permit, &|state| {
-            let user = UserRecord { password: password.clone(), ..find(state, name)?.clone() };
+        self.apply_change(permit, &|state| {
+            let user = UserRecord { password: password.clone(), ..find_user(state, name)?.clone() };
             Ok(Some(AuthChange::default().put(user_key(name), &user).revoking()))
         })
         .await
@@ -74,8 +74,8 @@ impl AccessControl {
         name: &str,
         role: &str,
     ) -> Result<(), AdminError> {
-        self.change(permit, &|state| {
-            let mut user = find(state, name)?.clone();
+        self.apply_change(permit, &|state| {
+            let mut user = find_user(state, name)?.clone();
             // The root role is built in, and needs no record.
             if role != ROOT && !state.roles.contains_key(role) {
                 return Err(AdminError::RoleNotFound);
@@ -95,11 +95,11 @@ impl AccessControl {
         name: &str,
         role: &str,
     ) -> Result<(), AdminError> {
-        self.change(permit, &|state| {
+        self.apply_change(permit, &|state| {
             if state.is_enabled && name == ROOT && role == ROOT {
                 return Err(AdminError::RootRequired);
             }
-            let mut user = find(state, name)?.clone();
+            let mut user = find_user(state, name)?.clone();
             let index = user.roles.binary_search_by_key(&role, String::as_str);
             user.roles.remove(index.map_err(|_| AdminError::RoleNotGranted)?);
             Ok(Some(AuthChange::default().put(user_key(name), &user).revoking()))
@@ -108,6 +108,6 @@ impl AccessControl {
     }
 }
 
-fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a UserRecord, AdminError> {
+fn find_user<'a>(state: &'a AuthState, name: &str) -> Result<&'a UserRecord, AdminError> {
     state.users.get(name).map(|grants| &grants.user).ok_or(AdminError::UserNotFound)
 }
