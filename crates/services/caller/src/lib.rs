@@ -17,7 +17,7 @@ use synod_spec::Listener;
 /// The time for which the gateway may hold a request while no instance is ready. Defaults to half
 /// of the call's timeout, so that the gateway reports the service as unavailable before the call
 /// times out with an unknown outcome.
-pub const HOLD_MS: HeaderName = HeaderName::from_static("synod-hold-ms");
+pub const HOLD_MS_HEADER: HeaderName = HeaderName::from_static("synod-hold-ms");
 
 /// The values of `x-synod-cause` that mean that no instance has seen the request. `no_route` occurs
 /// on an open connection to a service that was just removed.
@@ -45,7 +45,7 @@ pub struct ServiceRequest {
     /// The timeout of the whole call, including the response body.
     pub timeout: Duration,
     /// The size limit of the response body in bytes. A longer body closes the connection.
-    pub response_max: usize,
+    pub response_bytes_max: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,14 +99,14 @@ impl ServiceClient {
                 reason: format!("{} has no address yet", to.service),
             };
         };
-        let (timeout, response_max) = (call.timeout, call.response_max);
+        let (timeout, response_bytes_max) = (call.timeout, call.response_bytes_max);
         let request = match build_request(address, to, call) {
             Ok(request) => request,
             Err(error) => {
                 return CallOutcome::ConnectionFailed { reason: format!("{:?}: {error}", to.path) };
             }
         };
-        let response = self.send(request, to, response_max);
+        let response = self.send(request, to, response_bytes_max);
         tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
             let reason = format!("no response within {}", humantime::format_duration(timeout));
             CallOutcome::TimedOut { reason }
@@ -117,7 +117,7 @@ impl ServiceClient {
         &self,
         request: Request<ClientBody>,
         to: &Listener,
-        response_max: usize,
+        response_bytes_max: usize,
     ) -> CallOutcome {
         let response = match self.pool.send(request).await {
             Ok(response) => response,
@@ -134,7 +134,7 @@ impl ServiceClient {
         let location = response.headers().get(LOCATION);
         let location = location.map(|to| String::from_utf8_lossy(to.as_bytes()).into_owned());
         // Read the whole body, so that the connection can be reused.
-        let body = match read_body(response.into_body(), response_max).await {
+        let body = match read_body(response.into_body(), response_bytes_max).await {
             Ok(body) => CallBody::Complete(body),
             Err(ReadBodyError::TooLong) => CallBody::TooLong,
             Err(ReadBodyError::Connection(_)) => CallBody::Incomplete,
@@ -182,7 +182,7 @@ fn build_request(
     // Set the length even for an empty body, because simple servers rely on it.
     request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(len));
     let hold_ms = u64::try_from(timeout.as_millis() / 2).unwrap_or(u64::MAX);
-    request.headers_mut().entry(HOLD_MS).or_insert_with(|| hold_ms.into());
+    request.headers_mut().entry(HOLD_MS_HEADER).or_insert_with(|| hold_ms.into());
     Ok(request)
 }
 
@@ -226,7 +226,7 @@ mod tests {
             let (headers, body, timeout) =
                 (HeaderMap::new(), Bytes::new(), Duration::from_secs(60));
             let client = ServiceClient::new(Arc::new(|_, _| None));
-            let call = ServiceRequest { headers, body, timeout, response_max: 1 };
+            let call = ServiceRequest { headers, body, timeout, response_bytes_max: 1 };
             let (outcome, _stream) =
                 tokio::join!(client.post(listener.local_addr().ok(), &to, call), respond);
             assert_eq!(

@@ -34,7 +34,7 @@ async fn push(client: &ServiceClient, request: &PushRequest) -> PushResult {
         headers,
         body: Bytes::copy_from_slice(request.event.body()),
         timeout: request.subscription.timeout,
-        response_max: RESPONSE_BYTES_MAX,
+        response_bytes_max: RESPONSE_BYTES_MAX,
     };
     match client.post(address, target, call).await {
         CallOutcome::Unavailable { reason } => PushResult::Unavailable { reason },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::value::{RawValue, to_raw_value};
-use synod_caller::{CallBody, CallOutcome, HOLD_MS, ServiceClient, ServiceRequest};
+use synod_caller::{CallBody, CallOutcome, HOLD_MS_HEADER, ServiceClient, ServiceRequest};
 use synod_saga::{SagaPlan, StepDirection, StepOutcome, StepRequest};
 use synod_spec::Listener;
 use synod_store::{BoxFuture, Revision};
@@ -107,11 +107,11 @@ pub(crate) fn build_request(
     headers.insert("synod-fence", HeaderValue::from(fence.get()));
     // The gateway must not hold the request. The orchestrator waits itself, and so knows that
     // nothing was delivered.
-    headers.insert(HOLD_MS, HeaderValue::from(0_u32));
+    headers.insert(HOLD_MS_HEADER, HeaderValue::from(0_u32));
     let is_included = related_steps(&record.definition.plan, request);
     let (body, timeout, max_response_bytes) =
         (encode_body(record, |step| is_included[step]), step.timeout, MAX_RESPONSE_BYTES);
-    ServiceRequest { headers, body: body.into(), timeout, response_max: max_response_bytes }
+    ServiceRequest { headers, body: body.into(), timeout, response_bytes_max: max_response_bytes }
 }
 
 /// Returns for each step whether the request includes its response: the step's dependencies and,
