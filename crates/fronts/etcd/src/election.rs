@@ -34,7 +34,7 @@ impl UnaryCall for CampaignRequest {
         let leader = LeaderKey {
             name: self.name,
             key: shared_bytes(&entry.key),
-            rev: revision_number(entry.created),
+            rev: revision_number(entry.create_revision),
             lease: lease_number(entry.lease),
         };
         Ok(CampaignResponse { header: Some(header), leader: Some(leader) })

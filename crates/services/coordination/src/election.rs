@@ -5,7 +5,7 @@ use synod_store::{
 };
 
 use crate::backend::{QueueBackend, WakeCondition};
-use crate::keys::{created_at, first_by_creation, queue_range};
+use crate::keys::{first_by_creation, has_create_revision, queue_range};
 
 /// Reads the first entry of the queue `name`. The response is empty if there is no leader.
 pub async fn leader<B: QueueBackend>(backend: &B, name: &[u8]) -> Result<RangeResponse, B::Error> {
@@ -24,7 +24,7 @@ pub async fn proclaim<B: QueueBackend>(
     value: Bytes,
 ) -> Result<Option<Revision>, B::Error> {
     let put = Put::new(backend.keyspace(), key.clone(), value).with_lease(lease);
-    update(backend, key, created, Op::Put(put)).await
+    apply_if_entry_exists(backend, key, created, Op::Put(put)).await
 }
 
 /// Deletes the entry that was created at `created`, which unlocks or resigns. Returns the revision of
@@ -35,16 +35,16 @@ pub async fn release<B: QueueBackend>(
     created: Revision,
 ) -> Result<Option<Revision>, B::Error> {
     let delete = DeleteRange::new(backend.keyspace(), KeyRange::Key(key.clone()));
-    update(backend, key, created, Op::Delete(delete)).await
+    apply_if_entry_exists(backend, key, created, Op::Delete(delete)).await
 }
 
-async fn update<B: QueueBackend>(
+async fn apply_if_entry_exists<B: QueueBackend>(
     backend: &B,
     key: Bytes,
     created: Revision,
     op: Op,
 ) -> Result<Option<Revision>, B::Error> {
-    let txn = Txn::new(vec![op]).when(created_at(backend.keyspace(), key, created));
+    let txn = Txn::new(vec![op]).when(has_create_revision(backend.keyspace(), key, created));
     Ok(backend.write(txn).await?.changed.first().map(|(_, revision)| *revision))
 }
 
@@ -53,12 +53,12 @@ async fn update<B: QueueBackend>(
 pub struct LeaderObserver {
     name: Bytes,
     /// The revision of the value that was returned last.
-    seen: Option<Revision>,
+    last_returned: Option<Revision>,
 }
 
 impl LeaderObserver {
     pub fn new(name: Bytes) -> Self {
-        Self { name, seen: None }
+        Self { name, last_returned: None }
     }
 
     /// Waits for a new leader or value, and returns the leader's entry. A value that is replaced
@@ -67,8 +67,8 @@ impl LeaderObserver {
         loop {
             let found = leader(backend, &self.name).await?;
             let proclaimed = found.kvs.first().map(|kv| kv.mod_revision);
-            if proclaimed.is_some() && proclaimed != self.seen {
-                self.seen = proclaimed;
+            if proclaimed.is_some() && proclaimed != self.last_returned {
+                self.last_returned = proclaimed;
                 return Ok(found);
             }
             // The other entries do not matter until the leader's is deleted.

@@ -10,7 +10,7 @@ use synod_store::{
 };
 
 use crate::backend::{QueueBackend, WakeCondition};
-use crate::keys::{created_at, entry_key, first_by_creation, queue_range};
+use crate::keys::{entry_key, first_by_creation, has_create_revision, queue_range};
 
 /// The TTL of the lease that is granted to a client without one. It is never renewed.
 const LEASE_TTL: Duration = Duration::from_secs(60);
@@ -37,12 +37,12 @@ pub struct QueueEntry<'a, B: QueueBackend> {
     queue: KeyRange,
     pub key: Bytes,
     /// The key's create revision, which determines its position in the queue.
-    pub created: Revision,
+    pub create_revision: Revision,
     /// The revision at which this request wrote the key.
-    claimed: Revision,
+    claim_revision: Revision,
     pub lease: LeaseId,
     /// The revision of the join, if the entry was already first then.
-    first_at: Option<Revision>,
+    first_at_revision: Option<Revision>,
     /// Whether dropping the entry deletes its key.
     delete_on_drop: bool,
 }
@@ -88,20 +88,30 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
             return Err(QueueError::UnexpectedResponse);
         };
         let is_first = first.kvs.first().is_some_and(|first| first.key == key);
-        let (created, claimed) = match (response.changed.first(), response.responses.first()) {
-            (Some((_, revision)), _) => (*revision, *revision),
-            (None, Some(OpResponse::Range(found))) if !found.kvs.is_empty() => {
-                let created = found.kvs[0].create_revision;
-                match take_over(backend, key.clone(), created, put, is_first).await? {
-                    Some(claimed) => (created, claimed),
-                    None => return Ok(None),
+        let (create_revision, claim_revision) =
+            match (response.changed.first(), response.responses.first()) {
+                (Some((_, revision)), _) => (*revision, *revision),
+                (None, Some(OpResponse::Range(found))) if !found.kvs.is_empty() => {
+                    let create_revision = found.kvs[0].create_revision;
+                    match take_over(backend, key.clone(), create_revision, put, is_first).await? {
+                        Some(claim_revision) => (create_revision, claim_revision),
+                        None => return Ok(None),
+                    }
                 }
-            }
-            _ => return Err(QueueError::UnexpectedResponse),
-        };
-        let first_at = is_first.then_some(first.revision.max(claimed));
-        let delete_on_drop = !is_first || created == claimed;
-        Ok(Some(Self { backend, queue, key, created, claimed, lease, first_at, delete_on_drop }))
+                _ => return Err(QueueError::UnexpectedResponse),
+            };
+        let first_at = is_first.then_some(first.revision.max(claim_revision));
+        let delete_on_drop = !is_first || create_revision == claim_revision;
+        Ok(Some(Self {
+            backend,
+            queue,
+            key,
+            create_revision,
+            claim_revision,
+            lease,
+            first_at_revision: first_at,
+            delete_on_drop,
+        }))
     }
 
     /// Waits until this entry is the first, and returns a revision at which it was. Fails as soon
@@ -110,7 +120,7 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
     /// Cancel safety: dropping the entry before this returns deletes the key, unless the lease
     /// already held the lock before this request.
     pub async fn wait(&mut self) -> Result<Revision, QueueError<B::Error>> {
-        let revision = match self.first_at {
+        let revision = match self.first_at_revision {
             Some(revision) => revision,
             None => self.wait_for_predecessors().await?,
         };
@@ -126,7 +136,7 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
             let own_key = KeyRange::Key(self.key.clone());
             let request = RangeRequest::new(self.backend.keyspace(), own_key.clone());
             let found = self.backend.read(request).await?;
-            if found.kvs.first().is_none_or(|kv| kv.create_revision != self.created) {
+            if found.kvs.first().is_none_or(|kv| kv.create_revision != self.create_revision) {
                 return Err(QueueError::EntryLost);
             }
             let Some(last) = predecessor.kvs.first() else { return Ok(found.revision) };
@@ -140,7 +150,8 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
 
     /// Reads the entry directly ahead of this one.
     async fn predecessor(&self) -> Result<RangeResponse, B::Error> {
-        let (keyspace, earlier) = (self.backend.keyspace(), Revision::new(self.created.get() - 1));
+        let (keyspace, earlier) =
+            (self.backend.keyspace(), Revision::new(self.create_revision.get() - 1));
         let mut request =
             first_by_creation(keyspace, self.queue.clone(), SortDirection::Descending);
         request.filter = RevisionFilter { max_create: Some(earlier), ..RevisionFilter::default() };
@@ -153,9 +164,10 @@ impl<B: QueueBackend> Drop for QueueEntry<'_, B> {
     /// expire.
     fn drop(&mut self) {
         if self.delete_on_drop {
-            let (backend, key, claimed) = (self.backend.clone(), self.key.clone(), self.claimed);
+            let (backend, key, claim_revision) =
+                (self.backend.clone(), self.key.clone(), self.claim_revision);
             self.backend.spawn_cleanup(Box::pin(async move {
-                remove_abandoned(&backend, key, claimed).await;
+                remove_abandoned(&backend, key, claim_revision).await;
             }));
         }
     }
@@ -166,17 +178,21 @@ impl<B: QueueBackend> Drop for QueueEntry<'_, B> {
 async fn take_over<B: QueueBackend>(
     backend: &B,
     key: Bytes,
-    created: Revision,
+    create_revision: Revision,
     put: Op,
     is_first: bool,
 ) -> Result<Option<Revision>, B::Error> {
-    let txn = Txn::new(vec![put]).when(created_at(backend.keyspace(), key.clone(), created));
+    let txn = Txn::new(vec![put]).when(has_create_revision(
+        backend.keyspace(),
+        key.clone(),
+        create_revision,
+    ));
     let response = match is_first {
         // The client may already hold the lock, and must not lose it if this request is cancelled.
         true => backend.write(txn).await?,
         false => PendingJoin::new(backend, key, txn).await?,
     };
-    Ok(response.changed.first().map(|(_, claimed)| *claimed))
+    Ok(response.changed.first().map(|(_, claim_revision)| *claim_revision))
 }
 
 /// An in-flight transaction that claims an entry. It may still commit after being dropped, so a
@@ -211,9 +227,9 @@ impl<B: QueueBackend> Drop for PendingJoin<'_, B> {
         let (backend, key) = (self.backend.clone(), self.key.clone());
         self.backend.spawn_cleanup(Box::pin(async move {
             if let Ok(response) = txn.await
-                && let Some((_, claimed)) = response.changed.first()
+                && let Some((_, claim_revision)) = response.changed.first()
             {
-                remove_abandoned(&backend, key, *claimed).await;
+                remove_abandoned(&backend, key, *claim_revision).await;
             }
         }));
     }
@@ -221,10 +237,10 @@ impl<B: QueueBackend> Drop for PendingJoin<'_, B> {
 
 /// Deletes an abandoned entry, unless another request has taken it over. This needs no permission
 /// check, because the entry was the caller's.
-async fn remove_abandoned(backend: &impl QueueBackend, key: Bytes, claimed: Revision) {
+async fn remove_abandoned(backend: &impl QueueBackend, key: Bytes, claim_revision: Revision) {
     let (keyspace, range) = (backend.keyspace(), KeyRange::Key(key));
     let delete = Op::Delete(DeleteRange::new(keyspace, range.clone()));
-    let check = KeyCheck::ModRevision(CompareOp::Equal, claimed);
+    let check = KeyCheck::ModRevision(CompareOp::Equal, claim_revision);
     let txn = Txn::new(vec![delete]).when(Compare { keyspace, range, check });
     if let Err(error) = backend.store().txn(txn).await {
         tracing::debug!(%error, "failed to remove a queue entry; it stays until its lease expires");

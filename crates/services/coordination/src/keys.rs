@@ -15,7 +15,7 @@ pub(crate) fn entry_key(name: &[u8], lease: LeaseId) -> Bytes {
 }
 
 /// Returns a compare that holds if `key` still has the create revision `created`.
-pub(crate) fn created_at(keyspace: KeyspaceId, key: Bytes, created: Revision) -> Compare {
+pub(crate) fn has_create_revision(keyspace: KeyspaceId, key: Bytes, created: Revision) -> Compare {
     let check = KeyCheck::CreateRevision(CompareOp::Equal, created);
     Compare { keyspace, range: KeyRange::Key(key), check }
 }

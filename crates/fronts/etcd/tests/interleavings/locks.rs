@@ -23,7 +23,7 @@ async fn lock(ctx: &CallContext, lease: LeaseId) -> QueueEntry<'_, CallContext> 
 }
 
 async fn unlock(ctx: &CallContext, entry: QueueEntry<'_, CallContext>) {
-    release(ctx, entry.key.clone(), entry.created).await.unwrap();
+    release(ctx, entry.key.clone(), entry.create_revision).await.unwrap();
 }
 
 async fn grant(ctx: &CallContext, id: u64) -> LeaseId {
