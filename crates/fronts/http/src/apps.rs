@@ -30,8 +30,9 @@ async fn validate_apply(
     body: ApplyBody,
 ) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
     let (apply, caller) = app_body::validate(body, api.environments().daemon_environment())?;
-    let checked =
-        check_users(&apply.app).await.and_then(|()| api.subscriptions().check(&apply.app));
+    let checked = check_users(&apply.app)
+        .await
+        .and_then(|()| api.subscriptions().check_store_support(&apply.app));
     checked.map_err(|reason| Problem::new(ProblemKind::Unsupported, reason))?;
     Ok((apply, caller))
 }

@@ -53,7 +53,7 @@ pub(crate) struct Dispatcher {
     context: DispatchContext,
     subscriptions: BTreeMap<Arc<str>, SubscriptionState>,
     /// The checkpoints in the store, by subscription.
-    stored: BTreeMap<String, VersionedCheckpoint>,
+    stored_checkpoints: BTreeMap<String, VersionedCheckpoint>,
     /// The last reading of the clock, and when it was taken.
     last_reading: (u64, Instant),
 }
@@ -61,7 +61,12 @@ pub(crate) struct Dispatcher {
 impl Dispatcher {
     pub(crate) fn new(context: DispatchContext) -> Self {
         let last_reading = ((context.now_ms)(), Instant::now());
-        Self { context, subscriptions: BTreeMap::new(), stored: BTreeMap::new(), last_reading }
+        Self {
+            context,
+            subscriptions: BTreeMap::new(),
+            stored_checkpoints: BTreeMap::new(),
+            last_reading,
+        }
     }
 
     /// Reads the clock, and notifies the subscriptions if it has jumped forward.
@@ -85,7 +90,7 @@ impl Dispatcher {
         shutdown: impl Future<Output = bool>,
     ) {
         let range = [KeyRange::prefix(CHECKPOINTS_PREFIX)];
-        let mut follower =
+        let mut checkpoint_watcher =
             RangeWatcher::new(Arc::clone(&self.context.store), self.context.keyspace, range);
         let mut view = views.borrow_and_update().clone();
         self.context.apply_manifest(&view.app);
@@ -98,7 +103,7 @@ impl Dispatcher {
             tokio::select! {
                 biased;
                 keep_leases = &mut shutdown => break keep_leases,
-                update = follower.next() => {
+                update = checkpoint_watcher.next() => {
                     checkpoints_loaded = true;
                     self.on_checkpoint_update(&update);
                     self.reconcile(&view);
@@ -111,7 +116,7 @@ impl Dispatcher {
                     self.reconcile(&view);
                 }
                 Some(request) = requests.recv(), if checkpoints_loaded => self.on_request(request),
-                Some(completion) = self.context.pending.next() => self.on_completion(completion),
+                Some(completion) = self.context.pending_io.next() => self.on_completion(completion),
                 () = sleep_until(wakeup_ms, &now_ms) => {}
             }
         };
@@ -140,20 +145,20 @@ impl Dispatcher {
 
     fn on_checkpoint_update(&mut self, update: &RangeUpdate) {
         if update.is_snapshot() {
-            self.stored.clear();
+            self.stored_checkpoints.clear();
         }
         for (kind, kv) in update.changes() {
             let key = kv.key.to_text_lossy();
             let Some(name) = key.strip_prefix(CHECKPOINTS_PREFIX) else { continue };
             match (kind, decode_checkpoint(kv)) {
-                (EventKind::Delete, _) => drop(self.stored.remove(name)),
+                (EventKind::Delete, _) => drop(self.stored_checkpoints.remove(name)),
                 (EventKind::Put, Ok(checkpoint)) => {
                     let stored = VersionedCheckpoint { version: kv.mod_revision, checkpoint };
-                    self.stored.insert(name.to_owned(), stored);
+                    self.stored_checkpoints.insert(name.to_owned(), stored);
                 }
                 (EventKind::Put, Err(error)) => {
                     tracing::error!(%error, "failed to decode checkpoint; the subscription is not served");
-                    self.stored.remove(name);
+                    self.stored_checkpoints.remove(name);
                 }
             }
         }
@@ -167,7 +172,7 @@ impl Dispatcher {
         removed.for_each(|(_, state)| state.retire());
         let now_ms = self.now_ms();
         for (name, spec) in desired {
-            let Some(stored) = self.stored.get(name) else { continue };
+            let Some(stored) = self.stored_checkpoints.get(name) else { continue };
             match self.subscriptions.get_mut(&**name) {
                 Some(state) => state.reconcile(spec, stored, view),
                 None => {
@@ -247,7 +252,7 @@ impl Dispatcher {
             }
             // The only pending work may be a long poll of the store, which is dropped on return.
             if let Ok(Some(completion)) =
-                timeout(DRAIN_POLL_INTERVAL, self.context.pending.next()).await
+                timeout(DRAIN_POLL_INTERVAL, self.context.pending_io.next()).await
             {
                 self.on_completion(completion);
             }

@@ -104,8 +104,8 @@ pub(crate) async fn fetch_event(
     keyspace: KeyspaceId,
     position: Position,
 ) -> Result<Option<Arc<CachedEvent>>, Error> {
-    let pick = RecordSelector::After(Position::new(position.get().saturating_sub(1)));
-    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
+    let selector = RecordSelector::After(Position::new(position.get().saturating_sub(1)));
+    let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait: Duration::ZERO };
     let result = match store.records(request, Consistency::Linearizable).await {
         Err(Error::Rejected(KeyspaceError::RecordsDropped { .. })) => None,
         result => result?.records.into_iter().next(),
@@ -165,7 +165,7 @@ mod tests {
             CloudEvent::new("1", "/test", "x").unwrap().with("note", "7".repeat(9000)).unwrap();
         let mut cache = EventCache::default();
         for index in 1..3000 {
-            let (position, before) = (Position::new(index), Position::ZERO);
+            let (position, prev_position) = (Position::new(index), Position::ZERO);
             let (keyspace, stream, revision) =
                 (KeyspaceId::new(9), "7".into(), Revision::new(index));
             let (record, time) = (event.to_record(), Default::default());
@@ -174,7 +174,7 @@ mod tests {
                 stream,
                 revision,
                 position,
-                prev_position: before,
+                prev_position,
                 time,
                 record,
             }));

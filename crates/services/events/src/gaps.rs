@@ -60,9 +60,8 @@ async fn first_after(
     mut after: u64,
 ) -> Result<Option<u64>, Error> {
     loop {
-        let pick = RecordSelector::After(Position::new(after));
-        let request =
-            RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
+        let selector = RecordSelector::After(Position::new(after));
+        let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait: Duration::ZERO };
         match store.records(request, Consistency::Linearizable).await {
             Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                 after = oldest.get() - 1

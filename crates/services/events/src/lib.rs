@@ -10,6 +10,7 @@ mod app_view;
 mod blocked;
 mod consumers;
 mod delayed_events;
+mod delivery_service;
 mod dispatcher;
 mod dispatcher_registry;
 mod event;
@@ -20,7 +21,6 @@ mod keyspaces;
 mod notes;
 mod ordering_key;
 mod projections;
-mod push;
 mod rebuild_subscription;
 mod rebuilds;
 mod replies;
@@ -40,6 +40,7 @@ pub use blocked::{BlockCause, BlockedStatus};
 pub use delayed_events::{
     DelayedPage, cancel_delayed, find_delayed, list_delayed, timer_index_put, timer_is_absent,
 };
+pub use delivery_service::{AppExtension, DeliveryService, LocalApp};
 pub use dispatcher::{Ack, DeliveryFailure, InFlightEvent, PulledEvent, UnixClock, sleep_until};
 pub use event::{
     AttributeValue, CloudEvent, EventData, EventMessage, InvalidEventError, json_digest, same_json,
@@ -49,7 +50,6 @@ pub use gaps::position_at_or_before;
 pub use http_transport::http_transport;
 pub use keyspaces::AppKeyspaces;
 pub use projections::{ProjectionError, ProjectionStatus, Projections, RebuildStatus};
-pub use push::{AppExtension, DeliveryService, LocalApp};
 pub use replies::wait_for_reply;
 pub use restored::RESTORE_MARKER;
 pub use seek::{SeekResult, SeekTarget};

@@ -49,7 +49,7 @@ impl Subscriptions {
                      subscription first"
                 ));
             }
-            let Some(undelivered) = self.undelivered(&live, keyspace, removed).await? else {
+            let Some(undelivered) = self.find_undelivered(&live, keyspace, removed).await? else {
                 continue;
             };
             let (name, from) = (&removed.name, undelivered.from);
@@ -70,7 +70,7 @@ impl Subscriptions {
         for spec in new_specs.values() {
             let name = &spec.name;
             if let Some(old) = old_specs.get(name).filter(|old| old.on != spec.on)
-                && let Some(excluded) = self.excluded(&live, keyspace, old, spec).await?
+                && let Some(excluded) = self.find_newly_excluded(&live, keyspace, old, spec).await?
             {
                 let from = excluded.from;
                 notes.push(format!(
@@ -87,7 +87,8 @@ impl Subscriptions {
                 }
                 Some(_) => {}
                 None => {
-                    let Some(undelivered) = self.undelivered(&live, keyspace, spec).await? else {
+                    let Some(undelivered) = self.find_undelivered(&live, keyspace, spec).await?
+                    else {
                         continue;
                     };
                     notes.push(format!(
@@ -98,8 +99,10 @@ impl Subscriptions {
             }
         }
         notes.extend(match before {
-            Some(before) => delayed::notes(&*self.store, keyspace, before, after).await?,
-            None => self.replaced_while_down(keyspace, after).await?,
+            Some(before) => {
+                delayed::lost_consumer_notes(&*self.store, keyspace, before, after).await?
+            }
+            None => self.possible_rename_notes(keyspace, after).await?,
         });
         Ok(notes)
     }

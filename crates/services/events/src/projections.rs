@@ -81,20 +81,20 @@ impl Projections {
     /// # Errors
     /// Fails if the app does not exist or the store fails.
     pub async fn list(&self, app: &str) -> Result<Vec<ProjectionStatus>, ProjectionError> {
-        let (status, record) = (self.jobs.status(app).await?, self.jobs.app(app).await?);
+        let (status, manifest) = (self.jobs.status(app).await?, self.jobs.app(app).await?);
         let mut projections = Vec::new();
         for service in &status.services {
-            let spec = record.services.get(&service.name).filter(|spec| spec.data.is_some());
+            let spec = manifest.services.get(&service.name).filter(|spec| spec.data.is_some());
             let Some(spec) = spec else { continue };
-            let targets_service = |item: &&Subscription| {
-                item.to.as_ref().is_some_and(|to| to.service == service.name)
+            let targets_service = |subscription: &&Subscription| {
+                subscription.to.as_ref().is_some_and(|to| to.service == service.name)
             };
-            let feeds: Vec<&Subscription> =
-                record.subscriptions.values().filter(targets_service).collect();
-            if feeds.is_empty() {
+            let subscriptions: Vec<&Subscription> =
+                manifest.subscriptions.values().filter(targets_service).collect();
+            if subscriptions.is_empty() {
                 continue;
             }
-            projections.push(self.status(&record, service, spec, &feeds).await?);
+            projections.push(self.status(&manifest, service, spec, &subscriptions).await?);
         }
         Ok(projections)
     }
@@ -104,17 +104,19 @@ impl Projections {
         app: &App,
         service: &ServiceStatus,
         spec: &Service,
-        feeds: &[&Subscription],
+        subscriptions: &[&Subscription],
     ) -> Result<ProjectionStatus, ProjectionError> {
         let directories = &service.directories;
         let path = |number| spec.numbered_data_dir(0, number).unwrap_or_default();
         let position = min_position(
-            &self.subscription_statuses(app, feeds.iter().map(|item| (*item).clone())).await?,
+            &self
+                .subscription_statuses(app, subscriptions.iter().map(|item| (*item).clone()))
+                .await?,
         );
         let rebuild = match directories.next {
             None => None,
             Some(next) => {
-                let rebuilding = feeds.iter().map(|item| rebuild_spec(item, next, None));
+                let rebuilding = subscriptions.iter().map(|item| rebuild_spec(item, next, None));
                 let rebuilding = self.subscription_statuses(app, rebuilding).await?;
                 let (position, end) = (
                     min_position(&rebuilding),
@@ -194,7 +196,7 @@ impl Projections {
 }
 
 fn min_position(subscriptions: &[SubscriptionStatus]) -> u64 {
-    subscriptions.iter().map(|item| item.position).min().unwrap_or_default()
+    subscriptions.iter().map(|status| status.position).min().unwrap_or_default()
 }
 
 /// Returns the reason why the rebuild's instance cannot receive events.
@@ -202,8 +204,9 @@ fn instance_wait_reason(service: &ServiceStatus, directory: u32) -> Option<Strin
     if service.desired != JobState::Run {
         return Some("the service is stopped".to_owned());
     }
-    let rebuilding = service.instances.iter().filter(|item| item.instance.directory == directory);
-    let Some(newest) = rebuilding.max_by_key(|item| item.instance.serial()) else {
+    let rebuilding =
+        service.instances.iter().filter(|report| report.instance.directory == directory);
+    let Some(newest) = rebuilding.max_by_key(|report| report.instance.serial()) else {
         return Some("its instance is about to start".to_owned());
     };
     let (instance, status) = (&newest.instance, newest.status.as_ref());

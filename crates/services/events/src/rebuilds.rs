@@ -55,14 +55,14 @@ pub(crate) struct RebuildController {
     /// The latest status of the app's services.
     services: Vec<ServiceStatus>,
     pauses: BTreeMap<String, CutoverPause>,
-    retry_at: Option<Instant>,
+    cutover_retry_at: Option<Instant>,
 }
 
 /// A pause in delivery to a service's active instance, while the standby catches up.
 #[derive(Debug)]
 struct CutoverPause {
     directory: u32,
-    since: Instant,
+    started_at: Instant,
     /// The progress that the standby must reach. It is final once nothing is in flight to the
     /// active instance.
     target: Checkpoint,
@@ -86,14 +86,14 @@ impl RebuildController {
     ) -> Self {
         let (app, store, dispatchers) = (app.to_owned(), Arc::clone(store), dispatchers.clone());
         let (services, pauses, retry_at) = Default::default();
-        Self { app, keyspace, store, dispatchers, services, pauses, retry_at }
+        Self { app, keyspace, store, dispatchers, services, pauses, cutover_retry_at: retry_at }
     }
 
     /// Starts the controller and returns the channel on which it publishes the current view.
     /// Returns `None` if `tasks` is cancelled first.
     pub(crate) async fn spawn(
         mut self,
-        apps: watch::Receiver<Arc<App>>,
+        manifests: watch::Receiver<Arc<App>>,
         tasks: &Tasks,
     ) -> Option<watch::Receiver<Arc<DispatchView>>> {
         let shutdown = tasks.child();
@@ -108,7 +108,7 @@ impl RebuildController {
             watch = startup => watch,
         };
         // An earlier daemon may have left state behind.
-        let app = apps.borrow().clone();
+        let app = manifests.borrow().clone();
         self.delete_stale_state(&app).await;
         let first = self.view(&app);
         let (views, receiver) = watch::channel(Arc::new(first));
@@ -116,7 +116,7 @@ impl RebuildController {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {}
-                () = self.run(apps, watch, views) => {}
+                () = self.run(manifests, watch, views) => {}
             }
         });
         Some(receiver)
@@ -124,7 +124,7 @@ impl RebuildController {
 
     async fn run(
         mut self,
-        mut apps: watch::Receiver<Arc<App>>,
+        mut manifests: watch::Receiver<Arc<App>>,
         mut watch: StatusWatch,
         views: watch::Sender<Arc<DispatchView>>,
     ) {
@@ -133,16 +133,16 @@ impl RebuildController {
             let mut needs_cleanup = false;
             tokio::select! {
                 biased;
-                changed = apps.changed() => if changed.is_err() { return },
+                changed = manifests.changed() => if changed.is_err() { return },
                 differs = self.next_status(&mut watch) => needs_cleanup = differs,
                 () = sleep(POLL_INTERVAL), if is_rebuilding => {
-                    let app = apps.borrow().clone();
+                    let app = manifests.borrow().clone();
                     if let Err(error) = self.advance(&app).await {
                         tracing::warn!(app = self.app, %error, "failed to advance a rebuild; retrying");
                     }
                 }
             }
-            let view = self.view(&apps.borrow());
+            let view = self.view(&manifests.borrow());
             views.send_if_modified(|current| {
                 let differs = **current != view;
                 if differs {
@@ -151,7 +151,7 @@ impl RebuildController {
                 differs
             });
             if needs_cleanup {
-                let app = apps.borrow().clone();
+                let app = manifests.borrow().clone();
                 self.delete_stale_state(&app).await;
             }
         }
@@ -208,18 +208,18 @@ impl RebuildController {
         let statuses = self.live_statuses().await;
         for service in self.services.clone() {
             let Some(directory) = service.directories.next else { continue };
-            let feeds = app
+            let subscriptions = app
                 .subscriptions
                 .values()
                 .filter(|spec| spec.to.as_ref().is_some_and(|to| to.service == service.name));
-            let names: Vec<&str> = feeds.map(|spec| spec.name.as_str()).collect();
+            let names: Vec<&str> = subscriptions.map(|spec| spec.name.as_str()).collect();
             if let Some(reason) = self.abort_reason(&names, directory, &statuses).await? {
                 let jobs = Jobs::new(Arc::clone(&self.store));
                 jobs.abort_rebuild(&self.app, &service.name, &reason).await?;
                 continue;
             }
             if self.prepare_cutover(&service.name, directory, &names, &statuses).await? {
-                self.finish(&service.name, directory, &names).await?;
+                self.commit_cutover(&service.name, directory, &names).await?;
             }
         }
         Ok(())
@@ -252,7 +252,7 @@ impl RebuildController {
             count.count_only = true;
             if self.store.range(count, Consistency::Linearizable).await?.count > DEAD_LETTERS_MAX {
                 let status = statuses.iter().find(|status| status.name == rebuild);
-                let failure = status.and_then(|status| status.failure.as_ref());
+                let failure = status.and_then(|status| status.last_failure.as_ref());
                 let last = failure.map(|failure| format!("; last failure: {}", failure.reason));
                 let last = last.unwrap_or_default();
                 return Ok(Some(format!("it rejected more than {DEAD_LETTERS_MAX} events{last}")));
@@ -279,7 +279,7 @@ impl RebuildController {
         };
         let active_checkpoint = |base: &str| find(base).map(|status| status.checkpoint.clone());
         let Some(pause) = self.pauses.get_mut(service) else {
-            let is_backing_off = self.retry_at.is_some_and(|until| until > Instant::now());
+            let is_backing_off = self.cutover_retry_at.is_some_and(|until| until > Instant::now());
             if !is_backing_off
                 && covers(&active_checkpoint)
                 && self.is_nearly_caught_up(directory, names, statuses).await?
@@ -291,14 +291,14 @@ impl RebuildController {
                     target.backlogs.extend(base.backlogs);
                 }
                 let pause =
-                    CutoverPause { directory, since: Instant::now(), target, is_final: false };
+                    CutoverPause { directory, started_at: Instant::now(), target, is_final: false };
                 self.pauses.insert(service.to_owned(), pause);
             }
             return Ok(false);
         };
-        if pause.since.elapsed() > CUTOVER_TIMEOUT {
+        if pause.started_at.elapsed() > CUTOVER_TIMEOUT {
             self.pauses.remove(service);
-            self.retry_at = Some(Instant::now() + CUTOVER_RETRY_DELAY);
+            self.cutover_retry_at = Some(Instant::now() + CUTOVER_RETRY_DELAY);
             return Ok(false);
         }
         if names.iter().any(|base| find(base).is_some()) {
@@ -328,7 +328,7 @@ impl RebuildController {
         }))
     }
 
-    async fn finish(
+    async fn commit_cutover(
         &mut self,
         service: &str,
         directory: u32,

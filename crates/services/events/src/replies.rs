@@ -38,8 +38,8 @@ pub async fn wait_for_reply(
     };
     loop {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let (pick, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
-        let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait: remaining };
+        let (selector, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
+        let request = RecordsRequest { keyspace, selector, bytes_max, wait: remaining };
         let page = store.records(request, Consistency::Linearizable).await?;
         if let Some(reply) = page.records.iter().find(|record| is_reply(record)) {
             return Ok(Some(Arc::clone(reply)));

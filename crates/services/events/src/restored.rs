@@ -10,10 +10,13 @@ use crate::CloudEvent;
 
 /// The key that a restore writes into the keyspace of an app with sagas. Older keys come from the backup.
 pub const RESTORE_MARKER: &str = "sagas-restored";
-const ATTRIBUTE: &str = "synodrestored";
+const RESTORED_ATTRIBUTE: &str = "synodrestored";
 
 /// Returns the revision of the latest restore, or zero.
-pub(crate) async fn revision(store: &dyn Store, keyspace: KeyspaceId) -> Result<Revision, Error> {
+pub(crate) async fn last_restore_revision(
+    store: &dyn Store,
+    keyspace: KeyspaceId,
+) -> Result<Revision, Error> {
     let result = list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
     Ok(result.kvs.first().map_or(Revision::ZERO, |kv| kv.mod_revision))
 }
@@ -22,12 +25,16 @@ impl CloudEvent {
     /// Marks the event if `is_restored`, unless it has reached the limit of attributes.
     #[must_use]
     pub fn mark_restored(self, is_restored: bool) -> Self {
-        if is_restored { self.clone().with(ATTRIBUTE, "true").unwrap_or(self) } else { self }
+        if is_restored {
+            self.clone().with(RESTORED_ATTRIBUTE, "true").unwrap_or(self)
+        } else {
+            self
+        }
     }
 
     /// Returns whether the event may also have been published before a restore.
     #[must_use]
     pub fn is_restored(&self) -> bool {
-        self.attribute(ATTRIBUTE).is_some()
+        self.attribute(RESTORED_ATTRIBUTE).is_some()
     }
 }

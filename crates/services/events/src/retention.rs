@@ -14,15 +14,15 @@ use tokio::sync::watch;
 pub(crate) async fn run(
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
-    mut apps: watch::Receiver<Arc<App>>,
+    mut manifests: watch::Receiver<Arc<App>>,
 ) {
     let mut applied = None;
     loop {
-        let desired = apps.borrow_and_update().retention;
+        let desired = manifests.borrow_and_update().retention;
         if applied.replace(desired) != Some(desired) {
             set_retention(&*store, keyspace, desired).await;
         }
-        if apps.changed().await.is_err() {
+        if manifests.changed().await.is_err() {
             return pending().await;
         }
     }

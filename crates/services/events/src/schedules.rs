@@ -128,8 +128,8 @@ async fn publish_due(
     {
         times.clear();
     }
-    let restore = restored::revision(store, keyspace).await?;
-    let is_from_backup = stored.is_some_and(|kv| kv.mod_revision < restore);
+    let restore_revision = restored::last_restore_revision(store, keyspace).await?;
+    let is_from_backup = stored.is_some_and(|kv| kv.mod_revision < restore_revision);
     let events = times.iter().map(|time_ms| {
         build_event(&source, event, *time_ms)
             .map(|event| event.mark_restored(is_from_backup && *time_ms <= started_ms))
@@ -173,9 +173,9 @@ async fn is_last_finished(
     source: &str,
     kind: &str,
 ) -> Result<bool, Error> {
-    let pick = RecordSelector::Last(source.into());
+    let selector = RecordSelector::Last(source.into());
     let wait = std::time::Duration::ZERO;
-    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
+    let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait };
     let last = store.records(request, Consistency::Linearizable).await?;
     let Some(last) = last.records.first() else { return Ok(true) };
     let stored = list(store, keyspace, &[KeyRange::prefix(CHECKPOINTS_PREFIX)]).await?;

@@ -79,7 +79,7 @@ impl Subscriptions {
             SeekTarget::After(Position::ZERO) => earliest_position(&*self.store, keyspace).await?,
             SeekTarget::After(position) => position,
             SeekTarget::End => last,
-            SeekTarget::Time(at_ms) => self.low(keyspace, last, at_ms).await?,
+            SeekTarget::Time(at_ms) => self.last_position_before(keyspace, last, at_ms).await?,
         };
         for _ in 0..CONFLICT_ATTEMPTS {
             let (version, before) = self.load_checkpoint(keyspace, name).await?;
@@ -119,7 +119,7 @@ impl Subscriptions {
         open: &OpenRecord,
     ) -> Result<Op, SubscriptionError> {
         let live = self.live_statuses(app).await.into_iter().find(|status| status.name == name);
-        let failure = live.and_then(|status| status.failure);
+        let failure = live.and_then(|status| status.last_failure);
         let failure = failure.filter(|failure| failure.position == position.get());
         let (reason, attempts) = failure.map_or_else(
             || ("undelivered when the subscription was moved past it".to_owned(), 0),
@@ -163,21 +163,20 @@ impl Subscriptions {
     }
 
     /// Finds the last position whose event is older than `at_ms`, by binary search.
-    async fn low(
+    async fn last_position_before(
         &self,
         keyspace: KeyspaceId,
         last: Position,
         at_ms: u64,
     ) -> Result<Position, StoreError> {
-        let (mut before, mut high) = (0, last.get() + 1);
-        while high - before > 1 {
-            let middle = before + (high - before) / 2;
-            let pick = RecordSelector::After(Position::new(middle - 1));
-            let request =
-                RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
+        let (mut low, mut high) = (0, last.get() + 1);
+        while high - low > 1 {
+            let middle = low + (high - low) / 2;
+            let selector = RecordSelector::After(Position::new(middle - 1));
+            let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait: Duration::ZERO };
             let response = match self.store.records(request, Consistency::Linearizable).await {
                 Err(StoreError::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
-                    before = before.max((oldest.get() - 1).min(high - 1));
+                    low = low.max((oldest.get() - 1).min(high - 1));
                     continue;
                 }
                 response => response?,
@@ -186,9 +185,9 @@ impl Subscriptions {
                 .records
                 .first()
                 .is_some_and(|record| record.time.as_nanos() / 1_000_000 < at_ms);
-            if is_older { before = middle } else { high = middle }
+            if is_older { low = middle } else { high = middle }
         }
-        Ok(Position::new(before))
+        Ok(Position::new(low))
     }
 }
 

@@ -59,8 +59,8 @@ pub(crate) async fn oldest_retained(
     store: &dyn Store,
     keyspace: KeyspaceId,
 ) -> Result<Option<Position>, Error> {
-    let pick = RecordSelector::BackwardFrom(FIRST_POSITION);
-    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
+    let selector = RecordSelector::BackwardFrom(FIRST_POSITION);
+    let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {
         Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => Ok(Some(oldest)),
         Err(Error::Rejected(KeyspaceError::FuturePosition { .. })) | Ok(_) => Ok(None),
@@ -74,8 +74,8 @@ pub(crate) async fn oldest_retained(
 /// Fails if the store fails.
 pub async fn last_position(store: &dyn Store, keyspace: KeyspaceId) -> Result<Position, Error> {
     // The error for a future position contains the newest one.
-    let pick = RecordSelector::BackwardFrom(Position::new(u64::MAX));
-    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
+    let selector = RecordSelector::BackwardFrom(Position::new(u64::MAX));
+    let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {
         Err(Error::Rejected(KeyspaceError::FuturePosition { newest, .. })) => Ok(newest),
         Err(error) => Err(error),

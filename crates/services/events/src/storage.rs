@@ -67,9 +67,9 @@ pub struct DeadLetter {
 
 impl DeadLetter {
     /// Returns a record's event as JSON, or null if the record is not an event.
-    pub(crate) fn event_json(appended: &StoredRecord) -> Box<RawValue> {
+    pub(crate) fn event_json(record: &StoredRecord) -> Box<RawValue> {
         let mut json = Vec::new();
-        crate::event::write_record_json(appended, &mut json);
+        crate::event::write_record_json(record, &mut json);
         serde_json::from_slice(&json).unwrap_or_else(|_| RawValue::NULL.to_owned())
     }
 }
@@ -115,7 +115,11 @@ struct StoredOpenRecord {
 /// Commits a transaction that writes a checkpoint. The quota applies only if it also stores dead letters or copies.
 pub(crate) async fn commit_checkpoint(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
     let puts = txn.then.iter().filter(|op| matches!(op, Op::Put(_))).count();
-    if puts == 1 { AppKeyspaces::commit_reserved(store, txn).await } else { store.txn(txn).await }
+    if puts == 1 {
+        AppKeyspaces::commit_raising_quota(store, txn).await
+    } else {
+        store.txn(txn).await
+    }
 }
 
 pub(crate) fn encode_checkpoint(checkpoint: &Checkpoint) -> Vec<u8> {

@@ -150,7 +150,7 @@ pub enum SubscriptionError {
     #[error(
         "events of subscription {name} are sent to {to}; leave `to` out of its manifest to pull them"
     )]
-    NotPulled { name: String, to: String },
+    NotPullSubscription { name: String, to: String },
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -184,7 +184,7 @@ impl Subscriptions {
     ///
     /// # Errors
     /// Fails if the app needs events and the store has no streams.
-    pub fn check(&self, app: &App) -> Result<(), String> {
+    pub fn check_store_support(&self, app: &App) -> Result<(), String> {
         let has_events =
             !app.subscriptions.is_empty() || !app.schedules.is_empty() || !app.sagas.is_empty();
         if !has_events || self.store.capabilities().streams {
@@ -247,20 +247,22 @@ impl Subscriptions {
             let mut statuses = Vec::new();
             for spec in app.subscriptions.values() {
                 let live_status = live.iter().find(|live_status| live_status.name == spec.name);
-                let (mut checkpoint, read) = match live_status {
-                    Some(live_status) => (live_status.checkpoint.clone(), Some(live_status.read)),
+                let (mut checkpoint, read_position) = match live_status {
+                    Some(live_status) => {
+                        (live_status.checkpoint.clone(), Some(live_status.read_position))
+                    }
                     None => {
                         let (version, stored) = self.load_checkpoint(keyspace, &spec.name).await?;
-                        let read = (version != Revision::ZERO).then_some(stored.done);
-                        (stored, read)
+                        let read_position = (version != Revision::ZERO).then_some(stored.done);
+                        (stored, read_position)
                     }
                 };
                 // A blocked subscription reads nothing, so it has not noticed the gap itself.
-                if let Some((read, oldest)) = read.zip(oldest) {
-                    checkpoint.record_removed((self.now_ms)(), read, oldest);
+                if let Some((read_position, oldest)) = read_position.zip(oldest) {
+                    checkpoint.record_removed((self.now_ms)(), read_position, oldest);
                 }
                 let dead = self.count_dead(keyspace, &spec.name).await?;
-                let after = read.unwrap_or(checkpoint.done).get();
+                let after = read_position.unwrap_or(checkpoint.done).get();
                 let unread = count_positions(&*self.store, keyspace, after, last.get()).await?;
                 statuses.push(build_status(spec, &checkpoint, live_status, unread, dead));
             }
@@ -453,8 +455,8 @@ impl Subscriptions {
         keyspace: KeyspaceId,
         done: Position,
     ) -> Result<Position, StoreError> {
-        let (pick, wait) = (RecordSelector::After(done), Duration::ZERO);
-        let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
+        let (selector, wait) = (RecordSelector::After(done), Duration::ZERO);
+        let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait };
         match self.store.records(request, Consistency::Linearizable).await {
             Err(StoreError::Rejected(KeyspaceError::RecordsDropped { oldest })) => Ok(oldest),
             result => Ok(result?.records.first().map_or(done.next(), |record| record.position)),
@@ -464,7 +466,7 @@ impl Subscriptions {
 
 fn require_pull(spec: &Subscription) -> Result<(), SubscriptionError> {
     match format_target(spec) {
-        Some(to) => Err(SubscriptionError::NotPulled { name: spec.name.clone(), to }),
+        Some(to) => Err(SubscriptionError::NotPullSubscription { name: spec.name.clone(), to }),
         None => Ok(()),
     }
 }
@@ -481,11 +483,11 @@ fn build_status(
     unread: u64,
     dead: u64,
 ) -> SubscriptionStatus {
-    let stored = || {
+    let count_stored_open = || {
         let backlogs = checkpoint.backlogs.values().map(|backlogs| backlogs.count);
         checkpoint.open.len() as u64 + backlogs.sum::<u64>()
     };
-    let open = live_status.map_or_else(stored, |live_status| live_status.open);
+    let open = live_status.map_or_else(count_stored_open, |live_status| live_status.open_count);
     let held = checkpoint.open.iter().filter(|(_, open)| open.is_held);
     let lag = unread + open;
     let wait_reason =
@@ -503,7 +505,7 @@ fn build_status(
         held: held.map(|(position, _)| position.get()).collect(),
         dead,
         wait_reason: live_status.and_then(|live_status| live_status.wait_reason.clone()),
-        failure: live_status.and_then(|live_status| live_status.failure.clone()),
+        failure: live_status.and_then(|live_status| live_status.last_failure.clone()),
         in_flight: live_status.map(|live_status| live_status.in_flight.clone()).unwrap_or_default(),
         removed: checkpoint.removed.map(Into::into),
         blocked,

@@ -117,8 +117,9 @@ async fn publish_due(
         }
         order::sort(&mut due);
         // The old store may have published the timers of a backup that came due before this daemon started.
-        let restore = restored::revision(store, keyspace).await?;
-        let is_restored = |kv: &KeyValue| kv.mod_revision < restore && due_ms(kv) <= started_ms;
+        let restore_revision = restored::last_restore_revision(store, keyspace).await?;
+        let is_restored =
+            |kv: &KeyValue| kv.mod_revision < restore_revision && due_ms(kv) <= started_ms;
         return publish_in_order(store, keyspace, &due, &is_restored).await;
     }
     let next_ms = page.kvs.first().map(|kv| due_ms(kv));

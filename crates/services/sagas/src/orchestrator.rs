@@ -657,7 +657,7 @@ async fn write(
     keyspace: KeyspaceId,
     txn: Txn,
 ) -> Result<Option<Revision>, Error> {
-    let response = AppKeyspaces::commit_reserved(store, txn).await?;
+    let response = AppKeyspaces::commit_raising_quota(store, txn).await?;
     let changed = response.changed.iter().find(|(changed, _)| *changed == keyspace);
     Ok(changed.filter(|_| response.succeeded).map(|(_, revision)| *revision))
 }

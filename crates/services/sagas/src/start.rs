@@ -82,7 +82,7 @@ pub(crate) async fn insert_record(
     let txn = Txn::new(ops).when(is_new);
     // A nested saga is part of work that was already admitted.
     let result = match id::parent(id) {
-        Some(_) => AppKeyspaces::commit_reserved(store, txn).await,
+        Some(_) => AppKeyspaces::commit_raising_quota(store, txn).await,
         None => store.txn(txn).await,
     };
     match result {

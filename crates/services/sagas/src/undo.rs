@@ -59,7 +59,7 @@ pub(crate) async fn undo_saga(
         }
         ops.push(Op::Put(Put::new(keyspace, &*key, record.encode())));
         let is_unchanged = Compare { keyspace, range: KeyRange::key(&*key), check };
-        match AppKeyspaces::commit_reserved(store, Txn::new(ops).when(is_unchanged)).await {
+        match AppKeyspaces::commit_raising_quota(store, Txn::new(ops).when(is_unchanged)).await {
             Ok(response) if response.succeeded => {
                 return Ok(SagaPresence::Running { is_new: false });
             }

@@ -196,7 +196,7 @@ impl From<SubscriptionError> for Problem {
             SubscriptionError::EventRemoved { .. } => ProblemKind::EventsGone,
             SubscriptionError::NoDeadLetter { .. } => ProblemKind::DeadLetterNotFound,
             SubscriptionError::NothingToSkip { .. } => ProblemKind::NothingToSkip,
-            SubscriptionError::NotPulled { .. } => ProblemKind::EventsNotPulled,
+            SubscriptionError::NotPullSubscription { .. } => ProblemKind::EventsNotPulled,
             SubscriptionError::NotServed { .. } => ProblemKind::EventsServedElsewhere,
             SubscriptionError::Store(error) => return error.into(),
         };

@@ -48,7 +48,7 @@ pub(super) struct CheckpointWriter {
     read_position: Position,
     /// The time at which the delivery first read past `read_position`.
     unsaved_scan_since_ms: Option<u64>,
-    dead: VecDeque<PendingDeadLetter>,
+    pending_dead: VecDeque<PendingDeadLetter>,
     /// The size of the cached events in `dead`.
     dead_bytes: usize,
     is_dirty: bool,
@@ -67,7 +67,7 @@ pub(super) struct CheckpointWriter {
 /// An unsaved dead letter, with its event if that is cached.
 #[derive(Clone, Debug)]
 pub(super) struct PendingDeadLetter {
-    pub(super) dead: DeadLetter,
+    pub(super) letter: DeadLetter,
     pub(super) cached: Option<Arc<CachedEvent>>,
 }
 
@@ -79,8 +79,8 @@ impl PendingDeadLetter {
     /// Marks the event as unfinished, so that it is retried if the daemon stops before the dead
     /// letter is stored.
     fn mark_open(&self, checkpoint: &mut Checkpoint) {
-        let open = OpenRecord { first_failure_ms: self.dead.since_ms, ..OpenRecord::default() };
-        checkpoint.open.insert(Position::new(self.dead.position), open);
+        let open = OpenRecord { first_failure_ms: self.letter.since_ms, ..OpenRecord::default() };
+        checkpoint.open.insert(Position::new(self.letter.position), open);
     }
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct SaveResult {
     /// The number of dead letters in the write.
     dead_letters: usize,
     /// The dead letters or copies did not fit into the quota.
-    is_full: bool,
+    quota_exceeded: bool,
     checkpoint: Checkpoint,
     /// The new version of the checkpoint, or `None` if another writer changed it first.
     version: Result<Option<Revision>, Error>,
@@ -119,12 +119,12 @@ impl CheckpointWriter {
 
     /// Adopts a moved checkpoint. Keeps the unsaved dead letters whose events are not redelivered.
     pub(super) fn reset_to(&mut self, stored: &VersionedCheckpoint) {
-        let mut dead = std::mem::take(&mut self.dead);
+        let mut dead = std::mem::take(&mut self.pending_dead);
         dead.retain(|pending| {
-            stored.checkpoint.is_finished(Position::new(pending.dead.position), None)
+            stored.checkpoint.is_finished(Position::new(pending.letter.position), None)
         });
         let dead_bytes = dead.iter().map(PendingDeadLetter::len).sum();
-        *self = Self { dead, dead_bytes, ..Self::new(stored) };
+        *self = Self { pending_dead: dead, dead_bytes, ..Self::new(stored) };
     }
 
     /// Records that an attempt succeeded or failed.
@@ -157,12 +157,12 @@ impl CheckpointWriter {
             pending.cached = None;
         }
         self.dead_bytes += pending.len();
-        self.dead.push_back(pending);
+        self.pending_dead.push_back(pending);
     }
 
     /// Returns whether delivery must wait until dead letters are stored.
     pub(super) fn is_backlogged(&self) -> bool {
-        self.dead.len() >= PENDING_DEAD_MAX
+        self.pending_dead.len() >= PENDING_DEAD_MAX
     }
 
     /// Makes the next write urgent, because delivery is stopping.
@@ -186,7 +186,7 @@ impl CheckpointWriter {
 
     /// Returns whether a write is in flight or needed.
     pub(super) fn is_busy(&self) -> bool {
-        self.is_writing || (!self.has_conflict && (self.is_dirty || !self.dead.is_empty()))
+        self.is_writing || (!self.has_conflict && (self.is_dirty || !self.pending_dead.is_empty()))
     }
 
     /// Starts a write if one is due. Otherwise returns the time at which one will be.
@@ -210,12 +210,12 @@ impl CheckpointWriter {
         if now_ms < next_ms {
             return Some(next_ms);
         }
-        let dead_letters = self.batch();
+        let dead_letters = self.next_dead_letter_batch();
         let (copies, removed) = (self.base.copies.clone(), self.removed);
         let mut checkpoint = Checkpoint { copies, removed, ..delivery.checkpoint() };
         // Dead letters outside this batch stay open, so that their events are retried after a
         // crash.
-        self.dead
+        self.pending_dead
             .iter()
             .skip(dead_letters.len())
             .for_each(|pending| pending.mark_open(&mut checkpoint));
@@ -227,7 +227,7 @@ impl CheckpointWriter {
             (copies.has_more, read_position, None);
         self.is_writing = true;
         self.next_write_ms = now_ms + INTERVAL_MIN_MS;
-        let has_more = copies.has_more || dead_letters.len() < self.dead.len();
+        let has_more = copies.has_more || dead_letters.len() < self.pending_dead.len();
         self.throttled_until_ms = if has_more { 0 } else { now_ms + interval_ms(&checkpoint) };
         let commit = CheckpointCommit {
             store: Arc::clone(&context.store),
@@ -236,7 +236,7 @@ impl CheckpointWriter {
             version: self.version,
             base: Arc::clone(&self.base),
         };
-        context.pending.push(Box::pin(async move {
+        context.pending_io.push(Box::pin(async move {
             let saved = commit.run(checkpoint, dead_letters, copies).await;
             IoCompletion::Saved { name: commit.name, saved }
         }));
@@ -270,10 +270,11 @@ impl CheckpointWriter {
         self.last_error = failed.map(|error| format!("failed to store the checkpoint: {error}"));
         match saved.version {
             Ok(Some(version)) => {
-                let stored = self.dead.drain(..saved.dead_letters);
+                let stored = self.pending_dead.drain(..saved.dead_letters);
                 self.dead_bytes -= stored.map(|pending| pending.len()).sum::<usize>();
-                if saved.is_full {
-                    self.last_error = (!self.dead.is_empty()).then(|| QUOTA_EXCEEDED.to_owned());
+                if saved.quota_exceeded {
+                    self.last_error =
+                        (!self.pending_dead.is_empty()).then(|| QUOTA_EXCEEDED.to_owned());
                     self.next_write_ms = now_ms + RETRY_DELAY_MS;
                 }
                 self.version = version;
@@ -288,9 +289,13 @@ impl CheckpointWriter {
         }
     }
 
-    fn batch(&self) -> Vec<PendingDeadLetter> {
+    fn next_dead_letter_batch(&self) -> Vec<PendingDeadLetter> {
         let mut fits = batch_limiter();
-        self.dead.iter().take_while(|pending| fits(pending.cached.as_deref())).cloned().collect()
+        self.pending_dead
+            .iter()
+            .take_while(|pending| fits(pending.cached.as_deref()))
+            .cloned()
+            .collect()
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct DispatchContext {
     pub(super) retention: Retention,
     pub(super) cache: EventCache,
     /// The I/O operations in flight.
-    pub(super) pending: FuturesUnordered<BoxFuture<'static, IoCompletion>>,
+    pub(super) pending_io: FuturesUnordered<BoxFuture<'static, IoCompletion>>,
     pending_reads: BTreeSet<PageRequest>,
     /// After a failed read, no read starts before this time.
     retry_at_ms: u64,
@@ -55,7 +55,7 @@ pub(crate) struct PageRequest {
     pub(super) long_poll: bool,
 }
 
-/// The result of an operation in [`DispatchContext::pending`].
+/// The result of an operation in [`DispatchContext::pending_io`].
 pub(crate) enum IoCompletion {
     Pushed {
         name: Arc<str>,
@@ -99,7 +99,7 @@ impl DispatchContext {
             now_ms,
             retention,
             cache,
-            pending,
+            pending_io: pending,
             pending_reads,
             retry_at_ms,
         }
@@ -112,7 +112,7 @@ impl DispatchContext {
             return;
         }
         let (store, keyspace, app) = (Arc::clone(&self.store), self.keyspace, Arc::clone(app));
-        self.pending.push(Box::pin(async move {
+        self.pending_io.push(Box::pin(async move {
             let mut backoff = StoreBackoff::default();
             while let Err(error) = init_checkpoints(&*store, keyspace, &app).await {
                 tracing::warn!(app = app.name, %error, "failed to initialize subscriptions; retrying");
@@ -132,11 +132,11 @@ impl DispatchContext {
             return Ok(());
         }
         let wait = if page.long_poll { LONG_POLL_TIMEOUT } else { Duration::ZERO };
-        let (pick, bytes_max) = (RecordSelector::After(page.after), PAGE_BYTES);
-        let request = RecordsRequest { keyspace: self.keyspace, selector: pick, bytes_max, wait };
+        let (selector, bytes_max) = (RecordSelector::After(page.after), PAGE_BYTES);
+        let request = RecordsRequest { keyspace: self.keyspace, selector, bytes_max, wait };
         let (store, app) = (Arc::clone(&self.store), Arc::clone(&self.app));
         let keyspace = self.keyspace;
-        self.pending.push(Box::pin(async move {
+        self.pending_io.push(Box::pin(async move {
             let result = store.records(request, Consistency::Linearizable).await;
             let oldest = match &result {
                 Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => Ok(Some(*oldest)),
@@ -182,7 +182,7 @@ impl DispatchContext {
         let (store, keyspace) = (Arc::clone(&self.store), self.keyspace);
         let (transport, app) = (Arc::clone(&self.transport), Arc::clone(&self.app));
         let (subscription, name) = (Arc::clone(subscription), Arc::clone(name));
-        self.pending.push(Box::pin(async move {
+        self.pending_io.push(Box::pin(async move {
             let cached = match cached {
                 None => fetch_event(&*store, keyspace, sent.position).await,
                 cached => Ok(cached),
@@ -209,7 +209,7 @@ impl DispatchContext {
         let cached_events = sent.iter().map(|sent| (*sent, self.cache.get(sent.position)));
         let cached_events: Vec<_> = cached_events.collect();
         let (store, keyspace, name) = (Arc::clone(&self.store), self.keyspace, Arc::clone(name));
-        self.pending.push(Box::pin(async move {
+        self.pending_io.push(Box::pin(async move {
             let (mut pulled, mut removed) = (Vec::new(), Vec::new());
             let (mut bytes, mut excess) = (0, Vec::new());
             for (index, (DeliveryAttempt { position, attempt }, cached)) in

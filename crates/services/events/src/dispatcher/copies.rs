@@ -116,10 +116,10 @@ mod tests {
     #[test]
     fn needs_no_copy_if_retention_outlasts_retries() {
         let age = Some(Duration::from_secs(60));
-        let old = Retention { age, ..Retention::default() };
+        let by_age = Retention { age, ..Retention::default() };
         let check = |retention, at_ms| may_be_removed(retention, at_ms, 100_000);
-        assert_eq!([39_999, 40_000].map(|at_ms| check(old, Some(at_ms))), [true, false]);
-        assert!(check(old, None), "the event's age is unknown");
-        assert!(check(Retention { count: Some(9), ..old }, Some(99_999)));
+        assert_eq!([39_999, 40_000].map(|at_ms| check(by_age, Some(at_ms))), [true, false]);
+        assert!(check(by_age, None), "the event's age is unknown");
+        assert!(check(Retention { count: Some(9), ..by_age }, Some(99_999)));
     }
 }

@@ -26,16 +26,9 @@ pub(super) fn stored_leases(
         .iter()
         .filter_map(|(position, open)| Some((*position, open.lease.as_ref()?)));
     lease.map(move |(position, lease)| {
-        let since_ms = lease.sent_ms.min(now_ms);
-        let until_ms = lease.deadline_ms.min(now_ms.saturating_add(timeout_ms));
-        (
-            position,
-            DeliveryLease {
-                sent_ms: since_ms,
-                deadline_ms: until_ms,
-                holders: lease.holders.clone(),
-            },
-        )
+        let sent_ms = lease.sent_ms.min(now_ms);
+        let deadline_ms = lease.deadline_ms.min(now_ms.saturating_add(timeout_ms));
+        (position, DeliveryLease { sent_ms, deadline_ms, holders: lease.holders.clone() })
     })
 }
 
@@ -111,11 +104,12 @@ mod tests {
 
     use super::*;
 
-    fn checkpoint(lease: &[(u64, u64, u64)]) -> Checkpoint {
-        let open = lease.iter().map(|(position, since_ms, until_ms)| {
+    fn checkpoint(leases: &[(u64, u64, u64)]) -> Checkpoint {
+        let open = leases.iter().map(|(position, sent_ms, deadline_ms)| {
             let holders = ["old".to_owned()].into();
-            let lease = Some(DeliveryLease { sent_ms: *since_ms, deadline_ms: *until_ms, holders });
-            (Position::new(*position), OpenRecord { lease, ..OpenRecord::default() })
+            let leases =
+                Some(DeliveryLease { sent_ms: *sent_ms, deadline_ms: *deadline_ms, holders });
+            (Position::new(*position), OpenRecord { lease: leases, ..OpenRecord::default() })
         });
         Checkpoint { open: open.collect(), ..Checkpoint::default() }
     }

@@ -65,12 +65,12 @@ pub(super) struct PullQueue {
 #[derive(Debug)]
 struct PullLease {
     /// The attempt, or `None` after a restart until delivery reaches the event again.
-    sent: Option<DeliveryAttempt>,
+    attempt: Option<DeliveryAttempt>,
     claim: DeliveryLease,
     /// Whether the holder has appeared in `live_instances`. A new instance may pull before it does.
     holder_seen: bool,
     /// An acknowledgement that arrived while `sent` was `None`.
-    ack: Option<Ack>,
+    deferred_ack: Option<Ack>,
 }
 
 /// The effect of an acknowledgement.
@@ -87,7 +87,8 @@ pub(super) enum AckResult {
 impl PullQueue {
     /// Creates a queue with the leases that the previous daemon granted.
     pub(super) fn new(claim: impl Iterator<Item = (Position, DeliveryLease)>) -> Self {
-        let lease = |claim| PullLease { sent: None, claim, holder_seen: true, ack: None };
+        let lease =
+            |claim| PullLease { attempt: None, claim, holder_seen: true, deferred_ack: None };
         let leased = claim.map(|(position, claim)| (position, lease(claim)));
         Self { leased: leased.collect(), ..Self::default() }
     }
@@ -126,8 +127,8 @@ impl PullQueue {
             self.ready.insert(sent.position, sent);
             return None;
         };
-        lease.sent = Some(sent);
-        let ack = lease.ack?;
+        lease.attempt = Some(sent);
+        let ack = lease.deferred_ack?;
         self.leased.remove(&sent.position);
         Some(ack)
     }
@@ -152,12 +153,12 @@ impl PullQueue {
     ) -> AckResult {
         if let Some(lease) = self.leased.get_mut(&position) {
             let held_by_other = sender
-                .is_some_and(|sender| lease.claim.holders.iter().any(|owner| owner != sender));
+                .is_some_and(|sender| lease.claim.holders.iter().any(|holder| holder != sender));
             if held_by_other && ack != Ack::Accepted {
                 return AckResult::NotHolder;
             }
-            let Some(sent) = lease.sent else {
-                lease.ack = Some(ack);
+            let Some(sent) = lease.attempt else {
+                lease.deferred_ack = Some(ack);
                 return AckResult::Deferred;
             };
             self.leased.remove(&position);
@@ -177,12 +178,12 @@ impl PullQueue {
 
     /// Ends a lease.
     pub(super) fn release(&mut self, position: Position) -> Option<DeliveryAttempt> {
-        self.leased.remove(&position)?.sent
+        self.leased.remove(&position)?.attempt
     }
 
     /// Cancels the lease of an attempt that did not fit into its response. Returns the attempt to offer again.
     pub(super) fn cancel(&mut self, sent: DeliveryAttempt) -> Option<DeliveryAttempt> {
-        let current = self.leased.get(&sent.position)?.sent;
+        let current = self.leased.get(&sent.position)?.attempt;
         if current.is_none_or(|current| current == sent) {
             self.release(sent.position)
         } else {
@@ -241,7 +242,7 @@ impl PullQueue {
                 deadline_ms: until_ms,
                 holders: Arc::clone(&holder),
             };
-            let lease = PullLease { sent: Some(next), claim, holder_seen, ack: None };
+            let lease = PullLease { attempt: Some(next), claim, holder_seen, deferred_ack: None };
             self.leased.insert(position, lease);
             sent.push(next);
         }
@@ -257,6 +258,6 @@ impl PullQueue {
     /// Drops the attempts when the subscription restarts. Leases and waiting requests remain.
     pub(super) fn reset(&mut self) {
         self.ready.clear();
-        self.leased.values_mut().for_each(|lease| lease.sent = None);
+        self.leased.values_mut().for_each(|lease| lease.attempt = None);
     }
 }

@@ -40,11 +40,11 @@ pub(crate) struct LiveStatus {
     pub(crate) on: Vec<String>,
     pub(crate) checkpoint: Checkpoint,
     /// The last position that was scanned. `open` counts the unfinished events up to it.
-    pub(crate) read: Position,
-    pub(crate) open: u64,
+    pub(crate) read_position: Position,
+    pub(crate) open_count: u64,
     /// The reason why pending events are not being sent.
     pub(crate) wait_reason: Option<String>,
-    pub(crate) failure: Option<DeliveryFailure>,
+    pub(crate) last_failure: Option<DeliveryFailure>,
     /// The last failure of each unfinished event.
     pub(crate) failures: Arc<BTreeMap<Position, DeliveryFailure>>,
     pub(crate) in_flight: Vec<InFlightEvent>,
@@ -86,13 +86,13 @@ pub(super) struct SubscriptionState {
     types: TypeFilter,
     /// The event attribute that holds the ordering key.
     key_attribute: Option<String>,
-    stored: VersionedCheckpoint,
+    stored_checkpoint: VersionedCheckpoint,
     delivery: Delivery,
     writer: CheckpointWriter,
     /// Pushes that await a response.
     in_flight: BTreeMap<Position, (DeliveryAttempt, DeliveryLease)>,
     outage: OutageQueue,
-    inherited: InheritedLeases,
+    inherited_leases: InheritedLeases,
     pulls: PullQueue,
     consumers: Consumers,
     consumers_changed: bool,
@@ -132,10 +132,10 @@ impl SubscriptionState {
             delivery: Delivery::new(policy(spec), checkpoint.clone()),
             writer: CheckpointWriter::new(stored),
             spec: Arc::new(spec.clone()),
-            stored: stored.clone(),
+            stored_checkpoint: stored.clone(),
             in_flight,
             outage,
-            inherited,
+            inherited_leases: inherited,
             pulls,
             consumers: view.consumers_of(spec),
             consumers_changed: false,
@@ -169,9 +169,9 @@ impl SubscriptionState {
         let consumers = view.consumers_of(spec);
         self.consumers_changed |= consumers.newest_serial > self.consumers.newest_serial;
         self.consumers = consumers;
-        self.inherited.set_live_instances(&view.live_instances);
+        self.inherited_leases.set_live_instances(&view.live_instances);
         self.pulls.set_live_instances(&view.live_instances);
-        self.stored = stored.clone();
+        self.stored_checkpoint = stored.clone();
         // A subscription that is re-added while it drains keeps its state, so that two deliveries
         // of one event never overlap.
         self.is_retired = false;
@@ -202,7 +202,7 @@ impl SubscriptionState {
     /// Returns the leases of all events in flight.
     fn leases(&self) -> impl Iterator<Item = (Position, &DeliveryLease)> {
         let pushed = self.in_flight.iter().map(|(position, (_, lease))| (*position, lease));
-        pushed.chain(self.inherited.leases()).chain(self.pulls.leases())
+        pushed.chain(self.inherited_leases.leases()).chain(self.pulls.leases())
     }
 
     /// Returns whether a push is in flight or progress is unsaved.
@@ -235,7 +235,7 @@ impl SubscriptionState {
         if let Some(sent) = self.outage.take_probe(now_ms) {
             self.push(now_ms, sent, context);
         }
-        while let Some(sent) = self.inherited.pop_expired(now_ms) {
+        while let Some(sent) = self.inherited_leases.pop_expired(now_ms) {
             self.push_or_defer(now_ms, sent, context);
         }
         while let Some((sent, reason)) = self.pulls.pop_expired(now_ms) {
@@ -253,17 +253,17 @@ impl SubscriptionState {
         let retry_at_ms = self.start_reads(now_ms, context);
         let save_ms = self.writer.tick(now_ms, &self.spec, &self.delivery, context);
         let due_ms = self.delivery.next_timeout();
-        let expiry_ms = self.inherited.next_expiry().map(|(until_ms, _)| until_ms);
+        let expiry_ms = self.inherited_leases.next_expiry().map(|(until_ms, _)| until_ms);
         let others = [self.outage.next_probe_ms(), expiry_ms, self.pulls.next_wakeup_ms()];
         others.into_iter().chain([retry_at_ms, save_ms, due_ms]).flatten().min()
     }
 
     /// Applies an operator's changes to the stored checkpoint. A moved position triggers a restart.
     fn apply_external_changes(&mut self, now_ms: u64, context: &mut DispatchContext) {
-        if !self.writer.is_behind(self.stored.version) {
+        if !self.writer.is_behind(self.stored_checkpoint.version) {
             return;
         }
-        let Some(decisions) = self.writer.rebase(&self.stored) else {
+        let Some(decisions) = self.writer.rebase(&self.stored_checkpoint) else {
             self.is_draining = true;
             return;
         };
@@ -275,7 +275,7 @@ impl SubscriptionState {
                 decision => self.step(now_ms, decision, context),
             }
         }
-        if self.delivery.checkpoint() != self.stored.checkpoint {
+        if self.delivery.checkpoint() != self.stored_checkpoint.checkpoint {
             self.writer.mark_dirty();
         }
     }
@@ -283,7 +283,7 @@ impl SubscriptionState {
     /// Drops a failing event that an operator skipped. The response to an attempt in flight is ignored.
     fn abandon(&mut self, now_ms: u64, position: Position, context: &mut DispatchContext) {
         self.in_flight.remove(&position);
-        self.inherited.remove(position);
+        self.inherited_leases.remove(position);
         self.pulls.remove(position);
         // The event may be the probe that the others wait for, so they probe again.
         for sent in self.outage.release_all() {
@@ -297,7 +297,7 @@ impl SubscriptionState {
     /// Restarts delivery from the current manifest and checkpoint, if they require it and nothing
     /// is in flight.
     pub(super) fn restart_if_needed(&mut self) {
-        let is_moved = self.writer.is_moved(&self.stored);
+        let is_moved = self.writer.is_moved(&self.stored_checkpoint);
         // Detect a move here and not only in the following `tick`, because no further wakeup may
         // come.
         self.is_draining |=
@@ -308,15 +308,15 @@ impl SubscriptionState {
         }
         let mut checkpoint = self.delivery.checkpoint();
         if is_moved {
-            checkpoint = self.stored.checkpoint.clone();
-            self.writer.reset_to(&self.stored);
+            checkpoint = self.stored_checkpoint.checkpoint.clone();
+            self.writer.reset_to(&self.stored_checkpoint);
         }
         self.types = TypeFilter::new(&self.spec.on);
         self.key_attribute = key_attribute(&checkpoint, &self.spec);
         self.delivery = Delivery::new(policy(&self.spec), checkpoint);
         Arc::make_mut(&mut self.failures).retain(|position, _| self.delivery.is_open(*position));
         self.outage = OutageQueue::default();
-        self.inherited.reset();
+        self.inherited_leases.reset();
         self.pulls.reset();
         (self.pending_read, self.pending_backlog_read, self.is_draining) = (None, None, false);
     }
@@ -422,7 +422,7 @@ impl SubscriptionState {
     pub(super) fn on_clock_jump(&mut self, ahead_ms: u64) {
         self.delivery.on_clock_jump(ahead_ms);
         self.pulls.on_clock_jump(ahead_ms);
-        self.inherited.on_clock_jump(ahead_ms);
+        self.inherited_leases.on_clock_jump(ahead_ms);
         self.writer.mark_dirty();
     }
 
@@ -581,7 +581,7 @@ impl SubscriptionState {
                 at_ms: now_ms,
                 event: RawValue::NULL.to_owned(),
             };
-            self.writer.on_dead(PendingDeadLetter { dead, cached });
+            self.writer.on_dead(PendingDeadLetter { letter: dead, cached });
         }
         if self.is_draining {
             return;
@@ -591,7 +591,7 @@ impl SubscriptionState {
             // A lease from a pull stays valid after the subscription gains a `to`.
             if self.spec.to.is_none() || self.pulls.is_leased(sent.position) {
                 acked.extend(self.pulls.on_ready(sent).map(|ack| (sent, ack)));
-            } else if !self.inherited.try_defer(now_ms, sent) {
+            } else if !self.inherited_leases.try_defer(now_ms, sent) {
                 self.push_or_defer(now_ms, sent, context);
             }
         }
@@ -623,10 +623,10 @@ impl SubscriptionState {
             name: self.name.to_string(),
             on: self.spec.on.clone(),
             checkpoint: Checkpoint { removed, ..self.delivery.checkpoint() },
-            read: self.delivery.read_position(),
-            open: self.delivery.count_open(),
+            read_position: self.delivery.read_position(),
+            open_count: self.delivery.count_open(),
             wait_reason: self.wait_reason(),
-            failure: self.last_failure.clone(),
+            last_failure: self.last_failure.clone(),
             failures: Arc::clone(&self.failures),
             // A deadline of zero means that the holder has exited and the event is about to be
             // retried.
@@ -649,7 +649,7 @@ impl SubscriptionState {
         if let Some(reason) = self.outage.reason() {
             return Some(reason.clone());
         }
-        if let Some((until_ms, position)) = self.inherited.next_expiry() {
+        if let Some((until_ms, position)) = self.inherited_leases.next_expiry() {
             let until =
                 humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(until_ms));
             return Some(format!(

@@ -30,7 +30,7 @@ pub fn json_digest(seed: u64, json: &[u8]) -> u64 {
 fn canonical(json: &[u8]) -> Option<Vec<u8>> {
     let valid: &RawValue = serde_json::from_slice(json).ok()?;
     let mut rewriter = Canonicalizer { rest: valid.get(), out: Vec::with_capacity(json.len()) };
-    rewriter.value(0)?;
+    rewriter.write_value(0)?;
     Some(rewriter.out)
 }
 
@@ -54,46 +54,46 @@ impl<'a> Canonicalizer<'a> {
         token
     }
 
-    fn copy(&mut self, len: usize) {
+    fn copy_token(&mut self, len: usize) {
         let token = self.take(len);
         self.out.extend_from_slice(token.as_bytes());
     }
 
-    fn value(&mut self, depth: usize) -> Option<()> {
+    fn write_value(&mut self, depth: usize) -> Option<()> {
         match self.peek()? {
             b'[' | b'{' if depth == DEPTH_MAX => return None,
-            b'[' => self.array(depth + 1)?,
-            b'{' => self.object(depth + 1)?,
-            b'"' => self.string(),
-            b'f' => self.copy("false".len()),
-            b'n' => self.copy("null".len()),
-            b't' => self.copy("true".len()),
-            _ => self.number(),
+            b'[' => self.write_array(depth + 1)?,
+            b'{' => self.write_object(depth + 1)?,
+            b'"' => self.write_string(),
+            b'f' => self.copy_token("false".len()),
+            b'n' => self.copy_token("null".len()),
+            b't' => self.copy_token("true".len()),
+            _ => self.write_number(),
         }
         Some(())
     }
 
-    fn array(&mut self, depth: usize) -> Option<()> {
-        self.copy(1);
+    fn write_array(&mut self, depth: usize) -> Option<()> {
+        self.copy_token(1);
         while self.peek()? != b']' {
-            self.value(depth)?;
+            self.write_value(depth)?;
             self.out.push(b',');
         }
         self.close();
         Some(())
     }
 
-    fn object(&mut self, depth: usize) -> Option<()> {
-        self.copy(1);
+    fn write_object(&mut self, depth: usize) -> Option<()> {
+        self.copy_token(1);
         let start = self.out.len();
         // The range of each member's name, and the end of the member.
         let mut members: Vec<(Range<usize>, usize)> = Vec::new();
         while self.peek()? != b'}' {
             let name_start = self.out.len();
-            self.string();
+            self.write_string();
             let name = name_start..self.out.len();
             self.out.push(b':');
-            self.value(depth)?;
+            self.write_value(depth)?;
             self.out.push(b',');
             members.push((name, self.out.len()));
         }
@@ -115,10 +115,10 @@ impl<'a> Canonicalizer<'a> {
     /// Replaces the trailing comma with the closing bracket.
     fn close(&mut self) {
         self.out.pop_if(|last| *last == b',');
-        self.copy(1);
+        self.copy_token(1);
     }
 
-    fn string(&mut self) {
+    fn write_string(&mut self) {
         let (bytes, mut end, mut has_escape) = (self.rest.as_bytes(), 1, false);
         while bytes[end] != b'"' {
             let is_escape = bytes[end] == b'\\';
@@ -136,7 +136,7 @@ impl<'a> Canonicalizer<'a> {
     }
 
     /// Writes the significant digits and a power of ten: `-1.50` becomes `-15e-1`.
-    fn number(&mut self) {
+    fn write_number(&mut self) {
         let is_part = |byte: &u8| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'E' | b'e');
         let token = self.take(self.rest.bytes().take_while(is_part).count());
         let (mantissa, exponent) = token.split_once(['e', 'E']).unwrap_or((token, "0"));

@@ -9,7 +9,7 @@ const ATTRIBUTES_BYTES_MAX: usize = 16 << 10;
 
 /// Names that [`check_count`] skips: members that are not attributes, and attributes that Synod may
 /// add to an accepted event.
-const UNCOUNTED: [&str; 8] = [
+const UNCOUNTED_NAMES: [&str; 8] = [
     "attempt",
     "data",
     "data_base64",
@@ -26,7 +26,7 @@ const UNCOUNTED: [&str; 8] = [
 pub(super) fn check_count<'a>(
     names: impl Iterator<Item = &'a str>,
 ) -> Result<(), InvalidEventError> {
-    match names.filter(|name| !UNCOUNTED.contains(name)).nth(ATTRIBUTES_MAX) {
+    match names.filter(|name| !UNCOUNTED_NAMES.contains(name)).nth(ATTRIBUTES_MAX) {
         Some(_) => Err(InvalidEventError::TooManyAttributes),
         None => Ok(()),
     }

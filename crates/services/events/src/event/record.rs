@@ -51,15 +51,15 @@ impl CloudEvent {
     ///
     /// # Errors
     /// Fails if the record is not an event.
-    pub fn from_record(appended: &StoredRecord) -> Result<Self, InvalidEventError> {
-        let mut event = Self::from_json(&appended.record.body)?;
+    pub fn from_record(stored: &StoredRecord) -> Result<Self, InvalidEventError> {
+        let mut event = Self::from_json(&stored.record.body)?;
         if event.value("time").is_none() {
             event
                 .attributes
-                .push(("time".into(), AttributeValue::from(format_time(appended).to_string())));
+                .push(("time".into(), AttributeValue::from(format_time(stored).to_string())));
         }
         for (name, number) in
-            STORE_ASSIGNED.into_iter().zip([appended.position.get(), appended.revision.get()])
+            STORE_ASSIGNED.into_iter().zip([stored.position.get(), stored.revision.get()])
         {
             event.attributes.push((name.into(), AttributeValue::from(number.to_string())));
         }
@@ -69,15 +69,15 @@ impl CloudEvent {
 
 /// Writes a record's event as JSON with the store-assigned attributes, without parsing it. Writes
 /// nothing and returns false if the record is not an event.
-pub fn write_record_json(appended: &StoredRecord, out: &mut Vec<u8>) -> bool {
-    let Some(rest) = appended.record.body.strip_prefix(JSON_PREFIX.as_bytes()) else {
+pub fn write_record_json(stored: &StoredRecord, out: &mut Vec<u8>) -> bool {
+    let Some(rest) = stored.record.body.strip_prefix(JSON_PREFIX.as_bytes()) else {
         return false;
     };
     out.extend_from_slice(JSON_PREFIX.as_bytes());
     if !rest.starts_with(TIME_KEY.as_bytes()) {
-        write!(out, r#"{TIME_KEY}"{}""#, format_time(appended)).expect("writing to a Vec succeeds");
+        write!(out, r#"{TIME_KEY}"{}""#, format_time(stored)).expect("writing to a Vec succeeds");
     }
-    let (position, revision) = (appended.position.get(), appended.revision.get());
+    let (position, revision) = (stored.position.get(), stored.revision.get());
     write!(out, r#","position":"{position}","revision":"{revision}""#)
         .expect("writing to a Vec succeeds");
     out.extend_from_slice(rest);
@@ -85,7 +85,7 @@ pub fn write_record_json(appended: &StoredRecord, out: &mut Vec<u8>) -> bool {
 }
 
 /// Formats the record's time with microseconds, because some clients cannot parse more digits.
-fn format_time(appended: &StoredRecord) -> impl Display {
-    let time = UNIX_EPOCH + Duration::from_nanos(appended.time.as_nanos());
+fn format_time(stored: &StoredRecord) -> impl Display {
+    let time = UNIX_EPOCH + Duration::from_nanos(stored.time.as_nanos());
     humantime::format_rfc3339_micros(time)
 }

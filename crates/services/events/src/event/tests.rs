@@ -6,10 +6,10 @@ use synod_store::{Bytes, KeyspaceId, Position, Revision, StoredRecord};
 
 use super::{CloudEvent, EventData, EventMessage, InvalidEventError, write_record_json};
 
-const XML: &str = r#"{"specversion":"1.0","time":"2018-04-05T17:31:00Z","type":"com.example.someevent","source":"/mycontext","id":"B234-1234-1234","number":5,"flag":true,"datacontenttype":"application/xml","data":"<much wow=\"xml\"/>"}"#;
-const BYTES: &str = r#"{"specversion":"1.0","type":"com.example.someevent","source":"/mycontext","id":"A234","datacontenttype":"application/vnd.apache.thrift.binary","data_base64":"AP9/"}"#;
-const JSON: &str = r#"{"specversion":"1.0","id":"7","source":"/orders","type":"order.placed","subject":"order-7","tags":"customer-3, item-4,,item-4","data":{"a": [1, 2.50]}}"#;
-const STRING: &str =
+const XML_DATA_EVENT: &str = r#"{"specversion":"1.0","time":"2018-04-05T17:31:00Z","type":"com.example.someevent","source":"/mycontext","id":"B234-1234-1234","number":5,"flag":true,"datacontenttype":"application/xml","data":"<much wow=\"xml\"/>"}"#;
+const BINARY_DATA_EVENT: &str = r#"{"specversion":"1.0","type":"com.example.someevent","source":"/mycontext","id":"A234","datacontenttype":"application/vnd.apache.thrift.binary","data_base64":"AP9/"}"#;
+const JSON_DATA_EVENT: &str = r#"{"specversion":"1.0","id":"7","source":"/orders","type":"order.placed","subject":"order-7","tags":"customer-3, item-4,,item-4","data":{"a": [1, 2.50]}}"#;
+const STRING_DATA_EVENT: &str =
     r#"{"specversion":"1.0","id":"8","source":"/orders","type":"t","data":"I'm just a string"}"#;
 
 fn header_map(headers: &[(&str, &str)]) -> HeaderMap {
@@ -32,7 +32,7 @@ fn render_binary(event: &CloudEvent) -> String {
 
 #[test]
 fn json_round_trips() {
-    for text in [XML, BYTES, JSON, STRING] {
+    for text in [XML_DATA_EVENT, BINARY_DATA_EVENT, JSON_DATA_EVENT, STRING_DATA_EVENT] {
         let event = CloudEvent::from_json(text.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(event.to_json()).unwrap(), text);
     }
@@ -46,8 +46,12 @@ fn binary_mode_round_trips() {
     // The implied JSON content type becomes explicit in binary mode.
     let string = "ce-id: 8\nce-source: /orders\nce-specversion: 1.0\nce-type: t\ncontent-type: application/json\n\n\
                   \"I'm just a string\"";
-    for (text, expected) in [(XML, Some(xml)), (STRING, Some(string)), (BYTES, None), (JSON, None)]
-    {
+    for (text, expected) in [
+        (XML_DATA_EVENT, Some(xml)),
+        (STRING_DATA_EVENT, Some(string)),
+        (BINARY_DATA_EVENT, None),
+        (JSON_DATA_EVENT, None),
+    ] {
         let event = CloudEvent::from_json(text.as_bytes()).unwrap();
         assert!(
             expected.is_none_or(|expected| render_binary(&event) == expected),
@@ -73,14 +77,14 @@ fn content_type_selects_mode() {
         EventMessage::parse(&header_map(&[("content-type", content_type)]), body.as_bytes())
     };
     assert!(matches!(
-        read("application/CloudEvents+json; charset=UTF-8", JSON),
+        read("application/CloudEvents+json; charset=UTF-8", JSON_DATA_EVENT),
         Ok(EventMessage::One(_))
     ));
     assert!(
-        matches!(read("application/json", JSON), Ok(EventMessage::One(_))),
+        matches!(read("application/json", JSON_DATA_EVENT), Ok(EventMessage::One(_))),
         "plain JSON is accepted"
     );
-    let batch = format!("[{JSON},{XML}]");
+    let batch = format!("[{JSON_DATA_EVENT},{XML_DATA_EVENT}]");
     assert!(
         matches!(read("application/json", &batch), Ok(EventMessage::Batch(two)) if two.len() == 2)
     );
@@ -90,9 +94,9 @@ fn content_type_selects_mode() {
     assert!(
         matches!(read("application/cloudevents-batch+json", "[]"), Ok(EventMessage::Batch(none)) if none.is_empty())
     );
-    let avro = read("application/cloudevents+avro", JSON).unwrap_err().to_string();
+    let avro = read("application/cloudevents+avro", JSON_DATA_EVENT).unwrap_err().to_string();
     assert!(avro.contains("application/cloudevents+json"), "{avro}");
-    let plain = read("text/plain", JSON).unwrap_err().to_string();
+    let plain = read("text/plain", JSON_DATA_EVENT).unwrap_err().to_string();
     assert!(plain.contains("ce-specversion"), "{plain}");
 }
 
@@ -149,16 +153,21 @@ fn rejects_invalid_events_with_hint() {
         let error = CloudEvent::from_json(text.as_bytes()).expect_err(&text).to_string();
         assert!(words.iter().all(|word| error.contains(word)), "{text}: {error}");
     }
-    let batch = format!("[{JSON},{{}}]");
+    let batch = format!("[{JSON_DATA_EVENT},{{}}]");
     let error = CloudEvent::batch_from_json(batch.as_bytes()).unwrap_err().to_string();
     assert!(error.starts_with("event 2 of the batch: attributes `specversion`, `id`"), "{error}");
-    let twice = header_map(&[("ce-specversion", "1.0"), ("ce-my-id", "1")]);
-    assert!(CloudEvent::from_headers(&twice, b"").unwrap_err().to_string().contains("`my-id`"));
+    let invalid_headers = header_map(&[("ce-specversion", "1.0"), ("ce-my-id", "1")]);
+    assert!(
+        CloudEvent::from_headers(&invalid_headers, b"")
+            .unwrap_err()
+            .to_string()
+            .contains("`my-id`")
+    );
 }
 
 #[test]
 fn record_round_trip_adds_position() {
-    let appended = |event: &CloudEvent| StoredRecord {
+    let to_stored = |event: &CloudEvent| StoredRecord {
         keyspace: KeyspaceId::new(2),
         stream: event.stream().into(),
         revision: Revision::new(3),
@@ -167,26 +176,27 @@ fn record_round_trip_adds_position() {
         time: synod_base::Time::from_nanos(1_766_547_000_123_456_789),
         record: event.to_record(),
     };
-    let event = CloudEvent::from_json(JSON.as_bytes()).unwrap().with("position", "99").unwrap();
-    let stored = appended(&event);
+    let event =
+        CloudEvent::from_json(JSON_DATA_EVENT.as_bytes()).unwrap().with("position", "99").unwrap();
+    let stored = to_stored(&event);
     let record = &stored.record;
     assert_eq!(stored.stream, Bytes::from("order-7"));
     assert_eq!(record.kind, Bytes::from("order.placed"));
     assert_eq!(record.tags, ["order-7", "customer-3", "item-4"].map(Bytes::from));
     assert_eq!(record.dedup_key, Some(Bytes::from("/orders\x007")));
-    assert_eq!(record.body, Bytes::from(JSON));
+    assert_eq!(record.body, Bytes::from(JSON_DATA_EVENT));
 
     let mut text = Vec::new();
     assert!(write_record_json(&stored, &mut text));
     let prefix = r#"{"specversion":"1.0","time":"2025-12-24T03:30:00.123456Z","position":"12","revision":"3","id":"7""#;
     assert!(text.starts_with(prefix.as_bytes()), "{}", String::from_utf8_lossy(&text));
-    let read = CloudEvent::from_json(&text).unwrap();
-    let whole = CloudEvent::from_record(&stored).unwrap();
+    let from_json = CloudEvent::from_json(&text).unwrap();
+    let from_record = CloudEvent::from_record(&stored).unwrap();
     for name in ["time", "position", "revision", "subject", "id"] {
-        assert_eq!(read.attribute(name), whole.attribute(name));
+        assert_eq!(from_json.attribute(name), from_record.attribute(name));
     }
 
-    let with_time = appended(&CloudEvent::from_json(XML.as_bytes()).unwrap());
+    let with_time = to_stored(&CloudEvent::from_json(XML_DATA_EVENT.as_bytes()).unwrap());
     assert_eq!(with_time.stream, Bytes::from("/mycontext"));
     text.clear();
     assert!(write_record_json(&with_time, &mut text));
@@ -199,7 +209,7 @@ fn record_round_trip_adds_position() {
     assert!(!write_record_json(&other, &mut text) && CloudEvent::from_record(&other).is_err());
 }
 
-fn with_members(members: &str) -> Result<CloudEvent, InvalidEventError> {
+fn parse_with_members(members: &str) -> Result<CloudEvent, InvalidEventError> {
     let json = format!(r#"{{"specversion":"1.0","id":"1","source":"/a","type":"t"{members}}}"#);
     CloudEvent::from_json(json.as_bytes())
 }
@@ -208,13 +218,19 @@ fn with_members(members: &str) -> Result<CloudEvent, InvalidEventError> {
 fn attributes_are_counted_before_any_is_decoded() {
     let extensions =
         |count, value| (0..count).map(|n| format!(r#","x{n}":{value}"#)).collect::<String>();
-    assert_eq!(with_members(&extensions(62, "{}")), Err(InvalidEventError::TooManyAttributes));
-    assert!(with_members(&extensions(100, "null")).is_ok());
+    assert_eq!(
+        parse_with_members(&extensions(62, "{}")),
+        Err(InvalidEventError::TooManyAttributes)
+    );
+    assert!(parse_with_members(&extensions(100, "null")).is_ok());
 
-    let largest = with_members(&extensions(61, "1")).unwrap();
+    let largest = parse_with_members(&extensions(61, "1")).unwrap();
     assert_eq!(largest.check_size(), Ok(()));
     let added = r#","time":"2018-04-05T17:31:00Z","position":"1","revision":"1","data":1"#;
-    assert!(with_members(&(extensions(61, "1") + added)).is_ok(), "as stored in a dead letter");
+    assert!(
+        parse_with_members(&(extensions(61, "1") + added)).is_ok(),
+        "as stored in a dead letter"
+    );
     let headers = largest.with("more", "1").unwrap().headers();
     assert_eq!(CloudEvent::from_headers(&headers, b""), Err(InvalidEventError::TooManyAttributes));
 }
@@ -222,13 +238,13 @@ fn attributes_are_counted_before_any_is_decoded() {
 #[test]
 fn tags_are_collected_only_until_the_limit_is_exceeded() {
     let words: Vec<_> = (0..3000).map(|n| n.to_string()).collect();
-    let event = with_members("").unwrap().with("tags", words.join(",")).unwrap();
+    let event = parse_with_members("").unwrap().with("tags", words.join(",")).unwrap();
     assert_eq!(event.to_record().tags.len(), 17);
 }
 
 #[test]
 fn numbers_are_tags_too() {
-    let event = with_members(r#","tags":7,"correlationid":8"#).unwrap();
+    let event = parse_with_members(r#","tags":7,"correlationid":8"#).unwrap();
     assert_eq!(event.to_record().tags, ["7", "8"].map(Bytes::from));
 }
 
@@ -239,6 +255,6 @@ fn null_is_data_only_in_json() {
         (r#","data":null,"data_base64":"aGk=""#, "hi"),
         (r#","data":null,"datacontenttype":"text/plain""#, ""),
     ] {
-        assert_eq!(with_members(members).unwrap().body(), body.as_bytes());
+        assert_eq!(parse_with_members(members).unwrap().body(), body.as_bytes());
     }
 }

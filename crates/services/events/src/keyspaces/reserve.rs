@@ -29,7 +29,7 @@ impl AppKeyspaces {
     ///
     /// # Errors
     /// Fails if the store fails, or rejects the transaction for another reason.
-    pub async fn commit_reserved(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
+    pub async fn commit_raising_quota(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
         for _ in 0..RAISES_MAX {
             match store.txn(txn.clone()).await {
                 Err(Error::Rejected(KeyspaceError::QuotaExceeded { keyspace, used, .. })) => {

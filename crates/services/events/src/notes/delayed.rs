@@ -13,7 +13,7 @@ const PAGE_LEN: usize = 1000;
 const PAGES_MAX: usize = 10;
 
 /// Returns a note for each pattern of `on` that is removed although delayed events match it.
-pub(super) async fn notes(
+pub(super) async fn lost_consumer_notes(
     store: &dyn Store,
     keyspace: KeyspaceId,
     before: &App,

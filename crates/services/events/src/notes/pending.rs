@@ -23,16 +23,18 @@ impl Subscriptions {
     ) -> Result<Vec<String>, SubscriptionError> {
         let mut notes = Vec::new();
         if let Some(app) = app.filter(|app| !app.subscriptions.is_empty()) {
-            let live = self.live_statuses(&app.name).await;
+            let live_statuses = self.live_statuses(&app.name).await;
             for (name, spec) in &app.subscriptions {
-                if let Some(undelivered) = self.undelivered(&live, keyspace, spec).await? {
+                if let Some(undelivered) =
+                    self.find_undelivered(&live_statuses, keyspace, spec).await?
+                {
                     notes.push(format!("subscription {name} has not delivered {undelivered}"));
                 }
                 notes.extend(self.dead_letter_note(keyspace, name).await?);
             }
         }
         let prefix = if app.is_some() { "the former " } else { "" };
-        for name in self.stored_names(keyspace).await? {
+        for name in self.stored_subscription_names(keyspace).await? {
             if app.is_none_or(|app| !app.subscriptions.contains_key(&name)) {
                 let backlog = self.stored_backlog_note(keyspace, &name).await?;
                 let dead = self.dead_letter_note(keyspace, &name).await?;
@@ -56,12 +58,12 @@ impl Subscriptions {
 
     /// Describes the subscriptions that an app left behind when it went down, if the manifest `app`
     /// may have renamed one.
-    pub(super) async fn replaced_while_down(
+    pub(super) async fn possible_rename_notes(
         &self,
         keyspace: KeyspaceId,
         app: &App,
     ) -> Result<Vec<String>, SubscriptionError> {
-        let (mut names, mut notes) = (self.stored_names(keyspace).await?, Vec::new());
+        let (mut names, mut notes) = (self.stored_subscription_names(keyspace).await?, Vec::new());
         if app.subscriptions.keys().all(|name| names.contains(name)) {
             return Ok(notes);
         }
@@ -84,8 +86,13 @@ impl Subscriptions {
         name: &str,
     ) -> Result<Option<String>, SubscriptionError> {
         let (_, checkpoint) = self.load_checkpoint(keyspace, name).await?;
-        let undelivered =
-            self.unfinished(keyspace, &checkpoint, &TypeFilter::new(&["*".into()])).await?;
+        let undelivered = self
+            .find_undelivered_from_checkpoint(
+                keyspace,
+                &checkpoint,
+                &TypeFilter::new(&["*".into()]),
+            )
+            .await?;
         Ok(undelivered.map(|undelivered| {
             format!("subscription {name} may still have to deliver {undelivered}")
         }))
@@ -102,7 +109,7 @@ impl Subscriptions {
     }
 
     /// Returns the subscriptions that have a checkpoint, except those of rebuilds.
-    async fn stored_names(&self, keyspace: KeyspaceId) -> Result<Vec<String>, Error> {
+    async fn stored_subscription_names(&self, keyspace: KeyspaceId) -> Result<Vec<String>, Error> {
         let listing = list(&*self.store, keyspace, &[KeyRange::prefix(CHECKPOINTS_PREFIX)]).await?;
         let names =
             listing.kvs.iter().map(|kv| kv.key.to_text_lossy().split_off(CHECKPOINTS_PREFIX.len()));

@@ -41,7 +41,7 @@ impl UndeliveredEvents {
 
 impl Subscriptions {
     /// Returns the undelivered events of a subscription that has started.
-    pub(super) async fn undelivered(
+    pub(super) async fn find_undelivered(
         &self,
         live: &[LiveStatus],
         keyspace: KeyspaceId,
@@ -50,11 +50,13 @@ impl Subscriptions {
         let Some(checkpoint) = self.latest_checkpoint(live, keyspace, &spec.name).await? else {
             return Ok(None);
         };
-        Ok(self.unfinished(keyspace, &checkpoint, &TypeFilter::new(&spec.on)).await?)
+        Ok(self
+            .find_undelivered_from_checkpoint(keyspace, &checkpoint, &TypeFilter::new(&spec.on))
+            .await?)
     }
 
     /// Returns the events that a checkpoint leaves open, and the later events of these types.
-    pub(super) async fn unfinished(
+    pub(super) async fn find_undelivered_from_checkpoint(
         &self,
         keyspace: KeyspaceId,
         checkpoint: &Checkpoint,
@@ -69,7 +71,7 @@ impl Subscriptions {
     }
 
     /// Returns the undelivered events that match the `on` of `old` but not that of `new`.
-    pub(super) async fn excluded(
+    pub(super) async fn find_newly_excluded(
         &self,
         live: &[LiveStatus],
         keyspace: KeyspaceId,
@@ -143,8 +145,8 @@ impl Subscriptions {
                 });
             }
             pages += 1;
-            let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
-            let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
+            let (selector, wait) = (RecordSelector::After(after), Duration::ZERO);
+            let request = RecordsRequest { keyspace, selector, bytes_max: PAGE_BYTES, wait };
             let page = match self.store.records(request, Consistency::Linearizable).await {
                 Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);

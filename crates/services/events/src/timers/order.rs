@@ -27,18 +27,18 @@ pub fn with_batch_index(mut timer: Put, index: usize) -> Put {
 
 /// Returns the event of a timer without its index.
 pub(crate) fn event_json(value: &Bytes) -> Bytes {
-    split(value).map_or_else(|| value.clone(), |(_, members)| [b"{", members].concat().into())
+    split_index(value).map_or_else(|| value.clone(), |(_, members)| [b"{", members].concat().into())
 }
 
 /// Sorts timers by due time, then in the order in which they were accepted.
 pub(super) fn sort(timers: &mut [Arc<KeyValue>]) {
     timers.sort_by_cached_key(|kv| {
-        (due_ms(kv), kv.mod_revision, split(&kv.value).map_or(0, |(index, _)| index))
+        (due_ms(kv), kv.mod_revision, split_index(&kv.value).map_or(0, |(index, _)| index))
     });
 }
 
 /// Returns a timer's index and the members that follow it.
-fn split(value: &[u8]) -> Option<(usize, &[u8])> {
+fn split_index(value: &[u8]) -> Option<(usize, &[u8])> {
     let rest = value.strip_prefix(BEFORE_INDEX.as_bytes())?;
     let (digits, rest) = rest.split_at(rest.iter().position(|byte| !byte.is_ascii_digit())?);
     let index = std::str::from_utf8(digits).ok()?.parse().ok()?;

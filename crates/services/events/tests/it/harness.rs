@@ -63,7 +63,7 @@ pub(crate) struct EventsHarness {
     pub(crate) store: Arc<dyn Store>,
     started: Instant,
     /// The amount by which the wall clock has been set forward.
-    pub(crate) ahead_ms: Arc<AtomicU64>,
+    pub(crate) clock_ahead_ms: Arc<AtomicU64>,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) app: App,
     /// The restart count that [`set_instance`](Self::set_instance) records.
@@ -107,8 +107,16 @@ impl EventsHarness {
         let tasks = Tasks::new();
         let run = subscriptions.delivery_service("here", Arc::new(transport)).run(tasks.child());
         tokio::spawn(run);
-        let mut harness =
-            Self { store, started, ahead_ms, subscriptions, app, crashes: 0, deliveries, tasks };
+        let mut harness = Self {
+            store,
+            started,
+            clock_ahead_ms: ahead_ms,
+            subscriptions,
+            app,
+            crashes: 0,
+            deliveries,
+            tasks,
+        };
         harness.apply().await;
         harness
     }

@@ -1,10 +1,10 @@
 //! Tests of event delivery, with an in-memory store and tokio's paused clock.
 
 mod checkpoints;
+mod delivery_service;
 mod harness;
 mod pending_work;
 mod pull;
-mod push;
 mod quota;
 mod rebuilds;
 mod restart;

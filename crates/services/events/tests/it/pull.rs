@@ -11,15 +11,15 @@ use tokio::time::{Instant, sleep};
 use crate::checkpoints::publish_many;
 use crate::harness::EventsHarness;
 
-const SHARED: &str = "[subscription.jobs]\non = 'job'\nkey = 'id'\nfrom = 'start'\ntimeout = '30s'\nbackoff = '1s'\n";
+const PULL_SUBSCRIPTION: &str = "[subscription.jobs]\non = 'job'\nkey = 'id'\nfrom = 'start'\ntimeout = '30s'\nbackoff = '1s'\n";
 
-fn names(pulled: &[PulledEvent]) -> Vec<String> {
+fn labels(pulled: &[PulledEvent]) -> Vec<String> {
     pulled.iter().map(|item| format!("{} {}", item.event.id(), item.attempt)).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn workers_share_events() {
-    let harness = EventsHarness::new(SHARED).await;
+    let harness = EventsHarness::new(PULL_SUBSCRIPTION).await;
     let spec = harness.app.subscriptions["jobs"].clone();
     let pull = |count, wait| {
         harness.subscriptions.pull("shop", &spec, count, Duration::from_secs(wait), None)
@@ -27,12 +27,12 @@ async fn workers_share_events() {
     assert!(pull(5, 1).await.unwrap().is_empty());
     let waiting = pull(5, 100);
     let (first, _) = tokio::join!(waiting, harness.publish("job", "1"));
-    assert_eq!(names(&first.unwrap()), ["job/1 1"]);
+    assert_eq!(labels(&first.unwrap()), ["job/1 1"]);
     for subject in ["2", "3"] {
         harness.publish("job", subject).await;
     }
-    assert_eq!(names(&pull(1, 9).await.unwrap()), ["job/2 1"]);
-    assert_eq!(names(&pull(5, 9).await.unwrap()), ["job/3 1"]);
+    assert_eq!(labels(&pull(1, 9).await.unwrap()), ["job/2 1"]);
+    assert_eq!(labels(&pull(5, 9).await.unwrap()), ["job/3 1"]);
 
     let ack = |position, ack| {
         harness.subscriptions.ack("shop", &spec, vec![(Position::new(position), ack)], None)
@@ -40,17 +40,17 @@ async fn workers_share_events() {
     assert_eq!(ack(1, Ack::Accepted).await.unwrap(), []);
     assert_eq!(ack(2, Ack::Failed).await.unwrap(), []);
     assert_eq!(ack(1, Ack::Accepted).await.unwrap(), [Position::new(1)], "already acknowledged");
-    assert_eq!(names(&pull(5, 9).await.unwrap()), ["job/2 2"]);
+    assert_eq!(labels(&pull(5, 9).await.unwrap()), ["job/2 2"]);
     assert_eq!(ack(2, Ack::Rejected).await.unwrap(), []);
     // The third event was never acknowledged.
-    assert_eq!(names(&pull(5, 60).await.unwrap()), ["job/3 2"]);
+    assert_eq!(labels(&pull(5, 60).await.unwrap()), ["job/3 2"]);
     let dead = harness.subscriptions.dead_letters("shop", "jobs", Position::ZERO, 9).await.unwrap();
     assert_eq!((dead.len(), dead[0].position), (1, 2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn lease_survives_retry_of_other_event() {
-    let harness = EventsHarness::new(SHARED).await;
+    let harness = EventsHarness::new(PULL_SUBSCRIPTION).await;
     let spec = harness.app.subscriptions["jobs"].clone();
     let pull = |wait| harness.subscriptions.pull("shop", &spec, 5, Duration::from_secs(wait), None);
     let ack = |position, ack| {
@@ -58,7 +58,7 @@ async fn lease_survives_retry_of_other_event() {
     };
     for subject in ["1", "2"] {
         harness.publish("job", subject).await;
-        assert_eq!(names(&pull(9).await.unwrap()), [format!("job/{subject} 1")]);
+        assert_eq!(labels(&pull(9).await.unwrap()), [format!("job/{subject} 1")]);
     }
     assert_eq!(ack(1, Ack::Rejected).await.unwrap(), []);
     // Only the retried event is offered again.
@@ -68,7 +68,7 @@ async fn lease_survives_retry_of_other_event() {
         .resolve_dead_letter("shop", "jobs", first, DeadLetterResolution::Retry)
         .await
         .unwrap();
-    assert_eq!(names(&pull(9).await.unwrap()), ["job/1 1"]);
+    assert_eq!(labels(&pull(9).await.unwrap()), ["job/1 1"]);
     assert!(pull(9).await.unwrap().is_empty());
     assert_eq!(ack(2, Ack::Accepted).await.unwrap(), []);
     // A late acknowledgement counts as long as no other worker has pulled the event.
@@ -79,7 +79,7 @@ async fn lease_survives_retry_of_other_event() {
 
 #[tokio::test(start_paused = true)]
 async fn reoffers_event_when_holder_exits() {
-    let manifest = SHARED.replace("30s", "9h").replace("1s", "2s");
+    let manifest = PULL_SUBSCRIPTION.replace("30s", "9h").replace("1s", "2s");
     let mut harness = EventsHarness::new(&manifest).await;
     harness.set_instance("mail", 0, Phase::Running, true).await;
     // Let the dispatcher see the instance. No other update arrives before it exits.
@@ -112,7 +112,7 @@ async fn reoffers_event_when_holder_exits() {
 
 #[tokio::test(start_paused = true)]
 async fn stale_worker_cannot_fail_another_lease() {
-    let harness = EventsHarness::new(SHARED).await;
+    let harness = EventsHarness::new(PULL_SUBSCRIPTION).await;
     let spec = harness.app.subscriptions["jobs"].clone();
     let pull = |instance| {
         harness.subscriptions.pull("shop", &spec, 1, Duration::from_secs(60), Some(instance))
@@ -121,8 +121,8 @@ async fn stale_worker_cannot_fail_another_lease() {
         harness.subscriptions.ack("shop", &spec, vec![(Position::new(1), ack)], Some(instance))
     };
     harness.publish("job", "1").await;
-    assert_eq!(names(&pull("first").await.unwrap()), ["job/1 1"]);
-    assert_eq!(names(&pull("second").await.unwrap()), ["job/1 2"], "the first lease expired");
+    assert_eq!(labels(&pull("first").await.unwrap()), ["job/1 1"]);
+    assert_eq!(labels(&pull("second").await.unwrap()), ["job/1 2"], "the first lease expired");
     assert_eq!(ack(Ack::Failed, "first").await.unwrap(), [Position::new(1)]);
     assert_eq!(ack(Ack::Rejected, "first").await.unwrap(), [Position::new(1)]);
     assert_eq!(ack(Ack::Accepted, "second").await.unwrap(), []);
@@ -130,13 +130,13 @@ async fn stale_worker_cannot_fail_another_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn does_not_push_leased_event() {
-    let mut harness = EventsHarness::new(SHARED).await;
+    let mut harness = EventsHarness::new(PULL_SUBSCRIPTION).await;
     let spec = harness.app.subscriptions["jobs"].clone();
     for subject in ["1", "2", "3"] {
         harness.publish("job", subject).await;
     }
     let pulled = harness.subscriptions.pull("shop", &spec, 2, Duration::from_secs(9), None).await;
-    assert_eq!(names(&pulled.unwrap()), ["job/1 1", "job/2 1"]);
+    assert_eq!(labels(&pulled.unwrap()), ["job/1 1", "job/2 1"]);
     let pulled = Instant::now();
     let to = Listener { service: "mail".into(), port: "http".into(), path: "/".into() };
     harness.app.subscriptions.get_mut("jobs").unwrap().to = Some(to);
@@ -149,7 +149,7 @@ async fn does_not_push_leased_event() {
     assert!(pulled.elapsed() >= Duration::from_secs(30));
     harness.assert_idle().await;
     let error = harness.subscriptions.ack("shop", &spec, accepted, None).await.unwrap_err();
-    assert!(matches!(error, SubscriptionError::NotPulled { .. }), "{error}");
+    assert!(matches!(error, SubscriptionError::NotPullSubscription { .. }), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -168,24 +168,24 @@ async fn rejects_pull_on_push_subscription_or_unknown_app() {
 
 #[tokio::test(start_paused = true)]
 async fn limits_pull_size_and_keeps_the_rest() {
-    let harness = EventsHarness::new(SHARED).await;
+    let harness = EventsHarness::new(PULL_SUBSCRIPTION).await;
     let spec = &harness.app.subscriptions["jobs"];
     publish_many(&harness, 0..3, 1500 << 10).await;
     sleep(Duration::from_secs(1)).await;
     for expected in [&["0 1", "1 1"][..], &["2 1"]] {
         let pulled = harness.subscriptions.pull("shop", spec, 1000, Duration::ZERO, None).await;
-        assert_eq!(names(&pulled.unwrap()), expect);
+        assert_eq!(labels(&pulled.unwrap()), expect);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn clock_jump_does_not_expire_leases() {
-    let harness = EventsHarness::new(SHARED).await;
+    let harness = EventsHarness::new(PULL_SUBSCRIPTION).await;
     let spec = harness.app.subscriptions["jobs"].clone();
     let pull = || harness.subscriptions.pull("shop", &spec, 1, Duration::from_secs(20), None);
     harness.publish("job", "1").await;
-    assert_eq!(names(&pull().await.unwrap()), ["job/1 1"]);
-    harness.ahead_ms.store(3_600_000, std::sync::atomic::Ordering::Relaxed);
+    assert_eq!(labels(&pull().await.unwrap()), ["job/1 1"]);
+    harness.clock_ahead_ms.store(3_600_000, std::sync::atomic::Ordering::Relaxed);
     assert!(pull().await.unwrap().is_empty());
-    assert_eq!(names(&pull().await.unwrap()), ["job/1 2"]);
+    assert_eq!(labels(&pull().await.unwrap()), ["job/1 2"]);
 }

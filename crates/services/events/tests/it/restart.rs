@@ -9,13 +9,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::{EventsHarness, OK};
 
-const PULLED: &str =
+const PULL_SUBSCRIPTION: &str =
     "[subscription.jobs]\non = 'job'\nkey = 'id'\nfrom = 'start'\ntimeout = '10m'\n";
-const PUSHED: &str = "[subscription.a]\non = 'job'\nto = 'mail:/events'\ntimeout = '10m'\n";
+const PUSH_SUBSCRIPTION: &str =
+    "[subscription.a]\non = 'job'\nto = 'mail:/events'\ntimeout = '10m'\n";
 
 #[tokio::test(start_paused = true)]
 async fn pull_lease_survives_restart() {
-    let mut harness = EventsHarness::new(PULLED).await;
+    let mut harness = EventsHarness::new(PULL_SUBSCRIPTION).await;
     let spec = harness.app.subscriptions["jobs"].clone();
     for subject in ["1", "2"] {
         harness.publish("job", subject).await;
@@ -28,26 +29,26 @@ async fn pull_lease_survives_restart() {
         events.iter().map(|item| item.event.id().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(pull(&harness, minutes(1)).await, ["job/1", "job/2"]);
-    let pulled = Instant::now();
+    let pulled_at = Instant::now();
     for _ in 0..2 {
-        harness = EventsHarness::restart(harness.stop().await, PULLED).await;
+        harness = EventsHarness::restart(harness.stop().await, PULL_SUBSCRIPTION).await;
     }
     assert_eq!(pull(&harness, minutes(1)).await, [""; 0]);
     let accepted = vec![(Position::new(1), Ack::Accepted)];
     assert_eq!(harness.subscriptions.ack("shop", &spec, accepted, None).await.unwrap(), []);
     assert_eq!(pull(&harness, minutes(60)).await, ["job/2"], "the event was never acknowledged");
-    assert!(pulled.elapsed() >= minutes(10));
+    assert!(pulled_at.elapsed() >= minutes(10));
 }
 
 #[tokio::test(start_paused = true)]
 async fn resends_after_lease_expires_or_instance_exits() {
     for is_replaced in [false, true] {
-        let mut harness = EventsHarness::new(PUSHED).await;
+        let mut harness = EventsHarness::new(PUSH_SUBSCRIPTION).await;
         harness.set_instance("mail", 0, Phase::Running, true).await;
         sleep(Duration::from_secs(1)).await;
         harness.publish("job", "1").await;
-        let (in_flight, sent) = (harness.next_push().await, Instant::now());
-        let mut harness = EventsHarness::restart(harness.stop().await, PUSHED).await;
+        let (in_flight, sent_at) = (harness.next_push().await, Instant::now());
+        let mut harness = EventsHarness::restart(harness.stop().await, PUSH_SUBSCRIPTION).await;
         harness.assert_idle().await;
         let status = &harness.subscriptions.list(&harness.app).await.unwrap()[0];
         assert!(
@@ -60,7 +61,7 @@ async fn resends_after_lease_expires_or_instance_exits() {
         }
         let retry = harness.next_push().await;
         assert_eq!(retry.label(), "a job/1 1");
-        assert_eq!(sent.elapsed() >= Duration::from_secs(600), !is_replaced);
+        assert_eq!(sent_at.elapsed() >= Duration::from_secs(600), !is_replaced);
         retry.reply(OK);
         drop(in_flight);
         harness.assert_idle().await;
@@ -70,7 +71,7 @@ async fn resends_after_lease_expires_or_instance_exits() {
 #[tokio::test(start_paused = true)]
 async fn setting_clock_back_does_not_extend_leases() {
     let hours = |count: u64| Duration::from_secs(3600 * count);
-    for manifest in [PULLED, PUSHED] {
+    for manifest in [PULL_SUBSCRIPTION, PUSH_SUBSCRIPTION] {
         let mut harness = EventsHarness::new(manifest).await;
         sleep(hours(100)).await;
         harness.set_instance("mail", 0, Phase::Running, true).await;
@@ -94,7 +95,8 @@ async fn setting_clock_back_does_not_extend_leases() {
 
 #[tokio::test(start_paused = true)]
 async fn sends_nothing_during_shutdown() {
-    let mut harness = EventsHarness::new(&PUSHED.replace("timeout", "key = 'id'\ntimeout")).await;
+    let mut harness =
+        EventsHarness::new(&PUSH_SUBSCRIPTION.replace("timeout", "key = 'id'\ntimeout")).await;
     for subject in ["1", "2", "3"] {
         harness.publish("job", subject).await;
     }

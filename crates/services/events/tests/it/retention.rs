@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::harness::{EventsHarness, OK, http_status};
 
-const KEYED: &str =
+const KEYED_SUBSCRIPTION: &str =
     "[subscription.a]\non = ['order.*']\nto = 'mail:/events'\nkey = 'subject'\ngive_up = '10m'\n";
 
 /// Removes the events before a position.
@@ -25,13 +25,13 @@ async fn count_copies(harness: &EventsHarness) -> usize {
 }
 
 /// Returns the events that the subscription missed.
-async fn removed(harness: &EventsHarness) -> Option<RemovedEvents> {
+async fn removed_events(harness: &EventsHarness) -> Option<RemovedEvents> {
     harness.subscriptions.list(&harness.app).await.unwrap().remove(0).removed
 }
 
 #[tokio::test(start_paused = true)]
 async fn retries_dead_letter_after_event_is_removed() {
-    let mut harness = EventsHarness::new(KEYED).await;
+    let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
     for subject in ["1", "2", "3"] {
         harness.publish("order.placed", subject).await;
     }
@@ -56,7 +56,7 @@ async fn retries_dead_letter_after_event_is_removed() {
     first.reply(http_status(422));
     sleep(Duration::from_secs(1)).await;
     assert_eq!(count_copies(&harness).await, 1);
-    let mut harness = EventsHarness::restart(harness.stop().await, KEYED).await;
+    let mut harness = EventsHarness::restart(harness.stop().await, KEYED_SUBSCRIPTION).await;
     let second = harness.next_push().await;
     assert_eq!(second.request.event.attribute("position").as_deref(), Some("2"));
     assert_eq!(second.request.event.subject(), Some("2"));
@@ -70,7 +70,7 @@ async fn retries_dead_letter_after_event_is_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn copies_failing_and_in_flight_events() {
-    let manifest = format!("{KEYED}[events]\nkeep_count = 1\n");
+    let manifest = format!("{KEYED_SUBSCRIPTION}[events]\nkeep_count = 1\n");
     let mut harness = EventsHarness::new(&manifest).await;
     for subject in ["failing", "slow", "good"] {
         harness.publish("order.placed", subject).await;
@@ -91,13 +91,13 @@ async fn copies_failing_and_in_flight_events() {
     assert_eq!(delivered, ["a order.placed/failing 1", "a order.placed/slow 1"]);
     drop(in_flight);
     harness.assert_idle().await;
-    assert_eq!((count_copies(&harness).await, removed(&harness).await), (0, None));
+    assert_eq!((count_copies(&harness).await, removed_events(&harness).await), (0, None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn reports_events_removed_before_delivery() {
     for accepted in [0, 1] {
-        let mut harness = EventsHarness::new(KEYED).await;
+        let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
         for _ in 0..accepted {
             harness.publish("order.placed", "0").await;
             harness.accept(1).await;
@@ -107,20 +107,20 @@ async fn reports_events_removed_before_delivery() {
             harness.publish("order.placed", subject).await;
         }
         drop_before(&harness, accepted + 3).await;
-        let mut harness = EventsHarness::restart(harness.stop().await, KEYED).await;
+        let mut harness = EventsHarness::restart(harness.stop().await, KEYED_SUBSCRIPTION).await;
         assert_eq!(harness.accept(1).await, ["a order.placed/3 1"]);
         for _ in 0..2 {
             harness.assert_idle().await;
-            let removed = removed(&harness).await.expect("the loss is reported");
+            let removed = removed_events(&harness).await.expect("the loss is reported");
             assert_eq!((removed.first, removed.last), (accepted + 1, accepted + 2));
-            harness = EventsHarness::restart(harness.stop().await, KEYED).await;
+            harness = EventsHarness::restart(harness.stop().await, KEYED_SUBSCRIPTION).await;
         }
         let spec = harness.app.subscriptions["a"].clone();
         let start = SeekTarget::After(Position::ZERO);
         harness.subscriptions.seek("shop", &spec, start).await.unwrap();
         assert_eq!(harness.accept(1).await, ["a order.placed/3 1"]);
         harness.assert_idle().await;
-        assert_eq!(removed(&harness).await, None, "a seek clears the report");
+        assert_eq!(removed_events(&harness).await, None, "a seek clears the report");
     }
 }
 
@@ -131,11 +131,14 @@ async fn new_subscription_starts_at_oldest_retained_event() {
         harness.publish("order.placed", subject).await;
     }
     drop_before(&harness, 3).await;
-    let mut harness =
-        EventsHarness::restart(harness.stop().await, &format!("{KEYED}from = 'start'\n")).await;
+    let mut harness = EventsHarness::restart(
+        harness.stop().await,
+        &format!("{KEYED_SUBSCRIPTION}from = 'start'\n"),
+    )
+    .await;
     assert_eq!(harness.accept(1).await, ["a order.placed/3 1"]);
     harness.assert_idle().await;
-    assert_eq!(removed(&harness).await, None);
+    assert_eq!(removed_events(&harness).await, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,7 +151,7 @@ async fn stalled_subscription_reports_removed_events() {
         sleep(Duration::from_secs(1)).await;
     }
     drop_before(&harness, 4).await;
-    assert_eq!(removed(&harness).await.map(|lost| (lost.first, lost.last)), Some((2, 3)));
+    assert_eq!(removed_events(&harness).await.map(|lost| (lost.first, lost.last)), Some((2, 3)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,5 +167,8 @@ async fn reports_removed_backlog_after_restart() {
     let mut harness = EventsHarness::restart(harness.stop().await, manifest).await;
     assert_eq!(harness.accept(2).await, ["a job/1 1", "a job/4 1"]);
     harness.assert_idle().await;
-    assert_eq!(removed(&harness).await.map(|removed| (removed.first, removed.last)), Some((2, 3)));
+    assert_eq!(
+        removed_events(&harness).await.map(|removed| (removed.first, removed.last)),
+        Some((2, 3))
+    );
 }

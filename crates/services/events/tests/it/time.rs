@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use crate::harness::{EventsHarness, OK};
 
-const ALL: &str = "[subscription.a]\non = '*'\nto = 'mail:/events'\nkey = 'subject'\n";
+const WILDCARD_SUBSCRIPTION: &str =
+    "[subscription.a]\non = '*'\nto = 'mail:/events'\nkey = 'subject'\n";
 
 async fn publish_later(harness: &EventsHarness, id: &str, not_before: &str) {
     let event = CloudEvent::new(id, "/test", "reminder").unwrap().with("subject", "7").unwrap();
@@ -22,7 +23,7 @@ async fn publish_later(harness: &EventsHarness, id: &str, not_before: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn delayed_event_fires_on_time_without_blocking_others() {
-    let mut harness = EventsHarness::new(ALL).await;
+    let mut harness = EventsHarness::new(WILDCARD_SUBSCRIPTION).await;
     let started = Instant::now();
     publish_later(&harness, "second", "2023-11-15T01:13:20+01:00").await;
     publish_later(&harness, "first", "2023-11-14T23:13:20Z").await;
@@ -32,7 +33,7 @@ async fn delayed_event_fires_on_time_without_blocking_others() {
     // The daemon is down when the second event comes due.
     let state = harness.stop().await;
     tokio::time::sleep(Duration::from_secs(9000)).await;
-    let mut harness = EventsHarness::restart(state, ALL).await;
+    let mut harness = EventsHarness::restart(state, WILDCARD_SUBSCRIPTION).await;
     assert_eq!(harness.accept(1).await, ["a second 1"]);
     harness.assert_idle().await;
 }
@@ -40,7 +41,7 @@ async fn delayed_event_fires_on_time_without_blocking_others() {
 #[tokio::test(start_paused = true)]
 async fn schedule_follows_overlap_policy() {
     let schedule = |overlap: &str| {
-        let listener = ALL.replace("'*'", "'due'");
+        let listener = WILDCARD_SUBSCRIPTION.replace("'*'", "'due'");
         format!(
             "{listener}[schedule.hourly]\ncron = '@hourly'\nevent = 'due'\noverlap = '{overlap}'\n"
         )
@@ -77,7 +78,8 @@ async fn schedule_follows_overlap_policy() {
 
 #[tokio::test(start_paused = true)]
 async fn schedule_resumes_after_clock_is_corrected() {
-    let schedule = format!("{ALL}[schedule.hourly]\ncron = '@hourly'\nevent = 'due'\n");
+    let schedule =
+        format!("{WILDCARD_SUBSCRIPTION}[schedule.hourly]\ncron = '@hourly'\nevent = 'due'\n");
     let mut harness = EventsHarness::new(&schedule).await;
     assert_eq!(harness.accept(1).await, ["a 2023-11-14T23:00:00Z 1"]);
     for (hours, expected) in [(100, "2023-11-19T02:00:00Z"), (1, "2023-11-15T00:00:00Z")] {
@@ -111,7 +113,8 @@ async fn waits_for_reply_event() {
 
 #[tokio::test(start_paused = true)]
 async fn marks_events_due_before_restore() {
-    let manifest = format!("{ALL}[schedule.hourly]\ncron = '@hourly'\nevent = 'due'\n");
+    let manifest =
+        format!("{WILDCARD_SUBSCRIPTION}[schedule.hourly]\ncron = '@hourly'\nevent = 'due'\n");
     let harness = EventsHarness::new(&manifest).await;
     publish_later(&harness, "before", "2023-11-14T23:00:00Z").await;
     publish_later(&harness, "after", "2023-11-15T00:00:00Z").await;

@@ -7,7 +7,7 @@ use synod_store::{Op, Put, Txn};
 
 use crate::harness::EventsHarness;
 
-const ALL: &str = "[subscription.a]\non = '*'\nto = 'mail:/events'\n";
+const WILDCARD_SUBSCRIPTION: &str = "[subscription.a]\non = '*'\nto = 'mail:/events'\n";
 /// 100 seconds after the start of each test.
 const DUE_MS: u64 = 1_700_000_100_000;
 
@@ -27,7 +27,7 @@ async fn schedule(harness: &EventsHarness, due_ms: u64, ids: &[impl AsRef<str>])
 
 #[tokio::test(start_paused = true)]
 async fn simultaneous_timers_fire_in_publish_order() {
-    let mut harness = EventsHarness::new(ALL).await;
+    let mut harness = EventsHarness::new(WILDCARD_SUBSCRIPTION).await;
     // More than one page, and in another order than their keys.
     let ids: Vec<_> = (0..150).rev().map(|id| id.to_string()).collect();
     for request in ids.chunks(50) {
@@ -41,7 +41,7 @@ async fn simultaneous_timers_fire_in_publish_order() {
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_and_rejected_timers_do_not_affect_the_others() {
-    let mut harness = EventsHarness::new(ALL).await;
+    let mut harness = EventsHarness::new(WILDCARD_SUBSCRIPTION).await;
     let keyspace = harness.keyspace().await;
     harness.publish("taken", "1").await;
     schedule(&harness, DUE_MS, &["z", "taken/1", "cancelled", "b"]).await;
@@ -54,7 +54,7 @@ async fn cancelled_and_rejected_timers_do_not_affect_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn fires_timer_stored_by_0_2_0() {
-    let mut harness = EventsHarness::new(ALL).await;
+    let mut harness = EventsHarness::new(WILDCARD_SUBSCRIPTION).await;
     let json = r#"{"specversion":"1.0","id":"old","source":"/test","type":"reminder"}"#;
     let put = Put::new(harness.keyspace().await, "timers/01700000100000//test\0old", json);
     harness.store.txn(Txn::new(vec![Op::Put(put)])).await.unwrap();

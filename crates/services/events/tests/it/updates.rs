@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::{EventsHarness, OK, http_status};
 
-const HELD: &str = "[subscription.a]\non = 'order.*'\nto = 'mail:/events'\nkey = 'subject'\n\
+const HOLD_ON_DEAD_SUBSCRIPTION: &str = "[subscription.a]\non = 'order.*'\nto = 'mail:/events'\nkey = 'subject'\n\
     on_dead = 'hold'\nbackoff = '10m'\n";
 
 #[tokio::test(start_paused = true)]
 async fn slow_event_blocks_only_its_key() {
-    let mut harness = EventsHarness::new(HELD).await;
+    let mut harness = EventsHarness::new(HOLD_ON_DEAD_SUBSCRIPTION).await;
     for (kind, subject) in [("order.1", "slow"), ("order.2", "bad"), ("order.3", "bad")] {
         harness.publish(kind, subject).await;
     }
@@ -61,7 +61,7 @@ async fn slow_event_blocks_only_its_key() {
 
 #[tokio::test(start_paused = true)]
 async fn retries_dead_letter_of_unsubscribed_type() {
-    let mut harness = EventsHarness::new(HELD).await;
+    let mut harness = EventsHarness::new(HOLD_ON_DEAD_SUBSCRIPTION).await;
     for subject in ["1", "2"] {
         harness.publish("order", subject).await;
         harness.publish("order.bad", subject).await;
@@ -87,7 +87,7 @@ async fn retries_dead_letter_of_unsubscribed_type() {
 
 #[tokio::test(start_paused = true)]
 async fn replay_releases_held_key() {
-    let mut harness = EventsHarness::new(HELD).await;
+    let mut harness = EventsHarness::new(HOLD_ON_DEAD_SUBSCRIPTION).await;
     for kind in ["order.1", "order.2"] {
         harness.publish(kind, "1").await;
     }
@@ -103,7 +103,7 @@ async fn replay_releases_held_key() {
 
 #[tokio::test(start_paused = true)]
 async fn new_type_is_delivered_right_after_apply() {
-    let mut harness = EventsHarness::new(HELD).await;
+    let mut harness = EventsHarness::new(HOLD_ON_DEAD_SUBSCRIPTION).await;
     for index in 1..=20 {
         let kind = format!("stock{index}");
         harness.app.subscriptions.get_mut("a").unwrap().on.push(kind.clone());
@@ -115,11 +115,11 @@ async fn new_type_is_delivered_right_after_apply() {
 
 #[tokio::test(start_paused = true)]
 async fn new_version_retries_without_backoff() {
-    let mut harness = EventsHarness::new(HELD).await;
+    let mut harness = EventsHarness::new(HOLD_ON_DEAD_SUBSCRIPTION).await;
     harness.set_instance("mail", 0, Phase::Running, true).await;
     harness.publish("order.1", "1").await;
     harness.next_push().await.reply(http_status(500));
-    let failed = Instant::now();
+    let failed_at = Instant::now();
     // A restart after a crash keeps the backoff, because the event may have caused the crash.
     harness.crashes = 1;
     harness.set_instance("mail", 1, Phase::Running, true).await;
@@ -127,12 +127,12 @@ async fn new_version_retries_without_backoff() {
     harness.crashes = 0;
     harness.set_instance("mail", 2, Phase::Running, true).await;
     assert_eq!(harness.accept(1).await, ["a order.1/1 2"]);
-    assert!(failed.elapsed() < Duration::from_secs(100), "its backoff is ten minutes");
+    assert!(failed_at.elapsed() < Duration::from_secs(100), "its backoff is ten minutes");
 }
 
 #[tokio::test(start_paused = true)]
 async fn rereads_backlog_after_key_is_released() {
-    let mut harness = EventsHarness::new(HELD).await;
+    let mut harness = EventsHarness::new(HOLD_ON_DEAD_SUBSCRIPTION).await;
     for index in 1..=300 {
         harness.publish(&format!("order.{index}"), "stuck").await;
     }
@@ -143,8 +143,11 @@ async fn rereads_backlog_after_key_is_released() {
     let status = harness.subscriptions.list(&harness.app).await.unwrap().remove(0);
     assert_eq!((status.position, status.lag, status.open), (0, 300, 300));
     // The backlog survives a daemon restart and a change of `key`.
-    let mut harness =
-        EventsHarness::restart(harness.stop().await, &HELD.replace("subject", "id")).await;
+    let mut harness = EventsHarness::restart(
+        harness.stop().await,
+        &HOLD_ON_DEAD_SUBSCRIPTION.replace("subject", "id"),
+    )
+    .await;
     harness.publish("order.302", "stuck").await;
     harness.assert_idle().await;
     harness
@@ -165,7 +168,7 @@ async fn rereads_backlog_after_key_is_released() {
 
 #[tokio::test(start_paused = true)]
 async fn warns_when_update_abandons_events() {
-    let mut harness = EventsHarness::new(HELD).await;
+    let mut harness = EventsHarness::new(HOLD_ON_DEAD_SUBSCRIPTION).await;
     harness.publish("stock", "1").await;
     for subject in ["1", "2"] {
         harness.publish("order.1", subject).await;
@@ -213,7 +216,8 @@ async fn warns_when_update_abandons_events() {
 
 #[tokio::test(start_paused = true)]
 async fn replay_past_unkeyed_failure_creates_dead_letter() {
-    let mut harness = EventsHarness::new(&HELD.replace("key = 'subject'\n", "")).await;
+    let mut harness =
+        EventsHarness::new(&HOLD_ON_DEAD_SUBSCRIPTION.replace("key = 'subject'\n", "")).await;
     for kind in ["order.1", "order.2", "order.3"] {
         harness.publish(kind, "1").await;
     }

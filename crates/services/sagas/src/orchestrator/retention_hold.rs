@@ -63,7 +63,7 @@ impl Orchestrator {
         };
         let store = Arc::clone(&self.store);
         self.work.push(Box::pin(async move {
-            let result = AppKeyspaces::commit_reserved(&*store, Txn::new(vec![op])).await;
+            let result = AppKeyspaces::commit_raising_quota(&*store, Txn::new(vec![op])).await;
             // After a deletion, the next saga that waits gets its hold without delay.
             if needed.is_some() || result.is_err() {
                 tokio::time::sleep(INTERVAL).await;

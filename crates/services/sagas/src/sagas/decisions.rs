@@ -96,7 +96,7 @@ impl Sagas {
         let is_unchanged = Compare { keyspace, range: KeyRange::key(&*key), check };
         let put = Op::Put(Put::new(keyspace, key, record.encode()));
         let txn = Txn::new(vec![put]).when(is_unchanged);
-        Ok(AppKeyspaces::commit_reserved(&*self.store, txn).await?.succeeded)
+        Ok(AppKeyspaces::commit_raising_quota(&*self.store, txn).await?.succeeded)
     }
 
     /// Retries a step's nested saga. A running one continues, and an undone one is replaced by a

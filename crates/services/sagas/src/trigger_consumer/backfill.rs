@@ -25,7 +25,7 @@ pub(super) async fn copy_nested_ends(
                 let range = KeyRange::key(key(&id));
                 let is_missing = Compare { keyspace, range, check: KeyCheck::Absent };
                 let txn = Txn::new(vec![put(keyspace, &id, &end.view)]).when(is_missing);
-                AppKeyspaces::commit_reserved(store, txn).await?;
+                AppKeyspaces::commit_raising_quota(store, txn).await?;
             }
         }
     }

@@ -129,7 +129,8 @@ impl TriggerCheckpoint {
         txn.then.push(write(CHECKPOINT_KEY, to_bytes(&triggers)));
         let hold = format!("{RETENTION_HOLDS}triggers");
         txn.then.push(write(&hold, triggers.processed_through.to_string().into_bytes()));
-        let response = AppKeyspaces::commit_reserved(store, txn.when(self.unchanged())).await?;
+        let response =
+            AppKeyspaces::commit_raising_quota(store, txn.when(self.unchanged())).await?;
         if response.succeeded {
             let changed = response.changed.iter().find(|(changed, _)| *changed == keyspace);
             self.revision = changed.map(|(_, revision)| *revision).filter(|_| !triggers.is_empty());

@@ -54,7 +54,7 @@ impl CheckpointCommit {
                 Some(version) => {
                     return SaveResult {
                         dead_letters: dead_letters.len(),
-                        is_full: false,
+                        quota_exceeded: false,
                         checkpoint,
                         version,
                     };
@@ -63,7 +63,7 @@ impl CheckpointCommit {
         }
         dead_letters.iter().for_each(|pending| pending.mark_open(&mut checkpoint));
         let version = self.write(&mut checkpoint, Vec::new()).await;
-        SaveResult { dead_letters: 0, is_full: has_events, checkpoint, version }
+        SaveResult { dead_letters: 0, quota_exceeded: has_events, checkpoint, version }
     }
 
     async fn write_with_events(
@@ -74,7 +74,7 @@ impl CheckpointCommit {
     ) -> Result<Option<Revision>, Error> {
         let (store, keyspace, name) = (&*self.store, self.keyspace, &*self.name);
         let mut ops = copies.into_ops(store, keyspace, name, checkpoint).await?;
-        for PendingDeadLetter { dead, cached } in dead_letters {
+        for PendingDeadLetter { letter: dead, cached } in dead_letters {
             let mut dead = dead.clone();
             let position = Position::new(dead.position);
             let cached = match cached {

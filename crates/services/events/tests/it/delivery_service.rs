@@ -11,12 +11,12 @@ use tokio::time::sleep;
 
 use crate::harness::{EventsHarness, OK, http_status};
 
-const KEYED: &str =
+const KEYED_SUBSCRIPTION: &str =
     "[subscription.a]\non = ['order.*']\nto = 'mail:/events'\nkey = 'subject'\ngive_up = '10m'\n";
 
 #[tokio::test(start_paused = true)]
 async fn delivers_in_order_per_key() {
-    let mut harness = EventsHarness::new(KEYED).await;
+    let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
     for (kind, subject) in
         [("order.placed", "1"), ("order.placed", "2"), ("stock.low", "1"), ("order.paid", "1")]
     {
@@ -58,7 +58,7 @@ async fn honors_from_and_resumes_after_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn waits_indefinitely_for_unavailable_service() {
-    let mut harness = EventsHarness::new(KEYED).await;
+    let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
     harness.publish("order.placed", "1").await;
     let unavailable = || PushResult::Unavailable { reason: "no instance is ready".into() };
     let started = tokio::time::Instant::now();
@@ -73,7 +73,7 @@ async fn waits_indefinitely_for_unavailable_service() {
 
 #[tokio::test(start_paused = true)]
 async fn holds_rejected_event_until_resolved() {
-    let mut harness = EventsHarness::new(&format!("{KEYED}on_dead = 'hold'\n")).await;
+    let mut harness = EventsHarness::new(&format!("{KEYED_SUBSCRIPTION}on_dead = 'hold'\n")).await;
     harness.publish("order.placed", "1").await;
     harness.publish("order.paid", "1").await;
     harness.next_push().await.reply(http_status(422));
@@ -101,7 +101,7 @@ async fn holds_rejected_event_until_resolved() {
 
 #[tokio::test(start_paused = true)]
 async fn seeks_by_position_and_time() {
-    let mut harness = EventsHarness::new(KEYED).await;
+    let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
     for subject in ["1", "2", "3"] {
         harness.publish("order.placed", subject).await;
     }
@@ -125,7 +125,8 @@ async fn seeks_by_position_and_time() {
 #[tokio::test(start_paused = true)]
 async fn replay_keeps_undelivered_events() {
     let mut harness =
-        EventsHarness::new(&KEYED.replace("give_up", "backoff = '10s'\ngive_up")).await;
+        EventsHarness::new(&KEYED_SUBSCRIPTION.replace("give_up", "backoff = '10s'\ngive_up"))
+            .await;
     for subject in ["bad", "refused", "good"] {
         harness.publish("order.placed", subject).await;
     }
@@ -158,7 +159,7 @@ async fn replay_keeps_undelivered_events() {
 
 #[tokio::test(start_paused = true)]
 async fn dead_letter_preserves_event_verbatim() {
-    let mut harness = EventsHarness::new(KEYED).await;
+    let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
     let data = format!(
         r#"{{"wei":123456789012345678901234,"deep":{}{}}}"#,
         "[".repeat(200),
@@ -176,7 +177,7 @@ async fn dead_letter_preserves_event_verbatim() {
 
 #[tokio::test(start_paused = true)]
 async fn readded_subscription_waits_for_in_flight_event() {
-    let mut harness = EventsHarness::new(KEYED).await;
+    let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
     harness.publish("order.placed", "1").await;
     let sent = harness.next_push().await;
     let spec = harness.app.subscriptions.remove("a").unwrap();
@@ -193,7 +194,7 @@ async fn readded_subscription_waits_for_in_flight_event() {
 
 #[tokio::test(start_paused = true)]
 async fn new_filter_applies_after_in_flight_event() {
-    let mut harness = EventsHarness::new(KEYED).await;
+    let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
     harness.publish("order.placed", "1").await;
     let sent = harness.next_push().await;
     harness.app.subscriptions.get_mut("a").unwrap().on = vec!["stock.*".into()];
@@ -209,11 +210,11 @@ async fn new_filter_applies_after_in_flight_event() {
 
 #[tokio::test(start_paused = true)]
 async fn clock_jump_does_not_count_towards_give_up() {
-    let mut harness = EventsHarness::new(KEYED).await;
+    let mut harness = EventsHarness::new(KEYED_SUBSCRIPTION).await;
     harness.publish("order.placed", "1").await;
     harness.next_push().await.reply(http_status(500));
     let second = harness.next_push().await;
-    harness.ahead_ms.store(3_600_000, Ordering::Relaxed);
+    harness.clock_ahead_ms.store(3_600_000, Ordering::Relaxed);
     second.reply(http_status(500));
     assert_eq!(harness.accept(1).await, ["a order.placed/1 3"]);
 }

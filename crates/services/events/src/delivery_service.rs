@@ -75,14 +75,14 @@ impl DeliveryService {
                 tokio::select! {
                     biased;
                     () = tasks.cancelled() => return,
-                    now = local_apps.next() => apps.clone_from(now),
+                    latest = local_apps.next() => apps.clone_from(latest),
                     Ok(()) = keyspaces.changed() => {}
                 }
-                let used = keyspaces.borrow_and_update().clone();
+                let opened_keyspaces = keyspaces.borrow_and_update().clone();
                 // An app that uses no events gets no task.
                 let with_events = |name: &String| {
                     let app = &apps.get(name)?.app;
-                    let has_events = used.contains_key(name)
+                    let has_events = opened_keyspaces.contains_key(name)
                         || !app.subscriptions.is_empty()
                         || !app.sagas.is_empty()
                         || !app.schedules.is_empty();
@@ -120,7 +120,7 @@ impl DeliveryService {
         let (requests, receiver) = mpsc::channel(REQUEST_QUEUE_LEN);
         self.dispatchers.set(&app.name, Some(requests));
         let name = app.name.clone();
-        let (app, apps) = watch::channel(app);
+        let (app, manifests) = watch::channel(app);
         let (store, keyspaces) = (Arc::clone(&self.store), self.keyspaces.clone());
         let (transport, now_ms) = (Arc::clone(&self.transport), Arc::clone(&self.now_ms));
         let (dispatchers, extension) = (self.dispatchers.clone(), Arc::clone(&self.extension));
@@ -136,19 +136,19 @@ impl DeliveryService {
         tasks.spawn(TaskKind::transient("events-of-app").graceful(), async move {
             let Some(keyspace) = open_keyspace(&keyspaces, &name, &shutdown).await else { return };
             let clock = monotonic_clock(&now_ms);
-            let local_app = LocalApp { app: apps.clone(), keyspace, tasks: shutdown.child() };
+            let local_app = LocalApp { app: manifests.clone(), keyspace, tasks: shutdown.child() };
             let extension = extension(local_app);
             let context =
                 DispatchContext::new(&name, keyspace, Arc::clone(&store), transport, clock);
             let rebuilds = RebuildController::new(&name, keyspace, &store, &dispatchers);
-            let Some(views) = rebuilds.spawn(apps.clone(), &shutdown).await else { return };
+            let Some(views) = rebuilds.spawn(manifests.clone(), &shutdown).await else { return };
             let dispatcher = Dispatcher::new(context).run(views, receiver, keep_leases);
             let background = async {
                 tokio::select! {
                     () = shutdown.cancelled() => {}
                     () = timers::run(Arc::clone(&store), keyspace, Arc::clone(&now_ms)) => {}
-                    () = run_schedules(&store, keyspace, apps.clone(), &now_ms) => {}
-                    () = retention::run(Arc::clone(&store), keyspace, apps) => {}
+                    () = run_schedules(&store, keyspace, manifests.clone(), &now_ms) => {}
+                    () = retention::run(Arc::clone(&store), keyspace, manifests) => {}
                 }
             };
             tokio::join!(dispatcher, background, extension);
@@ -202,14 +202,14 @@ async fn open_keyspace(
 async fn run_schedules(
     store: &Arc<dyn Store>,
     keyspace: KeyspaceId,
-    mut apps: watch::Receiver<Arc<App>>,
+    mut manifests: watch::Receiver<Arc<App>>,
     now_ms: &UnixClock,
 ) {
     loop {
-        let app = apps.borrow_and_update().clone();
+        let app = manifests.borrow_and_update().clone();
         tokio::select! {
             () = schedules::run(Arc::clone(store), keyspace, app, Arc::clone(now_ms)) => {}
-            changed = apps.changed() => if changed.is_err() { std::future::pending().await }
+            changed = manifests.changed() => if changed.is_err() { std::future::pending().await }
         }
     }
 }
