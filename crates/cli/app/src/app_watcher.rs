@@ -515,7 +515,7 @@ impl ServiceGoal {
                 (Self::Replaced, Some(service)) => {
                     let state = service.summary.state;
                     matches!(state, ServiceState::Done | ServiceState::Ready)
-                        && u32::try_from(service.serving().count())
+                        && u32::try_from(service.serving_instances().count())
                             .is_ok_and(|serving| serving == service.summary.desired)
                 }
                 (Self::Replaced, None) => false,

@@ -307,7 +307,7 @@ impl Agent {
             AssignmentChange::EnvironmentUnused { environment_id: environment } => {
                 return self.context.environments.remove(&environment);
             }
-            AssignmentChange::Readable { app } => {
+            AssignmentChange::AppReadable { app } => {
                 let app_keys = self.running.keys().filter(|key| key.0 == app);
                 return app_keys
                     .cloned()
@@ -399,7 +399,7 @@ impl Agent {
 
 fn desired_mode(assignment: &Assignment) -> DesiredMode {
     match assignment.instance.desired {
-        Desired::Run if assignment.is_filling() => DesiredMode::Rebuild,
+        Desired::Run if assignment.is_rebuilding() => DesiredMode::Rebuild,
         Desired::Run if assignment.instance.on_standby => DesiredMode::Standby,
         Desired::Run => DesiredMode::Run,
         Desired::Stop if assignment.may_finish() => DesiredMode::Finish,

@@ -86,7 +86,7 @@ async fn authenticate(
     if source.is_none() {
         source = match tokens.verify_app_token(token) {
             Some(app) => {
-                let exists = api.jobs().version(&app).await.is_ok();
+                let exists = api.jobs().app_revision(&app).await.is_ok();
                 exists.then(|| TelemetrySource { app, ..TelemetrySource::default() })
             }
             None => {

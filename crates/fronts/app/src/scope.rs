@@ -91,7 +91,7 @@ impl AppScope {
     /// Deletes all events and keys of the app. Fails unless the app is down.
     pub(crate) async fn clear(&self, api: &AppApi) -> Result<(), Problem> {
         let app = &self.app;
-        if self.has_app_token || api.jobs().version(app).await.is_ok() {
+        if self.has_app_token || api.jobs().app_revision(app).await.is_ok() {
             let detail = format!(
                 "app {app} is running and may need its events; take it down first. Nothing was \
                  removed"
@@ -128,7 +128,7 @@ impl FromRequestParts<AppApi> for AppScope {
         check_name("app", &app, ProblemKind::AppNotFound)?;
         // Check that the app exists, or a mistyped name would create a keyspace. An app that is
         // down still has its keyspace.
-        if let Err(error) = api.jobs().version(&app).await {
+        if let Err(error) = api.jobs().app_revision(&app).await {
             if !api.keyspaces().exists(&app).await? {
                 return Err(error.into());
             }

@@ -3,7 +3,7 @@
 use synod_agent::{EnvReference, SuppliedEnvironment, references};
 use synod_api::ApplyBody;
 use synod_jobs::ApplyParams;
-use synod_jobs::format::NEWEST;
+use synod_jobs::format::NEWEST_FORMAT;
 use synod_rest::{Problem, ProblemKind, is_valid_name};
 use synod_spec::App;
 
@@ -15,10 +15,10 @@ pub(crate) fn validate(
 ) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
     let ApplyBody { format, app, builds, sources, orphan_after_ms, caller_env, force, on_save } =
         body;
-    if let Some(format) = format.filter(|format| *format > NEWEST) {
+    if let Some(format) = format.filter(|format| *format > NEWEST_FORMAT) {
         let detail = format!(
             "the manifest needs a newer daemon (it has format {format}, and this daemon supports \
-             up to {NEWEST}); `synod daemon restart` finishes the upgrade"
+             up to {NEWEST_FORMAT}); `synod daemon restart` finishes the upgrade"
         );
         return Err(Problem::new(ProblemKind::Unsupported, detail));
     }

@@ -28,7 +28,7 @@ pub(crate) async fn show(
 ) -> Result<Json<QuotaUsage>, Problem> {
     let Some(keyspace) = api.existing_keyspace(&app).await? else {
         // Fails for an unknown app.
-        api.jobs().version(&app).await?;
+        api.jobs().app_revision(&app).await?;
         return Ok(Json(QuotaUsage::default()));
     };
     let sagas = api.sagas().counts(keyspace).await?;

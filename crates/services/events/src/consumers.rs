@@ -17,7 +17,7 @@ pub(crate) struct Consumers {
 impl Consumers {
     pub(crate) fn from_status(service: &ServiceStatus) -> Self {
         let instances = service
-            .serving()
+            .serving_instances()
             .filter_map(|report| Some((&report.instance, report.status.as_ref()?)));
         let instances: Vec<_> =
             instances.filter(|(_, status)| status.phase != Phase::Exited).collect();

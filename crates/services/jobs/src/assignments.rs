@@ -28,7 +28,7 @@ impl Assignment {
     #[must_use]
     pub fn is_current(&self) -> bool {
         let observed = ObservedInstance { instance: &self.instance, status: None };
-        observed.is_current(&self.job) || self.is_filling()
+        observed.is_current(&self.job) || self.is_rebuilding()
     }
 
     /// Whether the instance is a task that is being stopped only to run its next version. The
@@ -47,7 +47,7 @@ impl Assignment {
     /// Whether the instance fills the directory of a rebuild. It gets no requests until that
     /// directory is current.
     #[must_use]
-    pub fn is_filling(&self) -> bool {
+    pub fn is_rebuilding(&self) -> bool {
         let matches_job = self.instance.version == self.job.version
             && self.instance.restart_nonce == self.job.restart_nonce;
         matches_job && self.job.directories.next == Some(self.instance.directory)
@@ -68,7 +68,7 @@ pub enum AssignmentChange {
     EnvironmentUnused { environment_id: String },
     /// An unreadable app is readable again. Its processes on this node that have no assignment must
     /// stop.
-    Readable { app: String },
+    AppReadable { app: String },
 }
 
 /// Watches the instances that are assigned to a node. Held instances have no node yet.
@@ -80,9 +80,9 @@ pub struct AssignmentWatch {
     node: String,
     mirror: JobsMirror,
     watcher: RangeWatcher,
-    known: BTreeMap<(String, String), Assignment>,
+    known_assignments: BTreeMap<(String, String), Assignment>,
     /// The apps that contain an unreadable value.
-    unreadable: BTreeSet<String>,
+    unreadable_apps: BTreeSet<String>,
     /// The ids of the node's saved environments that jobs refer to.
     environment_ids: BTreeSet<String>,
 }
@@ -99,12 +99,19 @@ impl AssignmentWatch {
         let (mirror, watcher) = JobsMirror::load_and_watch(store.clone(), MirrorScope::All).await?;
         let (known, unreadable, environment_ids) = Default::default();
         let node = node.to_owned();
-        let mut assignments =
-            Self { store, node, mirror, watcher, known, unreadable, environment_ids };
-        assignments.known = assignments.read();
-        assignments.unreadable = assignments.read_unreadable();
+        let mut assignments = Self {
+            store,
+            node,
+            mirror,
+            watcher,
+            known_assignments: known,
+            unreadable_apps: unreadable,
+            environment_ids,
+        };
+        assignments.known_assignments = assignments.read_assignments();
+        assignments.unreadable_apps = assignments.read_unreadable();
         assignments.environment_ids = assignments.read_environment_ids();
-        Ok((assignments.known.values().cloned().collect(), assignments))
+        Ok((assignments.known_assignments.values().cloned().collect(), assignments))
     }
 
     /// Returns the statuses of an app's instances if the app has a value that is corrupt or from a
@@ -118,7 +125,7 @@ impl AssignmentWatch {
     /// Whether a job refers to this saved environment, or an unreadable job might.
     #[must_use]
     pub fn may_need_environment(&self, environment_id: &str) -> bool {
-        !self.unreadable.is_empty() || self.environment_ids.contains(environment_id)
+        !self.unreadable_apps.is_empty() || self.environment_ids.contains(environment_id)
     }
 
     /// Waits for at least one change. After a compaction or a store outage, rereads everything and
@@ -152,22 +159,26 @@ impl AssignmentWatch {
     }
 
     fn changes(&mut self) -> Vec<AssignmentChange> {
-        let current = self.read();
+        let current = self.read_assignments();
         let mut changes = Vec::new();
-        for (app, id) in self.known.keys().filter(|key| !current.contains_key(key)) {
+        for (app, id) in self.known_assignments.keys().filter(|key| !current.contains_key(key)) {
             changes.push(AssignmentChange::Removed { app: app.clone(), id: id.clone() });
         }
         for (key, assignment) in &current {
-            if !self.known.get(key).is_some_and(|known| known.eq_ignoring_status(assignment)) {
+            if !self
+                .known_assignments
+                .get(key)
+                .is_some_and(|known| known.eq_ignoring_status(assignment))
+            {
                 changes.push(AssignmentChange::Set(assignment.clone()));
             }
         }
-        self.known = current;
+        self.known_assignments = current;
         let unreadable = self.read_unreadable();
-        let readable = self.unreadable.difference(&unreadable).cloned();
-        changes.extend(readable.map(|app| AssignmentChange::Readable { app }));
-        self.unreadable = unreadable;
-        if self.unreadable.is_empty() {
+        let readable = self.unreadable_apps.difference(&unreadable).cloned();
+        changes.extend(readable.map(|app| AssignmentChange::AppReadable { app }));
+        self.unreadable_apps = unreadable;
+        if self.unreadable_apps.is_empty() {
             let needed = self.read_environment_ids();
             let unused = self.environment_ids.difference(&needed).cloned();
             changes.extend(
@@ -191,11 +202,11 @@ impl AssignmentWatch {
         apps.map(|(app, _)| app.clone()).collect()
     }
 
-    fn read(&self) -> BTreeMap<(String, String), Assignment> {
+    fn read_assignments(&self) -> BTreeMap<(String, String), Assignment> {
         let mut current = BTreeMap::new();
         for (app, state) in &self.mirror.apps {
             if !state.corrupt.is_empty() {
-                let previous = self.known.iter().filter(|((known, _), _)| known == app);
+                let previous = self.known_assignments.iter().filter(|((known, _), _)| known == app);
                 current.extend(previous.map(|(key, assignment)| (key.clone(), assignment.clone())));
                 continue;
             }

@@ -46,15 +46,15 @@ pub(crate) fn choose_environment(
     job: &mut Job,
     old: &Job,
     caller: Option<&dyn CallerEnvironment>,
-    moves: bool,
+    changes_node: bool,
 ) -> Vec<String> {
     let identity = |job: &Job| (job.version.clone(), job.restart_nonce);
     let is_new = identity(old) != identity(job);
     let is_replaced = old.state != JobState::Run || is_new;
     let previous = old.environment.as_ref();
-    let previous =
-        previous.filter(|previous| !moves && caller.is_none_or(|caller| caller.is_saved(previous)));
-    let reasons = if moves {
+    let previous = previous
+        .filter(|previous| !changes_node && caller.is_none_or(|caller| caller.is_saved(previous)));
+    let reasons = if changes_node {
         vec!["the node".to_owned()]
     } else {
         let variables =

@@ -27,7 +27,7 @@ use synod_controller::RecordDecodeError;
 
 /// The newest format that this build reads. Format 2 added data directories, subscriptions,
 /// schedules, sagas and the update order. Format 3 added `stdin`.
-pub const NEWEST: u32 = 3;
+pub const NEWEST_FORMAT: u32 = 3;
 
 /// A type that is serialized through a separate representation.
 pub trait HasRepr: Sized {
@@ -48,7 +48,7 @@ pub trait StoredValue: HasRepr {
         FIRST_FORMAT
     }
 
-    /// Decodes a value in any format up to [`NEWEST`].
+    /// Decodes a value in any format up to [`NEWEST_FORMAT`].
     ///
     /// A default body would be generic, so each calling crate would compile its own JSON decoder.
     ///
@@ -61,9 +61,9 @@ pub(crate) fn encode<T: StoredValue>(value: &T) -> serde_json::Result<Vec<u8>> {
     synod_controller::encode(value.format(), &value.to_repr())
 }
 
-/// Decodes a value in any format up to [`NEWEST`].
+/// Decodes a value in any format up to [`NEWEST_FORMAT`].
 pub(crate) fn decode<T: StoredValue>(bytes: &[u8]) -> Result<T, RecordDecodeError> {
-    synod_controller::decode(NEWEST, bytes).map(T::from_repr)
+    synod_controller::decode(NEWEST_FORMAT, bytes).map(T::from_repr)
 }
 
 /// Serializes a field through its representation, for `#[serde(with = "synod_jobs::format")]`.

@@ -11,7 +11,7 @@ use crate::mirror::MirroredApp;
 
 impl MirroredApp {
     /// Returns the node that is responsible for the app, if a job or an instance names one.
-    pub(crate) fn home(&self) -> Option<&str> {
+    pub(crate) fn home_node(&self) -> Option<&str> {
         let placed = self.instances.values().filter_map(|instance| instance.value.node.as_deref());
         self.home_environment().map(|home| home.node.as_str()).or_else(|| placed.min())
     }
@@ -46,7 +46,7 @@ impl MirroredApp {
         if app.services.values().all(|service| service.data.is_none()) {
             return Ok(());
         }
-        let is_here = self.home() == Some(node);
+        let is_here = self.home_node() == Some(node);
         for job in self.jobs.values().map(|job| &job.value) {
             let is_leftover = is_here && job.state == JobState::Remove;
             if job.spec.data.is_some()

@@ -102,7 +102,7 @@ impl Jobs {
                 }
                 for (instance, revision) in &diff.instances {
                     let key = keys::instance(&instance.app, &instance.id);
-                    change.compares.push(unchanged(key.clone(), *revision));
+                    change.compares.push(unchanged_condition(key.clone(), *revision));
                     change.put(key, instance)?;
                 }
                 match self.commit(change).await {
@@ -248,7 +248,7 @@ impl Jobs {
     ///
     /// # Errors
     /// Fails if the app is not found or the store fails.
-    pub async fn version(&self, app: &str) -> Result<Revision, AppReadError> {
+    pub async fn app_revision(&self, app: &str) -> Result<Revision, AppReadError> {
         let mut request = RangeRequest::new(SYNOD, KeyRange::key(keys::app(app)));
         request.keys_only = true;
         let found = self.store.range(request, Consistency::Linearizable).await?;
@@ -382,10 +382,10 @@ struct AppTxn {
 impl AppTxn {
     fn new(app: &str, snapshot: &AppSnapshot) -> Self {
         let record = snapshot.state.record.as_ref().map_or(Revision::ZERO, |r| r.revision);
-        let mut compares = vec![unchanged(keys::app(app), record)];
+        let mut compares = vec![unchanged_condition(keys::app(app), record)];
         // Adding a job also changes the record, so its revision covers new jobs.
         for (service, job) in &snapshot.state.jobs {
-            compares.push(unchanged(keys::job(app, service), job.revision));
+            compares.push(unchanged_condition(keys::job(app, service), job.revision));
         }
         Self { compares, puts: Vec::new() }
     }
@@ -403,7 +403,7 @@ impl AppTxn {
 
 /// Returns the condition that a key was last written at `revision`. Zero means that the key is
 /// absent.
-pub(crate) fn unchanged(key: String, revision: Revision) -> Compare {
+pub(crate) fn unchanged_condition(key: String, revision: Revision) -> Compare {
     let check = KeyCheck::ModRevision(CompareOp::Equal, revision);
     Compare { keyspace: SYNOD, range: KeyRange::key(key), check }
 }

@@ -15,7 +15,7 @@ pub struct NodeAppsWatch {
     node: String,
     mirror: JobsMirror,
     watcher: RangeWatcher,
-    known: BTreeMap<String, Arc<AppRecord>>,
+    known_apps: BTreeMap<String, Arc<AppRecord>>,
 }
 
 impl NodeAppsWatch {
@@ -25,7 +25,7 @@ impl NodeAppsWatch {
         let ranges = [keys::APPS, keys::INSTANCES, keys::JOBS].map(KeyRange::prefix);
         let watcher = RangeWatcher::new(store, SYNOD, ranges);
         let (mirror, known) = Default::default();
-        Self { node: node.to_owned(), mirror, watcher, known }
+        Self { node: node.to_owned(), mirror, watcher, known_apps: known }
     }
 
     /// Returns all apps, immediately on the first call and then after each change. An unreadable
@@ -40,9 +40,9 @@ impl NodeAppsWatch {
                 let is_first = update.is_snapshot();
                 self.mirror.apply(&update);
                 let current = self.read();
-                if is_first || current != self.known {
-                    self.known = current;
-                    return &self.known;
+                if is_first || current != self.known_apps {
+                    self.known_apps = current;
+                    return &self.known_apps;
                 }
             }
         })
@@ -51,11 +51,11 @@ impl NodeAppsWatch {
     fn read(&self) -> BTreeMap<String, Arc<AppRecord>> {
         let read = |(name, state): (&String, &MirroredApp)| {
             if !state.corrupt.is_empty() {
-                return Some((name.clone(), self.known.get(name)?.clone()));
+                return Some((name.clone(), self.known_apps.get(name)?.clone()));
             }
             let record = state.record.as_ref().map(|record| &record.value)?;
-            let is_here =
-                record.state == AppState::Run && state.home().is_none_or(|home| home == self.node);
+            let is_here = record.state == AppState::Run
+                && state.home_node().is_none_or(|home| home == self.node);
             is_here.then(|| (name.clone(), record.clone()))
         };
         self.mirror.apps.iter().filter_map(read).collect()

@@ -156,7 +156,7 @@ impl InstanceReport {
 impl ServiceStatus {
     /// Returns the instances that serve requests or will, which excludes the one that fills a
     /// rebuild's directory.
-    pub fn serving(&self) -> impl Iterator<Item = &InstanceReport> {
+    pub fn serving_instances(&self) -> impl Iterator<Item = &InstanceReport> {
         let next = self.directories.next;
         self.instances.iter().filter(move |report| Some(report.instance.directory) != next)
     }

@@ -218,7 +218,7 @@ fn availability_note(service: &ServiceStatus) -> String {
     }
     let is_ready =
         |report: &&InstanceReport| report.status.as_ref().is_some_and(|status| status.ready);
-    match service.serving().find(is_ready) {
+    match service.serving_instances().find(is_ready) {
         Some(report) => format!("; {} is still serving", report.instance.id),
         None if service.summary.running == 0 => "; no instance is running".to_owned(),
         None => String::new(),

@@ -3,7 +3,7 @@
 use synod_placement::{Desired, Instance, Job, ReconcileAction};
 use synod_store::{Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, SYNOD};
 
-use crate::jobs::unchanged;
+use crate::jobs::unchanged_condition;
 use crate::keys::{self, CorruptValueError};
 use crate::mirror::{MirroredApp, Versioned};
 use crate::retained_directories::RetainedDirectories;
@@ -25,7 +25,7 @@ impl ActionBatch {
     /// Makes the transaction conditional on the job's revision.
     pub(super) fn guard(&mut self, job: &Versioned<Job>) {
         let key = keys::job(&job.value.app, &job.value.spec.name);
-        self.compares.push(unchanged(key, job.revision));
+        self.compares.push(unchanged_condition(key, job.revision));
     }
 
     /// Whether another action fits. Each adds up to two operations or compares, and the epoch needs
@@ -48,8 +48,8 @@ impl ActionBatch {
                 self.compares.push(compare);
                 self.write(&instance)
             }
-            ReconcileAction::Hold { id, wait_reasons: waits } => {
-                self.edit(app, state, &id, |instance| instance.wait_reasons = waits)
+            ReconcileAction::Hold { id, wait_reasons } => {
+                self.edit(app, state, &id, |instance| instance.wait_reasons = wait_reasons)
             }
             ReconcileAction::Remove { id } => {
                 self.guard_instance(app, state, &id);
@@ -61,8 +61,8 @@ impl ActionBatch {
                 self.delete(KeyRange::key(keys::job(app, service)));
                 state.jobs.get(service).map_or(Ok(()), |job| self.retain_directories(&job.value))
             }
-            ReconcileAction::SetStandby { id, on_standby: rests } => {
-                self.edit(app, state, &id, |instance| instance.on_standby = rests)
+            ReconcileAction::SetStandby { id, on_standby } => {
+                self.edit(app, state, &id, |instance| instance.on_standby = on_standby)
             }
             ReconcileAction::Run { id, node } => self.edit(app, state, &id, |instance| {
                 instance.desired = Desired::Run;
@@ -88,7 +88,7 @@ impl ActionBatch {
     /// Deletes the remaining keys of an app whose jobs are gone.
     pub(super) fn remove_app(&mut self, app: &str, state: &MirroredApp) {
         if let Some(record) = &state.record {
-            self.compares.push(unchanged(keys::app(app), record.revision));
+            self.compares.push(unchanged_condition(keys::app(app), record.revision));
         }
         self.delete(KeyRange::key(keys::app(app)));
         self.delete(KeyRange::prefix(keys::statuses(app)));
@@ -110,7 +110,7 @@ impl ActionBatch {
 
     fn guard_instance(&mut self, app: &str, state: &MirroredApp, id: &str) {
         if let Some(old) = state.instances.get(id) {
-            self.compares.push(unchanged(keys::instance(app, id), old.revision));
+            self.compares.push(unchanged_condition(keys::instance(app, id), old.revision));
         }
     }
 

@@ -18,7 +18,7 @@ pub(super) fn port_holders(state: &MirroredApp, job: &Job) -> Vec<PortHolder> {
 }
 
 /// Returns the ports of `service` that are the only blocker of another service's instance.
-pub(super) fn claimed(state: &MirroredApp, service: &str) -> Vec<u16> {
+pub(super) fn ports_to_release(state: &MirroredApp, service: &str) -> Vec<u16> {
     let mut claimed = Vec::new();
     for waiting in waiting_instances(state) {
         let Some(job) = state.jobs.get(&waiting.service) else { continue };

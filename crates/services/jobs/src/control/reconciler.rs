@@ -41,9 +41,9 @@ pub(super) struct JobReconciler<'a> {
     /// The time at which each node that still has instances disappeared.
     absent_since: BTreeMap<String, Instant>,
     /// The time at which the next absent node counts as lost.
-    lost_at: Option<Instant>,
+    next_node_lost_at: Option<Instant>,
     /// Corrupt keys that have been logged.
-    reported: BTreeSet<String>,
+    logged_corrupt_keys: BTreeSet<String>,
 }
 
 impl<'a> JobReconciler<'a> {
@@ -65,8 +65,8 @@ impl<'a> JobReconciler<'a> {
             timers,
             unplaced,
             absent_since,
-            lost_at,
-            reported,
+            next_node_lost_at: lost_at,
+            logged_corrupt_keys: reported,
         };
         reconciler.mark_all();
         Ok(reconciler)
@@ -79,15 +79,15 @@ impl<'a> JobReconciler<'a> {
                 Some(app) => self.reconcile_app(&app).await,
                 None => self.advance().await,
             };
-            if let Err(interrupt) = result {
-                return interrupt;
+            if let Err(error) = result {
+                return error;
             }
         }
     }
 
     /// Waits for a store update or a timer, and handles it.
     async fn advance(&mut self) -> Result<(), RoundError> {
-        let wake = self.timers.values().copied().chain(self.lost_at).min();
+        let wake = self.timers.values().copied().chain(self.next_node_lost_at).min();
         // Without a timer, use a distant deadline.
         let deadline = wake.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400));
         // Biased, so that timers see the newest state.
@@ -112,8 +112,8 @@ impl<'a> JobReconciler<'a> {
 
     fn on_timer(&mut self) {
         let now = Instant::now();
-        if self.lost_at.is_some_and(|at| at <= now) {
-            self.lost_at = None;
+        if self.next_node_lost_at.is_some_and(|at| at <= now) {
+            self.next_node_lost_at = None;
             self.mark_all();
         }
         let due: Vec<_> = self.timers.iter().filter(|(_, at)| **at <= now).collect();
@@ -248,7 +248,7 @@ impl<'a> JobReconciler<'a> {
                 instances,
                 must_release_data: task_needs_data(state, &job.value.spec, &needs),
                 port_holders: ports::port_holders(state, &job.value),
-                ports_to_release: ports::claimed(state, service),
+                ports_to_release: ports::ports_to_release(state, service),
                 needs,
                 dependents: stopping_dependents(state, service),
                 nodes,
@@ -327,7 +327,7 @@ impl<'a> JobReconciler<'a> {
     /// skipped, because acting on partial state could stop instances that should run.
     fn report_corrupt(&mut self, state: &MirroredApp) -> bool {
         for (key, error) in &state.corrupt {
-            if self.reported.insert(key.clone()) {
+            if self.logged_corrupt_keys.insert(key.clone()) {
                 tracing::error!(%error, "skipping an app with an unreadable value; delete or repair the value");
             }
         }
@@ -364,7 +364,7 @@ impl<'a> JobReconciler<'a> {
                 }
             }
         }
-        (self.absent_since, self.lost_at) = (absent_since, lost_at);
+        (self.absent_since, self.next_node_lost_at) = (absent_since, lost_at);
         loads.into_values().collect()
     }
 

@@ -17,17 +17,17 @@ impl StoredValue for AppRecord {
     }
 
     fn format(&self) -> u32 {
-        format(&self.app)
+        required_format(&self.app)
     }
 }
 
 /// Returns the format that an app needs. Events and sagas need format 2, because a 0.1.0 daemon
 /// would run the app without them.
-fn format(app: &App) -> u32 {
+fn required_format(app: &App) -> u32 {
     let keeps_all = app.retention == Retention::default();
     let has_events = !app.subscriptions.is_empty() || !app.schedules.is_empty() || !keeps_all;
     let minimum = if has_events || !app.sagas.is_empty() { 2 } else { FIRST_FORMAT };
-    app.services.values().map(service::format).fold(minimum, u32::max)
+    app.services.values().map(service::required_format).fold(minimum, u32::max)
 }
 
 /// Serializes the body of `POST /v1/apply`. `format` is included only above 1. A 0.1.0 daemon
@@ -49,7 +49,7 @@ impl Serialize for ApplyParams {
             on_save: bool,
         }
         let &Self { ref app, ref builds, ref sources, orphan_after_ms, force, on_save } = self;
-        let format = Some(format(app)).filter(|format| *format > FIRST_FORMAT);
+        let format = Some(required_format(app)).filter(|format| *format > FIRST_FORMAT);
         let (app, sources) = (app.to_repr(), sources.to_repr());
         let repr = ApplyRepr { format, app, builds, sources, orphan_after_ms, force, on_save };
         repr.serialize(serializer)

@@ -19,7 +19,7 @@ impl StoredValue for Job {
     }
 
     fn format(&self) -> u32 {
-        service::format(&self.spec)
+        service::required_format(&self.spec)
     }
 }
 

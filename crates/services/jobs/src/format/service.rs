@@ -41,7 +41,7 @@ fields!(Service {
 
 /// Returns the oldest format that can represent a service. A release that ignored the additions of
 /// format 2 would run two instances on the same files, or use the wrong user, variables or probes.
-pub(super) fn format(service: &Service) -> u32 {
+pub(super) fn required_format(service: &Service) -> u32 {
     if service.close_stdin {
         return 3;
     }

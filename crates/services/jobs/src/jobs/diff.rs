@@ -239,13 +239,13 @@ fn diff_service(
         return Ok((PlanChange::Unchanged, Some(job).filter(|job| job != old)));
     }
     let file = changed_file(apply, record, &spec.name);
-    let replaces = old.version != job.version;
+    let version_changed = old.version != job.version;
     // The version covers neither source files nor other services' addresses; see `Sources`.
     let address = dependency_with_new_address(apply, record, &old.spec, spec);
     let is_outdated = file.is_some() || address.is_some();
-    job.restart_nonce += u64::from(is_outdated && !replaces);
-    let moves = target.is_some_and(|target| state.other_node(old, &target.node).is_some());
-    let env_changes = choose_environment(&mut job, old, caller, moves);
+    job.restart_nonce += u64::from(is_outdated && !version_changed);
+    let changes_node = target.is_some_and(|target| state.other_node(old, &target.node).is_some());
+    let env_changes = choose_environment(&mut job, old, caller, changes_node);
     job.directories = inherit_directories(&job, old);
     if *old == job {
         return Ok((PlanChange::Unchanged, None));
@@ -255,25 +255,25 @@ fn diff_service(
         return Ok((PlanChange::Unchanged, Some(job)));
     }
     let is_outdated = is_outdated || !env_changes.is_empty();
-    let others: Vec<String> = file.into_iter().chain(env_changes).collect();
+    let other_changes: Vec<String> = file.into_iter().chain(env_changes).collect();
     let mut fields = changed_fields(&old.spec, spec);
     let change = match old.state {
         JobState::Remove => PlanChange::Create,
         JobState::Run if fields.is_empty() => {
             let address = address.map(|needed| format!("the address of {needed}"));
-            let others: Vec<String> = others.into_iter().chain(address).collect();
-            let is_rebuilt = others.is_empty();
-            let reason = format!("{} changed", others.join(", "));
+            let other_changes: Vec<String> = other_changes.into_iter().chain(address).collect();
+            let is_rebuilt = other_changes.is_empty();
+            let reason = format!("{} changed", other_changes.join(", "));
             PlanChange::Restart {
                 reason: if is_rebuilt { "its build changed".to_owned() } else { reason },
             }
         }
         JobState::Run => {
-            fields.extend(others);
-            PlanChange::Update { fields, restarts: replaces || is_outdated }
+            fields.extend(other_changes);
+            PlanChange::Update { fields, restarts: version_changed || is_outdated }
         }
         JobState::Stop => {
-            fields.extend(others);
+            fields.extend(other_changes);
             PlanChange::Start { fields }
         }
     };

@@ -27,7 +27,7 @@ pub(crate) struct FakeAgent {
 
 impl FakeAgent {
     /// Starts an agent. Instances of the services in `fails` exit with code 3 that many times.
-    pub(crate) async fn start(cluster: &JobsCluster, node: &str, fails: &[(&str, u32)]) -> Self {
+    pub(crate) async fn start(cluster: &JobsCluster, node: &str, failures: &[(&str, u32)]) -> Self {
         let lease = cluster.store.lease_grant(None, Duration::from_secs(100_000)).await.unwrap().id;
         let (initial, assignments) =
             AssignmentWatch::open(cluster.store.clone(), node).await.unwrap();
@@ -35,11 +35,11 @@ impl FakeAgent {
         let node = Node { name, eligible: true, capacity: CAPACITY, attributes };
         assignments.writer().write_node(lease, &node).await.unwrap();
         let log = ActionLog::default();
-        let fails = fails.iter().map(|(name, times)| ((*name).to_owned(), *times)).collect();
+        let failures = failures.iter().map(|(name, times)| ((*name).to_owned(), *times)).collect();
         let worker = FakeAgentWorker {
             writer: assignments.writer(),
             log: log.clone(),
-            failures_left: fails,
+            failures_left: failures,
             running: BTreeSet::new(),
             at_ms: cluster.now_ms(),
         };
@@ -70,7 +70,7 @@ impl FakeAgentWorker {
                     AssignmentChange::Removed { id, .. } => drop(self.running.remove(&id)),
                     AssignmentChange::Set(assignment) => self.handle(&assignment).await,
                     AssignmentChange::EnvironmentUnused { .. }
-                    | AssignmentChange::Readable { .. } => {}
+                    | AssignmentChange::AppReadable { .. } => {}
                 }
             }
         }

@@ -62,7 +62,7 @@ async fn reports_difference_after_compaction() {
         api.desired == JobState::Stop && api.instances.is_empty()
     };
     cluster.wait_until("shop", stopped).await;
-    stalled.fail(compacted());
+    stalled.fail(compacted_error());
     let received = changes.next().await.unwrap();
     assert_eq!(received, [AssignmentChange::Removed { app: "shop".into(), id: id("api") }]);
 }
@@ -81,8 +81,10 @@ async fn loses_no_change_during_store_outage() {
     store.fail_reads(&unreachable_error(), 3);
     stalled.fail(unreachable_error());
     // Callers poll `next` in a `select!`, so it must survive cancellation.
-    let moment = std::time::Duration::from_millis(50);
-    tokio::time::timeout(moment, changes.next()).await.expect_err("the store is unreachable");
+    let short_timeout = std::time::Duration::from_millis(50);
+    tokio::time::timeout(short_timeout, changes.next())
+        .await
+        .expect_err("the store is unreachable");
     let received = changes.next().await.expect("the store has recovered");
     assert!(matches!(&*received, [AssignmentChange::Set(web)] if web.instance.service == "web"));
 }
@@ -103,9 +105,9 @@ async fn status_watch_and_loop_survive_compaction() {
     let mut watch = Jobs::new(store).watch_status("shop").await.unwrap();
     assert_eq!(watch.next().await.unwrap(), None);
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
-    stalled_loop.fail(compacted());
+    stalled_loop.fail(compacted_error());
     cluster.wait_until("shop", AppStatus::is_settled).await;
-    stalled_watch.fail(compacted());
+    stalled_watch.fail(compacted_error());
     assert!(watch.next().await.unwrap().is_some_and(|status| status.is_settled()));
 }
 
@@ -125,7 +127,7 @@ async fn status_does_not_outlive_instance() {
     assert!(cluster.keys("status/").await.is_empty());
 }
 
-fn compacted() -> synod_store::Error {
+fn compacted_error() -> synod_store::Error {
     let [requested, compacted] = [2, 3].map(synod_store::Revision::new);
     synod_keyspace::Error::Compacted { requested, compacted }.into()
 }

@@ -166,13 +166,13 @@ async fn failed_service_is_retried_with_new_environment() {
     let _agent = FakeAgent::start(&cluster, "laptop", &[("order", 7)]).await;
     let order = service("order");
     apply(&cluster, &order, FakeCallerEnv::new("without", "laptop")).await;
-    let waits = |status: &AppStatus| {
+    let is_backing_off = |status: &AppStatus| {
         let instances = &status.services[0].instances;
         instances
             .iter()
             .any(|report| report.instance.wait_reasons.join("").contains("restarts after 60s"))
     };
-    cluster.wait_until("shop", waits).await;
+    cluster.wait_until("shop", is_backing_off).await;
     let (_, job, saved) = apply(&cluster, &order, FakeCallerEnv::new("with", "laptop")).await;
     assert_eq!((environment_id(&job), job.restart_nonce, saved), ("with", 0, true));
     cluster.wait_until("shop", AppStatus::is_settled).await;

@@ -8,7 +8,7 @@ use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD, Store};
 use crate::agent::FakeAgent;
 use crate::cluster::{JobsCluster, app, service};
 
-async fn holder(cluster: &JobsCluster) -> Option<(String, synod_store::LeaseId)> {
+async fn epoch_holder(cluster: &JobsCluster) -> Option<(String, synod_store::LeaseId)> {
     let request = RangeRequest::new(SYNOD, KeyRange::key("loops/jobs"));
     let read = cluster.store.range(request, Consistency::Linearizable).await.unwrap();
     let kv = read.kvs.first()?;
@@ -28,12 +28,12 @@ async fn standby_takes_over_when_holder_resigns() {
     bring_up(&cluster, "one").await;
     let _second = cluster.start_loop("second");
     bring_up(&cluster, "two").await;
-    assert_eq!(holder(&cluster).await.unwrap().0, "first");
+    assert_eq!(epoch_holder(&cluster).await.unwrap().0, "first");
     let before = cluster.now_ms();
     cancel.send(()).unwrap();
     first.await.unwrap();
     bring_up(&cluster, "three").await;
-    assert_eq!(holder(&cluster).await.unwrap().0, "second");
+    assert_eq!(epoch_holder(&cluster).await.unwrap().0, "second");
     assert!(cluster.now_ms() - before < 1_000, "the takeover must not wait for the lease");
 }
 
@@ -46,10 +46,10 @@ async fn standby_takes_over_after_lease_expires() {
     let _second = cluster.start_loop("second");
     // Sleep past the lease's TTL, to check that the first loop renews it.
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(holder(&cluster).await.unwrap().0, "first");
+    assert_eq!(epoch_holder(&cluster).await.unwrap().0, "first");
     first.abort();
     bring_up(&cluster, "two").await;
-    assert_eq!(holder(&cluster).await.unwrap().0, "second");
+    assert_eq!(epoch_holder(&cluster).await.unwrap().0, "second");
 }
 
 #[tokio::test(start_paused = true)]
@@ -71,7 +71,7 @@ async fn stale_loop_is_fenced() {
     let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let _first = cluster.start_loop("first");
     bring_up(&cluster, "one").await;
-    let (_, lease) = holder(&cluster).await.unwrap();
+    let (_, lease) = epoch_holder(&cluster).await.unwrap();
     // Replace the epoch without yielding, so that the first loop does not notice.
     assert!(cluster.store.expire(lease));
     cluster.put("loops/jobs", "usurper").await;

@@ -9,7 +9,7 @@ use crate::agent::FakeAgent;
 use crate::caller_env::FakeCallerEnv;
 use crate::cluster::{JobsCluster, app, literal, service};
 
-fn up_on(cluster: &JobsCluster, node: &str) -> Jobs {
+fn jobs_with_caller_on(cluster: &JobsCluster, node: &str) -> Jobs {
     cluster.jobs.with_caller(Arc::new(FakeCallerEnv::new("1", node)))
 }
 
@@ -32,7 +32,7 @@ async fn delivering_nodes(cluster: &JobsCluster) -> Vec<&'static str> {
     nodes
 }
 
-async fn until_all_on(cluster: &JobsCluster, node: &str) {
+async fn wait_until_all_on(cluster: &JobsCluster, node: &str) {
     let is_done = |status: &AppStatus| {
         let mut instances = status.services.iter().flat_map(|service| &service.instances);
         status.is_settled() && instances.all(|report| report.instance.node.as_deref() == Some(node))
@@ -48,7 +48,7 @@ async fn app_without_environment_stays_on_first_node() {
     let _agents =
         [FakeAgent::start(&cluster, "a", &[]).await, FakeAgent::start(&cluster, "b", &[]).await];
     cluster.jobs.on_node("b").apply(&app("shop", [with_two_instances("web")])).await.unwrap();
-    until_all_on(&cluster, "b").await;
+    wait_until_all_on(&cluster, "b").await;
     let changed = Service { run: vec![literal("./next")], ..with_two_instances("web") };
     cluster
         .jobs
@@ -56,7 +56,7 @@ async fn app_without_environment_stays_on_first_node() {
         .apply(&app("shop", [changed, with_two_instances("api")]))
         .await
         .unwrap();
-    until_all_on(&cluster, "b").await;
+    wait_until_all_on(&cluster, "b").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,7 +70,7 @@ async fn unpinned_app_has_one_home_and_next_apply_pins_it() {
     cluster.wait_until("shop", AppStatus::is_settled).await;
     assert_eq!(delivering_nodes(&cluster).await, ["a"]);
     cluster.jobs.on_node("b").apply(&shop).await.unwrap();
-    until_all_on(&cluster, "b").await;
+    wait_until_all_on(&cluster, "b").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,11 +79,12 @@ async fn app_with_data_moves_only_with_force() {
         let cluster = JobsCluster::new();
         let _control = cluster.start_loop("a");
         let _agent = FakeAgent::start(&cluster, "a", &[]).await;
-        let first = if names_node { up_on(&cluster, "a") } else { cluster.jobs.clone() };
+        let first =
+            if names_node { jobs_with_caller_on(&cluster, "a") } else { cluster.jobs.clone() };
         first.apply(&app("shop", [database("db")])).await.unwrap();
-        until_all_on(&cluster, "a").await;
+        wait_until_all_on(&cluster, "a").await;
 
-        let (before, second) = (cluster.dump("jobs/").await, up_on(&cluster, "b"));
+        let (before, second) = (cluster.dump("jobs/").await, jobs_with_caller_on(&cluster, "b"));
         let renamed = app("shop", [database("postgres")]);
         for shop in [&app("shop", [database("db")]), &renamed] {
             for result in [second.plan(shop).await, second.apply(shop).await] {

@@ -49,8 +49,8 @@ async fn rebuilt_directory_persists_and_change_aborts_rebuild() {
     cluster.wait_until("shop", AppStatus::is_settled).await;
     let start = async || cluster.jobs.start_rebuild("shop", "list", "here", |_| false).await;
     assert_eq!(start().await.unwrap(), 1);
-    let filled = |status: &AppStatus| status.services[0].instances.len() == 2;
-    cluster.wait_until("shop", filled).await;
+    let has_rebuild_instance = |status: &AppStatus| status.services[0].instances.len() == 2;
+    cluster.wait_until("shop", has_rebuild_instance).await;
     assert!(start().await.unwrap_err().to_string().contains("is in progress"));
     assert!(
         cluster.jobs.apply(&shop(read_model())).await.unwrap().is_empty(),
@@ -61,7 +61,7 @@ async fn rebuilt_directory_persists_and_change_aborts_rebuild() {
         cluster.jobs.finish_rebuild("shop", "list", number, Default::default()).await.unwrap()
     };
     assert!(!finish(2).await && finish(1).await && !finish(1).await);
-    cluster.wait_until("shop", |status| !filled(status) && status.is_settled()).await;
+    cluster.wait_until("shop", |status| !has_rebuild_instance(status) && status.is_settled()).await;
 
     start().await.unwrap();
     let mut changed = read_model();

@@ -194,11 +194,11 @@ async fn instance_ids_are_never_reused() {
 async fn replaces_instances_of_lost_node_after_timeout() {
     let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let away = FakeAgent::start(&cluster, "away", &[]).await;
+    let lost_agent = FakeAgent::start(&cluster, "away", &[]).await;
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
     let before = cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
-    away.task.abort();
-    cluster.store.lease_revoke(away.lease).await.unwrap();
+    lost_agent.task.abort();
+    cluster.store.lease_revoke(lost_agent.lease).await.unwrap();
     let lost_at = cluster.now_ms();
     let other = FakeAgent::start(&cluster, "other", &[]).await;
     let moved = |status: &synod_jobs::AppStatus| {
@@ -311,12 +311,12 @@ async fn apply_does_not_retry_standby_instance() {
         created_ms: 0,
         previous_exit: None,
     };
-    for rests in [false, true] {
-        old.on_standby = rests;
+    for on_standby in [false, true] {
+        old.on_standby = on_standby;
         let key = keys::instance("shop", &old.id);
         let value = keys::encode(&key, &old).unwrap();
         cluster.store.txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, value))])).await.unwrap();
         // A failed instance is retried unless it is on standby.
-        assert_eq!(cluster.jobs.apply(&shop).await.unwrap().is_empty(), rests);
+        assert_eq!(cluster.jobs.apply(&shop).await.unwrap().is_empty(), on_standby);
     }
 }

@@ -31,7 +31,7 @@ impl ManifestCache {
 
     /// Returns the app's current manifest.
     pub(super) async fn get(&self, app: &str) -> Result<Arc<CachedManifest>, AppReadError> {
-        let version = self.jobs.version(app).await?;
+        let version = self.jobs.app_revision(app).await?;
         let lock = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((cached_version, manifest)) = lock().get(app)
             && *cached_version == version

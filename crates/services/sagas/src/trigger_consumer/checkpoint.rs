@@ -60,7 +60,7 @@ pub(crate) async fn sync(
     let (jobs, store) = (Jobs::new(Arc::clone(store)), &**store);
     loop {
         let mut checkpoint = load(store, keyspace).await?;
-        let manifest = async { Ok((jobs.version(app).await?, jobs.app(app).await?)) };
+        let manifest = async { Ok((jobs.app_revision(app).await?, jobs.app(app).await?)) };
         let (version, manifest) = match manifest.await {
             Err(AppReadError::NotFound(_)) => return Ok(checkpoint),
             result => result?,

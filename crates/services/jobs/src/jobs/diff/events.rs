@@ -72,7 +72,7 @@ fn subscription_fields(old: &Subscription, new: &Subscription) -> Vec<(&'static 
         backoff_max,
         give_up,
         on_dead,
-        concurrency: side_by_side,
+        concurrency,
     } = old;
     vec![
         ("on", *on != new.on),
@@ -83,7 +83,7 @@ fn subscription_fields(old: &Subscription, new: &Subscription) -> Vec<(&'static 
         ("backoff", (*backoff_min, *backoff_max) != (new.backoff_min, new.backoff_max)),
         ("give_up", *give_up != new.give_up),
         ("on_dead", *on_dead != new.on_dead),
-        ("side_by_side", *side_by_side != new.concurrency),
+        ("side_by_side", *concurrency != new.concurrency),
     ]
 }
 
