@@ -5,7 +5,7 @@
 //!
 //! Each node has its own records under `node-addresses/<node>/`, because the same port may not be
 //! free on all nodes. Release 0.1.0 reads shared records under `addresses/`; see
-//! [`AddressStore::shared`].
+//! [`AddressStore::legacy_shared`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ use synod_controller::{RecordWatcher, VersionedRecord, list};
 use synod_store::{BoxFuture, DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn};
 
 use crate::Error;
-use crate::keys::{ADDRESSES, NODE_ADDRESSES, check_name};
+use crate::keys::{NODE_ADDRESSES_PREFIX, SHARED_ADDRESSES_PREFIX, check_name};
 use crate::registry::{commit_revision, decode_all};
 
 /// The gateway's address for a service port or a route.
@@ -123,8 +123,9 @@ impl VersionedRecord for StableAddress {
 
     /// Parses the key of any node. Use [`AddressStore::parse_key`] to distinguish nodes.
     fn parse_key(key: &str) -> Option<AddressKey> {
-        let node_path = || key.strip_prefix(NODE_ADDRESSES)?.split_once('/').map(|(_, path)| path);
-        AddressKey::parse(key.strip_prefix(ADDRESSES).or_else(node_path)?)
+        let node_path =
+            || key.strip_prefix(NODE_ADDRESSES_PREFIX)?.split_once('/').map(|(_, path)| path);
+        AddressKey::parse(key.strip_prefix(SHARED_ADDRESSES_PREFIX).or_else(node_path)?)
     }
 }
 
@@ -138,13 +139,13 @@ pub struct AddressStore {
 impl AddressStore {
     #[must_use]
     pub fn for_node(store: Arc<dyn Store>, node: &str) -> Self {
-        Self { store, prefix: format!("{NODE_ADDRESSES}{node}/") }
+        Self { store, prefix: format!("{NODE_ADDRESSES_PREFIX}{node}/") }
     }
 
     /// Opens the records that all 0.1.0 nodes share.
     #[must_use]
-    pub fn shared(store: Arc<dyn Store>) -> Self {
-        Self { store, prefix: ADDRESSES.to_owned() }
+    pub fn legacy_shared(store: Arc<dyn Store>) -> Self {
+        Self { store, prefix: SHARED_ADDRESSES_PREFIX.to_owned() }
     }
 
     /// Parses a store key. Returns `None` unless it is an address key with this store's prefix.

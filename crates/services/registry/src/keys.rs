@@ -6,11 +6,11 @@
 use crate::{Error, RegistrationKey};
 
 /// The key prefix of registrations.
-pub(crate) const REGISTRY: &str = "registry/";
+pub(crate) const REGISTRY_PREFIX: &str = "registry/";
 /// The key prefix of the addresses that 0.1.0 nodes share.
-pub(crate) const ADDRESSES: &str = "addresses/";
+pub(crate) const SHARED_ADDRESSES_PREFIX: &str = "addresses/";
 /// The key prefix of per-node addresses.
-pub(crate) const NODE_ADDRESSES: &str = "node-addresses/";
+pub(crate) const NODE_ADDRESSES_PREFIX: &str = "node-addresses/";
 
 /// Rejects a name that would make a key ambiguous.
 pub(crate) fn check_name(what: &'static str, name: &str) -> Result<(), Error> {
@@ -26,5 +26,5 @@ pub(crate) fn registration_path(key: &RegistrationKey) -> Result<String, Error> 
     check_name("app", &key.app)?;
     check_name("service", &key.service)?;
     check_name("instance", &key.instance)?;
-    Ok(format!("{REGISTRY}{key}"))
+    Ok(format!("{REGISTRY_PREFIX}{key}"))
 }

@@ -9,7 +9,7 @@ use synod_spec::Protocol;
 use synod_store::KeyRange;
 
 use crate::RegistrationKey;
-use crate::keys::REGISTRY;
+use crate::keys::REGISTRY_PREFIX;
 
 /// A running instance's address, ports and health.
 ///
@@ -93,7 +93,7 @@ impl VersionedRecord for Registration {
     type Key = RegistrationKey;
 
     fn parse_key(key: &str) -> Option<RegistrationKey> {
-        let mut names = key.strip_prefix(REGISTRY)?.split('/');
+        let mut names = key.strip_prefix(REGISTRY_PREFIX)?.split('/');
         let key = RegistrationKey::new(names.next()?, names.next()?, names.next()?);
         names.next().is_none().then_some(key)
     }
@@ -137,9 +137,9 @@ impl RegistryFilter {
     /// Returns the smallest key range that contains all matches.
     pub(crate) fn range(&self) -> KeyRange {
         KeyRange::prefix(match (&self.app, &self.service) {
-            (Some(app), Some(service)) => format!("{REGISTRY}{app}/{service}/"),
-            (Some(app), None) => format!("{REGISTRY}{app}/"),
-            (None, _) => REGISTRY.into(),
+            (Some(app), Some(service)) => format!("{REGISTRY_PREFIX}{app}/{service}/"),
+            (Some(app), None) => format!("{REGISTRY_PREFIX}{app}/"),
+            (None, _) => REGISTRY_PREFIX.into(),
         })
     }
 }

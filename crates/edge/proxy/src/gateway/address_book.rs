@@ -40,7 +40,7 @@ impl GatewayAddressBook {
         Self {
             store: store.clone(),
             own: records(AddressStore::for_node(store.clone(), node)),
-            shared: records(AddressStore::shared(store.clone())),
+            shared: records(AddressStore::legacy_shared(store.clone())),
             others: BTreeMap::new(),
         }
     }

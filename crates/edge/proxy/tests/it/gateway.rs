@@ -461,7 +461,7 @@ async fn gateways_sharing_store_get_distinct_addresses() {
     record["app"]["name"] = json!(name);
     let stock = AddressKey::service(&name, "stock", "http");
     // Write the record as the first release did.
-    let shared = AddressStore::shared(store.clone());
+    let shared = AddressStore::legacy_shared(store.clone());
     let before = reserved_address();
     shared.put(&stock, before.into()).await.unwrap();
     let app = Put::new(SYNOD, format!("apps/{name}"), record.to_string());

@@ -35,22 +35,22 @@ async fn puts_gets_and_removes_addresses() {
 async fn addresses_are_listed_and_watched_by_app() {
     let fixture = RegistryFixture::new().await;
     let addresses = AddressStore::for_node(Arc::new(fixture.store.clone()), "n1");
-    let mine = AddressKey::service("shop", "stock", "http");
-    let other = AddressKey::service("shop-two", "stock", "http");
-    addresses.put(&mine, address("127.0.0.1:1")).await.unwrap();
-    addresses.put(&other, address("127.0.0.1:2")).await.unwrap();
+    let shop_key = AddressKey::service("shop", "stock", "http");
+    let other_app_key = AddressKey::service("shop-two", "stock", "http");
+    addresses.put(&shop_key, address("127.0.0.1:1")).await.unwrap();
+    addresses.put(&other_app_key, address("127.0.0.1:2")).await.unwrap();
     assert_eq!(addresses.list(None).await.unwrap().len(), 2);
     let listed = addresses.list(Some("shop")).await.unwrap();
-    assert!(listed.into_keys().eq([mine.clone()]));
+    assert!(listed.into_keys().eq([shop_key.clone()]));
 
     let mut watcher = addresses.watch(Some("shop")).await.unwrap();
-    addresses.put(&other, address("127.0.0.1:3")).await.unwrap();
-    addresses.put(&mine, address("[::1]:4")).await.unwrap();
+    addresses.put(&other_app_key, address("127.0.0.1:3")).await.unwrap();
+    addresses.put(&shop_key, address("[::1]:4")).await.unwrap();
     let changes = watcher.next().await.changes;
     let [RecordChange::Put(key, addr)] = &changes[..] else {
         panic!("expected one change, got {changes:?}")
     };
-    assert_eq!((key, addr.to_string().as_str()), (&mine, "[::1]:4"));
+    assert_eq!((key, addr.to_string().as_str()), (&shop_key, "[::1]:4"));
 }
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn nodes_have_their_own_addresses() {
     let fixture = RegistryFixture::new().await;
     let store: Arc<dyn synod_store::Store> = Arc::new(fixture.store.clone());
     let [first, second] = ["n1", "n2"].map(|node| AddressStore::for_node(store.clone(), node));
-    let shared = AddressStore::shared(store);
+    let shared = AddressStore::legacy_shared(store);
     let web = AddressKey::route("shop", "web");
     let all = [(&first, "127.0.0.1:1"), (&second, "127.0.0.1:2"), (&shared, "127.0.0.1:3")];
     for (addresses, addr) in all {

@@ -109,7 +109,7 @@ enum WatchOp {
     Register(u8),
 }
 
-fn step() -> impl Strategy<Value = WatchOp> {
+fn any_op() -> impl Strategy<Value = WatchOp> {
     let instance = 0..4_u8;
     prop_oneof![
         3 => Just(WatchOp::CatchUp),
@@ -195,7 +195,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn watcher_matches_fresh_listing(steps in prop::collection::vec(step(), 1..40)) {
+    fn watcher_matches_fresh_listing(steps in prop::collection::vec(any_op(), 1..40)) {
         let runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = { runtime }.enable_time().start_paused(true).build().unwrap();
         runtime.block_on(run_steps(steps));
