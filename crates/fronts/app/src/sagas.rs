@@ -240,7 +240,7 @@ async fn decide(
         SagaDecision::Undo => DecisionRequest::Undo,
     };
     if renew {
-        api.sagas().renew(&scope.app, scope.keyspace, &saga).await?;
+        api.sagas().update_targets(&scope.app, scope.keyspace, &saga).await?;
     }
     api.sagas().decide(scope.keyspace, &saga, &decision).await?;
     saga_response(&api, &scope, &saga, Duration::ZERO).await

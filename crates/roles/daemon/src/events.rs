@@ -39,7 +39,7 @@ pub(crate) async fn start(
     let caller = ServiceClient::new(Arc::new(address));
     let post = synod_events::http_transport(caller.clone());
     let mut deliveries = subscriptions.delivery_service(&store_handle.node, post);
-    deliveries.extension = sagas.orchestrator(synod_sagas::http_transport(caller));
+    deliveries.extension = sagas.app_extension(synod_sagas::http_transport(caller));
     let _runtime_guard = app_server.enter();
     tasks.spawn_boxed(
         TaskKind::long_running("deliveries").graceful(),

@@ -28,13 +28,13 @@ pub(crate) fn stream(id: &str) -> String {
 }
 
 /// Returns an operation that fails if the saga has ever ended.
-pub(crate) fn require_none(keyspace: KeyspaceId, id: &str) -> Op {
-    require_count(keyspace, id, Revision::ZERO)
+pub(crate) fn require_never_ended(keyspace: KeyspaceId, id: &str) -> Op {
+    require_end_count(keyspace, id, Revision::ZERO)
 }
 
 /// Returns an operation that fails unless the saga has ended `end_count` times. A saga that is
 /// undone after finishing ends twice.
-pub(crate) fn require_count(keyspace: KeyspaceId, id: &str, end_count: Revision) -> Op {
+pub(crate) fn require_end_count(keyspace: KeyspaceId, id: &str, end_count: Revision) -> Op {
     let (stream, records) = (stream(id).into(), Vec::new());
     Op::Append(Append { keyspace, stream, expect: AppendCondition::Revision(end_count), records })
 }
@@ -193,7 +193,7 @@ impl EndedSaga {
             start_position,
             is_marked_stuck,
             timebase: None,
-            saga,
+            machine: saga,
             details,
         })
     }
@@ -213,8 +213,8 @@ pub(crate) async fn read(
     keyspace: KeyspaceId,
     id: &str,
 ) -> Result<Option<EndedSaga>, Error> {
-    let (pick, wait) = (RecordSelector::Last(stream(id).into()), Duration::ZERO);
-    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
+    let (selector, wait) = (RecordSelector::Last(stream(id).into()), Duration::ZERO);
+    let request = RecordsRequest { keyspace, selector, bytes_max: 1, wait };
     let response = store.records(request, Consistency::Linearizable).await?;
     let event = response.records.first().and_then(|record| CloudEvent::from_record(record).ok());
     let view = event.as_ref().and_then(|event| match event.data() {

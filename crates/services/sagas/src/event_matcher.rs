@@ -27,9 +27,8 @@ pub(crate) async fn read_events(
 ) -> RecordsResponse {
     let mut backoff = StoreBackoff::default();
     loop {
-        let (pick, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
-        let request =
-            RecordsRequest { keyspace, selector: pick, bytes_max, wait: LONG_POLL_TIMEOUT };
+        let (selector, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
+        let request = RecordsRequest { keyspace, selector, bytes_max, wait: LONG_POLL_TIMEOUT };
         match store.records(request, Consistency::Linearizable).await {
             Ok(response) => return response,
             Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
@@ -47,9 +46,9 @@ pub(crate) async fn read_events(
 #[derive(Debug, Default)]
 pub(crate) struct EventMatcher {
     /// Every type that a saga has waited for. Events of other types are not decoded.
-    kinds: BTreeSet<Vec<u8>>,
+    awaited_types: BTreeSet<Vec<u8>>,
     /// The names of expect-only sagas, by event type.
-    names: BTreeMap<String, BTreeSet<String>>,
+    expect_only_sagas: BTreeMap<String, BTreeSet<String>>,
     /// Pairs of the id derived from a saga's subject and its real id, for sagas whose id comes from
     /// a correlation id.
     aliases: BTreeSet<(String, Arc<str>)>,
@@ -58,9 +57,13 @@ pub(crate) struct EventMatcher {
 impl EventMatcher {
     pub(crate) fn add(&mut self, id: &Arc<str>, record: &SagaRecord) {
         let definition = &record.definition;
-        self.kinds.extend(definition.awaited_events().map(|(_, kind)| kind.as_bytes().to_vec()));
+        self.awaited_types
+            .extend(definition.awaited_events().map(|(_, kind)| kind.as_bytes().to_vec()));
         for (_, kind) in definition.awaited_events().filter(|_| definition.is_expect_only()) {
-            self.names.entry(kind.to_owned()).or_default().insert(definition.spec.name.clone());
+            self.expect_only_sagas
+                .entry(kind.to_owned())
+                .or_default()
+                .insert(definition.spec.name.clone());
         }
         self.aliases.extend(alias(id, record));
     }
@@ -84,10 +87,10 @@ impl EventMatcher {
     /// expect-only sagas with the same correlation id or subject.
     pub(crate) fn candidates(&self, record: &StoredRecord) -> Vec<(String, CloudEvent)> {
         const ATTRIBUTE: &[u8] = b"correlationid";
-        if !self.kinds.contains(&*record.record.kind) {
+        if !self.awaited_types.contains(&*record.record.kind) {
             return Vec::new();
         }
-        let names = self.names.get(&*record.record.kind.to_text_lossy());
+        let names = self.expect_only_sagas.get(&*record.record.kind.to_text_lossy());
         // Most events belong to no saga, so avoid decoding them.
         if names.is_none()
             && !record.record.body.windows(ATTRIBUTE.len()).any(|part| part == ATTRIBUTE)

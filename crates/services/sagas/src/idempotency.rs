@@ -45,7 +45,7 @@ pub struct IdempotencyReport {
     /// Steps whose responses contain no id, so that a duplicate effect cannot be detected.
     pub steps_without_id: Vec<String>,
     /// The name and error of the step whose first request failed. Later steps were not checked.
-    pub failed: Option<(String, String)>,
+    pub failed_step: Option<(String, String)>,
 }
 
 /// Checks the steps of a saga that call services. The services really execute the requests, with
@@ -107,7 +107,7 @@ impl IdempotencyCheck {
         self.run_and_undo(&steps[..pivot]).await;
         let has_calls_from_pivot =
             steps[pivot..].iter().any(|step| matches!(step.action, SagaAction::Call(_)));
-        if has_calls_from_pivot && self.report.failed.is_none() {
+        if has_calls_from_pivot && self.report.failed_step.is_none() {
             self.id.push_str("-whole");
             self.record.details.iter_mut().for_each(|details| details.response = None);
             self.run_to_end(steps, pivot).await;
@@ -119,7 +119,7 @@ impl IdempotencyCheck {
             let SagaAction::Call(to) = &step.action else { continue };
             let first = self.send(&self.id.clone(), index, StepDirection::Do, to).await;
             if !first.is_done() {
-                self.report.failed = Some((step.name.clone(), first.reason()));
+                self.report.failed_step = Some((step.name.clone(), first.reason()));
                 return;
             }
             if index >= pivot {
@@ -135,7 +135,7 @@ impl IdempotencyCheck {
             let SagaAction::Call(to) = &step.action else { continue };
             let first = self.send(&self.id.clone(), index, StepDirection::Do, to).await;
             if !first.is_done() {
-                self.report.failed = Some((step.name.clone(), first.reason()));
+                self.report.failed_step = Some((step.name.clone(), first.reason()));
                 break;
             }
             self.check_duplicate(index, step, to, &first).await;

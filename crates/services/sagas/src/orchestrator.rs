@@ -38,7 +38,7 @@ use crate::event_matcher::{self, EventMatcher};
 use crate::id;
 use crate::record::{SAGAS_PREFIX, SagaRecord};
 use crate::restore::RestoreMarker;
-use crate::start::{SagaPresence, StartParams, start_saga};
+use crate::start::{SagaRequestOutcome, StartParams, start_saga};
 use crate::step_call::{self, StepResult, StepTransport};
 use crate::undo::undo_nested;
 use crate::view::SagaView;
@@ -69,7 +69,7 @@ enum WorkResult {
         id: Arc<str>,
         result: StepResult,
     },
-    Hold(HoldState),
+    RetentionHoldWritten(HoldState),
     EventsRead {
         after: Position,
         page: RecordsResponse,
@@ -103,21 +103,21 @@ pub(crate) struct Orchestrator {
     /// Boxed, because B-tree nodes are often half empty.
     running: BTreeMap<Arc<str>, Box<ActiveSaga>>,
     /// The final revisions of the sagas that ended here, until the watch reports their deletion.
-    ended: BTreeMap<Arc<str>, Revision>,
+    ended_revisions: BTreeMap<Arc<str>, Revision>,
     end_notifier: EndNotifier,
     timers: BTreeSet<(u64, Arc<str>)>,
-    work: FuturesUnordered<BoxFuture<'static, WorkResult>>,
+    pending_work: FuturesUnordered<BoxFuture<'static, WorkResult>>,
     /// The sagas and steps that wait for each unavailable service.
-    waiting: BTreeMap<String, BTreeSet<(Arc<str>, usize)>>,
+    waiting_for_service: BTreeMap<String, BTreeSet<(Arc<str>, usize)>>,
     calls_in_flight: usize,
-    restore: RestoreMarker,
+    restore_marker: RestoreMarker,
     cursors: EventCursors,
-    hold: RetentionHold,
+    retention_hold: RetentionHold,
     matcher: EventMatcher,
     /// Set at shutdown, after which no requests are sent.
     is_stopping: bool,
     /// The time of the last warning about a failed write.
-    warned_ms: Option<u64>,
+    last_warning_ms: Option<u64>,
 }
 
 impl Orchestrator {
@@ -125,11 +125,11 @@ impl Orchestrator {
     pub(crate) fn new(
         store: Arc<dyn Store>,
         transport: StepTransport,
-        resident: LocalApp,
+        local_app: LocalApp,
         end_notifier: EndNotifier,
         clock: SagaClock,
     ) -> Self {
-        let LocalApp { app, keyspace, tasks } = resident;
+        let LocalApp { app, keyspace, tasks } = local_app;
         let timebase = clock.now().timebase;
         let app_name = app.borrow().name.as_str().into();
         let (definitions, running, ended, timers, work, cursors, matcher) = Default::default();
@@ -148,18 +148,18 @@ impl Orchestrator {
             tasks,
             definitions,
             running,
-            ended,
+            ended_revisions: ended,
             end_notifier,
             timers,
-            work,
-            waiting,
+            pending_work: work,
+            waiting_for_service: waiting,
             calls_in_flight,
-            restore,
+            restore_marker: restore,
             cursors,
-            hold: RetentionHold::default(),
+            retention_hold: RetentionHold::default(),
             matcher,
             is_stopping,
-            warned_ms,
+            last_warning_ms: warned_ms,
         }
     }
 
@@ -177,7 +177,7 @@ impl Orchestrator {
             tokio::select! {
                 biased;
                 () = tasks.cancelled() => break,
-                Some(completed) = self.work.next() => self.on_work_result(completed),
+                Some(completed) = self.pending_work.next() => self.on_work_result(completed),
                 update = watch.next() => {
                     if update.is_snapshot() {
                         tokio::select! {
@@ -195,7 +195,9 @@ impl Orchestrator {
         self.cancel_queued();
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         while self.calls_in_flight > 0 || self.running.values().any(|saga| saga.is_writing) {
-            let Ok(Some(completed)) = timeout_at(deadline, self.work.next()).await else { break };
+            let Ok(Some(completed)) = timeout_at(deadline, self.pending_work.next()).await else {
+                break;
+            };
             self.on_work_result(completed);
         }
     }
@@ -203,10 +205,11 @@ impl Orchestrator {
     /// A restore under a running daemon ends the watch, and invalidates all state in memory.
     async fn check_restore(&mut self) {
         let restore = RestoreMarker::read_with_retry(&*self.store, self.keyspace).await;
-        if std::mem::replace(&mut self.restore, restore) != restore {
-            (self.running, self.ended, self.timers, self.waiting) = Default::default();
-            (self.work, self.calls_in_flight, self.queues) = Default::default();
-            (self.cursors, self.matcher, self.hold) = Default::default();
+        if std::mem::replace(&mut self.restore_marker, restore) != restore {
+            (self.running, self.ended_revisions, self.timers, self.waiting_for_service) =
+                Default::default();
+            (self.pending_work, self.calls_in_flight, self.queues) = Default::default();
+            (self.cursors, self.matcher, self.retention_hold) = Default::default();
         }
     }
 
@@ -230,8 +233,8 @@ impl Orchestrator {
                 update.changes().map(|(_, kv)| kv.key.to_text_lossy()).collect();
             let is_stored = |id: &str| stored_keys.contains(&crate::record::key(id));
             self.end_notifier.reset();
-            self.hold.on_listed();
-            self.ended.retain(|id, _| is_stored(id));
+            self.retention_hold.on_listed();
+            self.ended_revisions.retain(|id, _| is_stored(id));
             let deleted = self.running.keys().filter(|id| !is_stored(id)).cloned();
             deleted.collect::<Vec<_>>().iter().for_each(|id| self.on_deleted(id));
         }
@@ -239,11 +242,11 @@ impl Orchestrator {
             let key = kv.key.to_text_lossy();
             let Some(id) = key.strip_prefix(SAGAS_PREFIX) else { continue };
             let id: Arc<str> = id.into();
-            let end = self.ended.get(&id).copied().unwrap_or_default();
+            let end = self.ended_revisions.get(&id).copied().unwrap_or_default();
             match kind {
                 EventKind::Delete => {
                     self.end_notifier.notify(&id);
-                    self.ended.remove(&id);
+                    self.ended_revisions.remove(&id);
                     self.on_deleted(&id);
                 }
                 EventKind::Put if kv.mod_revision <= end => {}
@@ -261,7 +264,7 @@ impl Orchestrator {
                 return;
             }
             if running.is_writing {
-                (running.newer, running.is_deleted) = (Some(Arc::clone(kv)), false);
+                (running.deferred_update, running.is_deleted) = (Some(Arc::clone(kv)), false);
                 return;
             }
             if running.confirm_write(kv) {
@@ -275,16 +278,16 @@ impl Orchestrator {
                 return;
             }
         };
-        let is_rebased = record.rebase(self.timebase);
-        let was_suspended = record.saga.journal().is_restored && record.is_marked_stuck;
-        self.restore.apply(id, kv, &mut record);
+        let timebase_changed = record.convert_to_timebase(self.timebase);
+        let was_suspended = record.machine.journal().is_restored && record.is_marked_stuck;
+        self.restore_marker.suspend_if_restored(id, kv, &mut record);
         match self.running.get_mut(id) {
             Some(running) => running.replace_record(now_ms, id, record, version),
             None => {
                 self.matcher.add(id, &record);
                 let mut running = Box::new(ActiveSaga::new(record, version));
-                running.is_dirty =
-                    is_rebased || running.record.saga.journal().is_restored && !was_suspended;
+                running.is_dirty = timebase_changed
+                    || running.record.machine.journal().is_restored && !was_suspended;
                 if running.awaits_events {
                     self.cursors.add(id, running.record.start_position);
                 }
@@ -304,13 +307,13 @@ impl Orchestrator {
         let mut requests = running.take_committed_requests();
         if let Some(SagaWrite { txn, end }) = running.prepare_write(now_ms, id, self.keyspace) {
             let (store, id, keyspace) = (Arc::clone(&self.store), Arc::clone(id), self.keyspace);
-            self.work.push(Box::pin(async move {
+            self.pending_work.push(Box::pin(async move {
                 let version = write(&*store, keyspace, txn).await;
                 WorkResult::Written { id, version, end }
             }));
         }
         requests.extend(running.take_requests_if_saved());
-        let wake_at_ms = running.record.saga.next_timeout();
+        let wake_at_ms = running.record.machine.next_timeout();
         if wake_at_ms != running.wake_at_ms {
             let before = std::mem::replace(&mut running.wake_at_ms, wake_at_ms);
             before.map(|at_ms| self.timers.remove(&(at_ms, Arc::clone(id))));
@@ -342,7 +345,7 @@ impl Orchestrator {
             let parent_responses =
                 Some(RawValue::from_string(parent_responses).expect("responses are valid JSON"));
             let subject = Some(record.subject(&id).to_owned());
-            let rerun = record.saga.journal().resumed_ms.map(|_| request.direction);
+            let rerun = record.machine.journal().resumed_ms.map(|_| request.direction);
             let params =
                 StartParams { input: record.input.clone(), parent_responses, subject, rerun };
             let define = |sagas: &BTreeMap<String, SagaSpec>| {
@@ -367,7 +370,7 @@ impl Orchestrator {
         let (store, keyspace) = (Arc::clone(&self.store), self.keyspace);
         let now = Timestamp { ms: (self.now_ms)(), timebase: self.timebase };
         self.calls_in_flight += 1;
-        self.work.push(Box::pin(async move {
+        self.pending_work.push(Box::pin(async move {
             let StepRequest { step, direction, .. } = request;
             let status = match (direction, definition) {
                 // A nested saga that is missing from the backup may have run after it.
@@ -395,15 +398,15 @@ impl Orchestrator {
                 }
             };
             match status {
-                Ok(SagaPresence::Running { .. }) => WorkResult::NestedRunning,
-                Ok(SagaPresence::NotUndoable) => {
+                Ok(SagaRequestOutcome::Running { .. }) => WorkResult::NestedRunning,
+                Ok(SagaRequestOutcome::NotUndoable) => {
                     let reason = format!("saga {child} can no longer be undone");
                     WorkResult::NestedResult {
                         id,
                         result: StepResult::failed(step, direction, StepOutcome::Refused, &reason),
                     }
                 }
-                Ok(SagaPresence::Ended(ended)) => WorkResult::NestedResult {
+                Ok(SagaRequestOutcome::Ended(ended)) => WorkResult::NestedResult {
                     id,
                     result: nested_result(step, direction, &child, &ended.summary()),
                 },
@@ -428,10 +431,13 @@ impl Orchestrator {
                 self.calls_in_flight -= 1;
                 self.on_result(&id, result);
             }
-            WorkResult::Hold(state) => self.hold.state = state,
+            WorkResult::RetentionHoldWritten(state) => self.retention_hold.state = state,
             WorkResult::EventsRead { after, page } => self.on_read(after, &page),
             WorkResult::BackoffElapsed { id } => {
-                self.running.get_mut(&id).into_iter().for_each(|saga| saga.is_halted = false);
+                self.running
+                    .get_mut(&id)
+                    .into_iter()
+                    .for_each(|saga| saga.is_write_suspended = false);
                 self.drive(&id);
             }
             WorkResult::Written { id, version, end } => self.on_written(now_ms, &id, version, end),
@@ -448,27 +454,28 @@ impl Orchestrator {
         if let Some(running) = self.running.get_mut(id) {
             running.on_result(now_ms, id, result);
             if is_unavailable {
-                let waiting = self.waiting.entry(service).or_default();
+                let waiting = self.waiting_for_service.entry(service).or_default();
                 waiting.insert((Arc::clone(id), step));
-                if running.record.saga.journal().steps[step].is_unavailable {
+                if running.record.machine.journal().steps[step].is_unavailable {
                     let delay_ms = POLL_SPACING_MS * waiting.len() as u64;
-                    running.record.saga.defer_poll(step, now_ms + delay_ms);
+                    running.record.machine.defer_poll(step, now_ms + delay_ms);
                 }
                 return self.drive(id);
             }
         }
         self.drive(id);
-        let Some(waiting) = self.waiting.get_mut(&service).filter(|_| !is_unavailable) else {
+        let Some(waiting) = self.waiting_for_service.get_mut(&service).filter(|_| !is_unavailable)
+        else {
             return;
         };
         waiting.remove(&(Arc::clone(id), step));
         let next = [waiting.pop_first(), waiting.pop_first()];
         if waiting.is_empty() {
-            self.waiting.remove(&service);
+            self.waiting_for_service.remove(&service);
         }
         for (id, step) in next.into_iter().flatten() {
             if let Some(running) = self.running.get_mut(&id) {
-                running.record.saga.poll_now(step);
+                running.record.machine.poll_now(step);
                 running.step(now_ms, &id, SagaInput::Timeout);
             }
             self.drive(&id);
@@ -500,14 +507,16 @@ impl Orchestrator {
             // The watch will deliver the conflicting write.
             Ok(None) => running.on_write_failed(true),
             Err(error) => {
-                if self.warned_ms.is_none_or(|warned_ms| warned_ms + WARNING_INTERVAL_MS <= now_ms)
+                if self
+                    .last_warning_ms
+                    .is_none_or(|warned_ms| warned_ms + WARNING_INTERVAL_MS <= now_ms)
                 {
-                    self.warned_ms = Some(now_ms);
+                    self.last_warning_ms = Some(now_ms);
                     tracing::warn!(app = &*self.app_name, saga = &**id, %error, "failed to store the saga; retrying");
                 }
                 running.on_write_failed(false);
                 let (id, now) = (Arc::clone(id), Arc::clone(&self.now_ms));
-                self.work.push(Box::pin(async move {
+                self.pending_work.push(Box::pin(async move {
                     sleep_until(Some(now_ms + WRITE_RETRY_DELAY_MS), &now).await;
                     WorkResult::BackoffElapsed { id }
                 }));
@@ -516,7 +525,7 @@ impl Orchestrator {
         if running.is_deleted {
             return self.on_deleted(id);
         }
-        if let Some(newer) = running.newer.take() {
+        if let Some(newer) = running.deferred_update.take() {
             self.on_put(id, &newer);
         }
         self.drive(id);
@@ -558,7 +567,7 @@ impl Orchestrator {
         let started_this =
             |step: &usize| record.child_id(parent, *step).is_some_and(|child| child == id);
         let step = (0..record.details.len()).find(started_this)?;
-        let direction = match record.saga.journal().steps[step].stage {
+        let direction = match record.machine.journal().steps[step].stage {
             StepStage::Undoing => StepDirection::Undo,
             _ => StepDirection::Do,
         };
@@ -569,13 +578,13 @@ impl Orchestrator {
     fn on_end(&mut self, now_ms: u64, id: &Arc<str>, end: SagaState) {
         let Some(mut running) = self.remove(id) else { return };
         if !running.is_deleted {
-            self.ended.insert(Arc::clone(id), running.version);
+            self.ended_revisions.insert(Arc::clone(id), running.version);
         }
         // An undo has already restarted the saga.
         if let Some(newer) =
-            running.newer.take().filter(|newer| newer.mod_revision > running.version)
+            running.deferred_update.take().filter(|newer| newer.mod_revision > running.version)
         {
-            self.ended.remove(id);
+            self.ended_revisions.remove(id);
             self.on_put(id, &newer);
         }
         let Some((parent, step, direction)) = self.parent(id) else { return };
@@ -592,7 +601,7 @@ impl Orchestrator {
     fn start_event_reads(&mut self) {
         for after in self.cursors.start_reads() {
             let read = event_matcher::read_events(Arc::clone(&self.store), self.keyspace, after);
-            self.work
+            self.pending_work
                 .push(Box::pin(async move { WorkResult::EventsRead { after, page: read.await } }));
         }
     }
@@ -621,7 +630,7 @@ impl Orchestrator {
             _ => RawValue::NULL.to_owned(),
         };
         let running = self.running.get_mut(&id).expect("the saga was found above");
-        self.hold.on_event(&id, position);
+        self.retention_hold.on_event(&id, position);
         running.on_event(
             now_ms,
             &id,

@@ -42,7 +42,7 @@ pub(crate) struct SagaRecord {
     pub(crate) is_marked_stuck: bool,
     /// The timebase of its times. Release 0.2.0 stores none.
     pub(crate) timebase: Option<Timebase>,
-    pub(crate) saga: SagaMachine,
+    pub(crate) machine: SagaMachine,
     pub(crate) details: Vec<StepDetails>,
 }
 
@@ -121,7 +121,7 @@ struct StoredStep {
     since_ms: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     failures: u32,
-    #[serde(default, skip_serializing_if = "is_never")]
+    #[serde(default, skip_serializing_if = "is_unset")]
     next_ms: u64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "away")]
@@ -141,7 +141,7 @@ fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-fn is_never(number: &u64) -> bool {
+fn is_unset(number: &u64) -> bool {
     *number == 0
 }
 
@@ -170,17 +170,17 @@ impl SagaRecord {
             start_position,
             is_marked_stuck,
             timebase: Some(now.timebase),
-            saga,
+            machine: saga,
             details,
         }
     }
 
     /// Converts its times to `timebase`. Returns whether the record has changed.
-    pub(crate) fn rebase(&mut self, timebase: Timebase) -> bool {
+    pub(crate) fn convert_to_timebase(&mut self, timebase: Timebase) -> bool {
         match self.timebase.and_then(|stored| timebase.jump_ms(stored)) {
             Some(0) => return false,
             Some(jump_ms) => {
-                self.saga.shift_times(jump_ms);
+                self.machine.shift_times(jump_ms);
                 for started_ms in
                     self.details.iter_mut().filter_map(|details| details.started_ms.as_mut())
                 {
@@ -213,7 +213,7 @@ impl SagaRecord {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let SagaJournal { started_ms, abort_reason, is_restored, resumed_ms, steps } =
-            self.saga.journal();
+            self.machine.journal();
         let steps = steps.iter().zip(&self.details).map(|(entry, details)| {
             let StepEntry {
                 failures,
@@ -305,7 +305,7 @@ impl SagaRecord {
             start_position,
             is_marked_stuck,
             timebase: stored.timebase,
-            saga,
+            machine: saga,
             details,
         })
     }

@@ -42,13 +42,13 @@ impl RestoreMarker {
     }
 
     /// Suspends the saga stored in `kv` if the backup contained it, or contained the event that has just started it.
-    pub(crate) fn apply(self, id: &str, kv: &KeyValue, record: &mut SagaRecord) {
+    pub(crate) fn suspend_if_restored(self, id: &str, kv: &KeyValue, record: &mut SagaRecord) {
         let is_from_backlog = Position::ZERO < record.start_position
             && record.start_position <= self.position
             && kv.mod_revision == kv.create_revision
             && id::is_from_event(id, record.start_position);
         if kv.mod_revision < self.revision || is_from_backlog {
-            record.saga.mark_restored();
+            record.machine.mark_restored();
         }
     }
 }

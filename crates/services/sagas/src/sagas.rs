@@ -32,7 +32,7 @@ use crate::error::{SagaError, check_len};
 use crate::id;
 use crate::orchestrator::Orchestrator;
 use crate::record::{SagaRecord, key};
-use crate::start::{MAX_INPUT_BYTES, SagaPresence, StartParams, start_saga};
+use crate::start::{MAX_INPUT_BYTES, SagaRequestOutcome, StartParams, start_saga};
 use crate::step_call::StepTransport;
 use crate::trigger_consumer::TriggerConsumer;
 use crate::view::SagaView;
@@ -91,17 +91,17 @@ impl Sagas {
     /// Returns a function that runs the orchestrator and the trigger consumer of an app on this
     /// node.
     #[must_use]
-    pub fn orchestrator(&self, transport: StepTransport) -> AppExtension {
+    pub fn app_extension(&self, transport: StepTransport) -> AppExtension {
         let (store, end_waiters) = (Arc::clone(&self.store), self.end_waiters.clone());
         let clock = self.clock.clone();
-        Arc::new(move |resident| {
+        Arc::new(move |local_app| {
             let trigger_consumer =
-                TriggerConsumer::new(Arc::clone(&store), &resident, clock.clone());
-            let notifier = end_waiters.notifier(resident.keyspace);
+                TriggerConsumer::new(Arc::clone(&store), &local_app, clock.clone());
+            let notifier = end_waiters.notifier(local_app.keyspace);
             let orchestrator = Orchestrator::new(
                 Arc::clone(&store),
                 Arc::clone(&transport),
-                resident,
+                local_app,
                 notifier,
                 clock.clone(),
             );
@@ -133,27 +133,29 @@ impl Sagas {
                 Some(key) => id::from_key(name, key),
                 None => id::generate(name, now.ms),
             };
-            let text = input.get().to_owned();
+            let requested_input = input.get().to_owned();
             let subject = key.filter(|key| is_valid_subject(key));
             let params = StartParams { input, parent_responses: None, subject, rerun: None };
             let status =
                 start_saga(&*self.store, keyspace, &id, Arc::clone(&definition), params, now);
             let existing = match status.await? {
-                SagaPresence::Running { is_new: true } | SagaPresence::NotUndoable => {
+                SagaRequestOutcome::Running { is_new: true } | SagaRequestOutcome::NotUndoable => {
                     return Ok(id);
                 }
-                SagaPresence::Running { is_new: false } => match self.read(keyspace, &id).await? {
-                    Some((_, record)) => record,
-                    // The saga has ended in the meantime.
-                    None => match end_event::read(&*self.store, keyspace, &id).await? {
-                        Some(ended) => ended.to_record(&id)?,
-                        None => return Ok(id),
-                    },
-                },
-                SagaPresence::Ended(ended) => ended.to_record(&id)?,
+                SagaRequestOutcome::Running { is_new: false } => {
+                    match self.read(keyspace, &id).await? {
+                        Some((_, record)) => record,
+                        // The saga has ended in the meantime.
+                        None => match end_event::read(&*self.store, keyspace, &id).await? {
+                            Some(ended) => ended.to_record(&id)?,
+                            None => return Ok(id),
+                        },
+                    }
+                }
+                SagaRequestOutcome::Ended(ended) => ended.to_record(&id)?,
             };
             let input = existing.original_input.as_ref().unwrap_or(&existing.input).get();
-            let is_same = same_json(input.as_bytes(), text.as_bytes());
+            let is_same = same_json(input.as_bytes(), requested_input.as_bytes());
             if is_same && (!is_inline || existing.definition.has_same_spec(&definition)) {
                 return Ok(id);
             }

@@ -21,7 +21,7 @@ use crate::record::{SagaRecord, key};
 pub(crate) const MAX_INPUT_BYTES: usize = 512 << 10;
 
 /// The status of a saga after an attempt to start or undo it.
-pub(crate) enum SagaPresence {
+pub(crate) enum SagaRequestOutcome {
     Ended(EndedSaga),
     NotUndoable,
     Running {
@@ -47,7 +47,7 @@ pub(crate) async fn start_saga(
     definition: Arc<SagaDefinition>,
     StartParams { input, parent_responses, subject, rerun }: StartParams,
     now: Timestamp,
-) -> Result<SagaPresence, SagaError> {
+) -> Result<SagaRequestOutcome, SagaError> {
     let start_position = match definition.awaited_events().next() {
         Some(_) => last_position(store, keyspace).await?,
         None => Position::ZERO,
@@ -55,12 +55,12 @@ pub(crate) async fn start_saga(
     let mut record =
         SagaRecord { parent_responses, ..SagaRecord::new(definition, input, start_position, now) };
     if let Some(direction) = rerun {
-        record.saga.mark_restored();
+        record.machine.mark_restored();
         match direction {
-            StepDirection::Do => record.saga.resume_restored(now.ms),
-            StepDirection::Undo => {
-                record.saga.apply(now.ms, SagaInput::Decision(synod_saga::OperatorDecision::Undo))
-            }
+            StepDirection::Do => record.machine.resume_restored(now.ms),
+            StepDirection::Undo => record
+                .machine
+                .apply(now.ms, SagaInput::Decision(synod_saga::OperatorDecision::Undo)),
         }
     }
     insert_record(store, keyspace, id, record.with_subject(id, subject.as_deref())).await
@@ -72,11 +72,11 @@ pub(crate) async fn insert_record(
     keyspace: KeyspaceId,
     id: &str,
     record: SagaRecord,
-) -> Result<SagaPresence, SagaError> {
+) -> Result<SagaRequestOutcome, SagaError> {
     let key = key(id);
     let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: KeyCheck::Absent };
     let ops = vec![
-        end_event::require_none(keyspace, id),
+        end_event::require_never_ended(keyspace, id),
         Op::Put(Put::new(keyspace, key, record.encode())),
     ];
     let txn = Txn::new(ops).when(is_new);
@@ -86,10 +86,12 @@ pub(crate) async fn insert_record(
         None => store.txn(txn).await,
     };
     match result {
-        Ok(response) => Ok(SagaPresence::Running { is_new: response.succeeded }),
+        Ok(response) => Ok(SagaRequestOutcome::Running { is_new: response.succeeded }),
         Err(StoreError::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {
             let ended = end_event::read(store, keyspace, id).await?;
-            ended.map(SagaPresence::Ended).ok_or_else(|| SagaError::Expired { id: id.to_owned() })
+            ended
+                .map(SagaRequestOutcome::Ended)
+                .ok_or_else(|| SagaError::Expired { id: id.to_owned() })
         }
         Err(error) => Err(error.into()),
     }

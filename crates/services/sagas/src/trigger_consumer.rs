@@ -38,7 +38,7 @@ const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// checkpoint.
 const SAVE_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which a full keyspace is checked for space.
-const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the sagas of one app.
 pub(crate) struct TriggerConsumer {
@@ -51,29 +51,29 @@ pub(crate) struct TriggerConsumer {
 }
 
 impl TriggerConsumer {
-    pub(crate) fn new(store: Arc<dyn Store>, resident: &LocalApp, clock: SagaClock) -> Self {
-        let app = resident.app.clone();
+    pub(crate) fn new(store: Arc<dyn Store>, local_app: &LocalApp, clock: SagaClock) -> Self {
+        let app = local_app.app.clone();
         let app_name = app.borrow().name.clone();
         Self {
             store,
             app,
             app_name,
-            keyspace: resident.keyspace,
+            keyspace: local_app.keyspace,
             clock,
-            tasks: resident.tasks.child(),
+            tasks: local_app.tasks.child(),
         }
     }
 
     /// Runs until the app or the daemon stops.
     pub(crate) async fn run(self) {
-        let mut apps = self.app.clone();
+        let mut manifests = self.app.clone();
         let mut backfill = std::pin::pin!(self.backfill());
         loop {
-            apps.mark_unchanged();
+            manifests.mark_unchanged();
             tokio::select! {
                 biased;
                 () = self.tasks.cancelled() => return,
-                changed = apps.changed() => if changed.is_err() { return },
+                changed = manifests.changed() => if changed.is_err() { return },
                 never = &mut backfill => match never {},
                 never = self.consume_with_retry() => match never {},
             }
@@ -82,9 +82,9 @@ impl TriggerConsumer {
 
     /// Copies the ends of nested sagas once, as soon as the app has retention.
     async fn backfill(&self) -> Infallible {
-        let (mut apps, mut backoff) = (self.app.clone(), StoreBackoff::default());
+        let (mut manifests, mut backoff) = (self.app.clone(), StoreBackoff::default());
         let has_retention =
-            apps.wait_for(|app| app.retention != Retention::default()).await.is_ok();
+            manifests.wait_for(|app| app.retention != Retention::default()).await.is_ok();
         while has_retention
             && let Err(error) = backfill::copy_nested_ends(&*self.store, self.keyspace).await
         {
@@ -122,7 +122,7 @@ impl TriggerConsumer {
                 after > checkpoint.triggers.processed_through && saved_at.elapsed() >= SAVE_DELAY;
             let is_committed = if !starts.is_empty() {
                 self.start_all(&mut checkpoint, &starts, after).await?
-            } else if is_save_due || checkpoint.triggers.expires_at(after) {
+            } else if is_save_due || checkpoint.triggers.has_expired_trigger(after) {
                 self.commit(&mut checkpoint, Vec::new(), after).await?
             } else {
                 continue;
@@ -137,8 +137,8 @@ impl TriggerConsumer {
 
     async fn read(&self, mut after: u64, wait: Duration) -> Result<RecordsResponse, Error> {
         loop {
-            let (keyspace, pick) = (self.keyspace, RecordSelector::After(Position::new(after)));
-            let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
+            let (keyspace, selector) = (self.keyspace, RecordSelector::After(Position::new(after)));
+            let request = RecordsRequest { keyspace, selector, bytes_max: PAGE_BYTES, wait };
             match self.store.records(request, Consistency::Linearizable).await {
                 Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                     tracing::warn!(
@@ -200,7 +200,7 @@ impl TriggerConsumer {
                  sagas, and retention keeps them; finish running sagas (`synod saga ls`) or delete keys"
             );
         }
-        sleep(SPACE_INTERVAL).await;
+        sleep(SPACE_CHECK_INTERVAL).await;
         Ok(true)
     }
 
@@ -219,7 +219,7 @@ impl TriggerConsumer {
             result => return result,
         }
         // A saga of the batch has already ended, and the error does not identify it.
-        let start = |op| store.txn(Txn::new(vec![op]).when(checkpoint.unchanged()));
+        let start = |op| store.txn(Txn::new(vec![op]).when(checkpoint.unchanged_condition()));
         let singles: Vec<_> = ops.into_iter().map(start).collect();
         for result in join_all(singles).await {
             match result {

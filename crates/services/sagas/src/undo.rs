@@ -20,7 +20,7 @@ use crate::end_event;
 use crate::error::SagaError;
 use crate::record::{MAX_WRITE_ATTEMPTS, SagaRecord, key};
 use crate::restore::RestoreMarker;
-use crate::start::{SagaPresence, insert_record};
+use crate::start::{SagaRequestOutcome, insert_record};
 
 /// Starts undoing a saga that is running, done or given up.
 pub(crate) async fn undo_saga(
@@ -28,7 +28,7 @@ pub(crate) async fn undo_saga(
     keyspace: KeyspaceId,
     id: &str,
     now: Timestamp,
-) -> Result<SagaPresence, SagaError> {
+) -> Result<SagaRequestOutcome, SagaError> {
     let key = key(id);
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let found = synod_controller::list(store, keyspace, &[KeyRange::key(&*key)]).await?;
@@ -36,7 +36,11 @@ pub(crate) async fn undo_saga(
         let (check, mut record) = match found.kvs.first() {
             Some(kv) => {
                 let mut record = SagaRecord::decode(kv, &mut DefinitionCache::default())?;
-                RestoreMarker::read(store, keyspace).await?.apply(id, kv, &mut record);
+                RestoreMarker::read(store, keyspace).await?.suspend_if_restored(
+                    id,
+                    kv,
+                    &mut record,
+                );
                 (KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision), record)
             }
             None => {
@@ -44,24 +48,26 @@ pub(crate) async fn undo_saga(
                     return Err(SagaError::not_found(id));
                 };
                 if !matches!(&*ended.summary().state, "done" | "given-up") {
-                    return Ok(SagaPresence::Ended(ended));
+                    return Ok(SagaRequestOutcome::Ended(ended));
                 }
-                ops.push(end_event::require_count(keyspace, id, ended.end_count));
+                ops.push(end_event::require_end_count(keyspace, id, ended.end_count));
                 (KeyCheck::Absent, ended.to_record(id)?)
             }
         };
-        record.rebase(now.timebase);
+        record.convert_to_timebase(now.timebase);
         match is_undoing(&record) {
-            true if record.saga.journal().is_restored => record.saga.resume_restored(now.ms),
-            true => return Ok(SagaPresence::Running { is_new: false }),
-            false if !record.saga.can_be_undone() => return Ok(SagaPresence::NotUndoable),
-            false => record.saga.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo)),
+            true if record.machine.journal().is_restored => record.machine.resume_restored(now.ms),
+            true => return Ok(SagaRequestOutcome::Running { is_new: false }),
+            false if !record.machine.can_be_undone() => return Ok(SagaRequestOutcome::NotUndoable),
+            false => {
+                record.machine.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo))
+            }
         }
         ops.push(Op::Put(Put::new(keyspace, &*key, record.encode())));
         let is_unchanged = Compare { keyspace, range: KeyRange::key(&*key), check };
         match AppKeyspaces::commit_raising_quota(store, Txn::new(ops).when(is_unchanged)).await {
             Ok(response) if response.succeeded => {
-                return Ok(SagaPresence::Running { is_new: false });
+                return Ok(SagaRequestOutcome::Running { is_new: false });
             }
             Ok(_) | Err(StoreError::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {}
             Err(error) => return Err(error.into()),
@@ -78,7 +84,7 @@ pub(crate) async fn undo_nested(
     id: &str,
     name: &str,
     now: Timestamp,
-) -> Result<SagaPresence, SagaError> {
+) -> Result<SagaRequestOutcome, SagaError> {
     let saga =
         SagaSpec { name: name.to_owned(), on: None, deadline: Duration::ZERO, steps: vec![] };
     let empty = Arc::new(SagaDefinition::new(saga, &BTreeMap::new()));
@@ -89,13 +95,13 @@ pub(crate) async fn undo_nested(
         }
         let (empty, input) = (Arc::clone(&empty), RawValue::NULL.to_owned());
         let mut record = SagaRecord::new(empty, input, Position::ZERO, now);
-        record.saga.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo));
+        record.machine.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo));
         match insert_record(store, keyspace, id, record).await {
-            Ok(SagaPresence::Running { is_new: true }) => {
-                return Ok(SagaPresence::Running { is_new: true });
+            Ok(SagaRequestOutcome::Running { is_new: true }) => {
+                return Ok(SagaRequestOutcome::Running { is_new: true });
             }
             // Retention removed the end event, so the saga's outcome is unknown.
-            Err(SagaError::Expired { .. }) => return Ok(SagaPresence::NotUndoable),
+            Err(SagaError::Expired { .. }) => return Ok(SagaRequestOutcome::NotUndoable),
             Ok(_) => {}
             Err(error) => return Err(error),
         }
@@ -104,5 +110,5 @@ pub(crate) async fn undo_nested(
 }
 
 pub(crate) fn is_undoing(record: &SagaRecord) -> bool {
-    !matches!(record.saga.journal().abort_reason, None | Some(AbortReason::GivenUp))
+    !matches!(record.machine.journal().abort_reason, None | Some(AbortReason::GivenUp))
 }

@@ -10,7 +10,7 @@ use synod_spec::SagaAction;
 use crate::record::{SagaRecord, StepDetails};
 use crate::repr::stage_name;
 
-const RESTORED: &str = "restored from a backup, and may have continued or finished after that backup; \
+const RESTORED_EXPLANATION: &str = "restored from a backup, and may have continued or finished after that backup; \
     check the services, then run `synod saga retry`, `undo` or `give-up` with its id or with --restored";
 
 /// A saga. Times are in milliseconds since the Unix epoch.
@@ -101,7 +101,9 @@ pub struct StepView {
 
 impl SagaView {
     pub(crate) fn new(id: &str, record: &SagaRecord, ended_ms: Option<u64>) -> Self {
-        let SagaRecord { definition, input, original_input, parent_responses, saga, .. } = record;
+        let SagaRecord {
+            definition, input, original_input, parent_responses, machine: saga, ..
+        } = record;
         let journal = saga.journal();
         Self {
             id: id.to_owned(),
@@ -130,7 +132,7 @@ impl SagaView {
 impl StepView {
     fn new(id: &str, record: &SagaRecord, index: usize) -> Self {
         let step = &record.definition.spec.steps[index];
-        let (entry, details) = (&record.saga.journal().steps[index], &record.details[index]);
+        let (entry, details) = (&record.machine.journal().steps[index], &record.details[index]);
         let StepEntry {
             stage, stage_entered_ms: since_ms, next_attempt_ms: next_ms, failures, ..
         } = *entry;
@@ -176,14 +178,14 @@ fn describe_action(action: &SagaAction) -> String {
 
 /// Builds the text of [`SagaView::why`].
 fn explain_state(id: &str, record: &SagaRecord) -> Option<String> {
-    let SagaRecord { definition, saga, details, .. } = record;
+    let SagaRecord { definition, machine: saga, details, .. } = record;
     let name = |step: usize| definition.spec.steps[step].name.as_str();
     let reason_suffix = |step: usize| match &details[step].reason {
         Some(reason) => format!(": {reason}"),
         None => String::new(),
     };
     if saga.journal().is_restored {
-        return Some(RESTORED.to_owned());
+        return Some(RESTORED_EXPLANATION.to_owned());
     }
     if let Some(pivot) = saga.unconfirmed_refusal() {
         return Some(format!(

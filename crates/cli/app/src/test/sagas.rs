@@ -81,7 +81,7 @@ pub(super) async fn check_all(
             .filter(|step| matches!(step.action, SagaAction::Call(_)) && step.undo.is_some())
             .map(|step| step.name.clone())
             .collect();
-        let IdempotencyReport { violations, steps_without_id: unverified, failed } =
+        let IdempotencyReport { violations, steps_without_id: unverified, failed_step: failed } =
             check_idempotency(app, saga, input, Arc::clone(&post), id_difference).await;
         for (step, problem) in &violations {
             terminal.print(&format!("{name}: {step} {problem}"))?;

@@ -262,7 +262,7 @@ impl<'a> ContractChecker<'a> {
             Arc::new(move |_| Box::pin(std::future::ready(accepted())));
         let mut deliveries = fixture.subscriptions.delivery_service("here", post);
         deliveries.extension =
-            fixture.sagas.orchestrator(Arc::new(|_, _, _| Box::pin(std::future::pending())));
+            fixture.sagas.app_extension(Arc::new(|_, _, _| Box::pin(std::future::pending())));
         tokio::spawn(deliveries.run(fixture.tasks.child()));
         let mut checker =
             Self { contract, fixture, base: "/v1", token: SECRET.into(), app_front: None };

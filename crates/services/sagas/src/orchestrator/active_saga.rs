@@ -34,10 +34,10 @@ pub(super) struct ActiveSaga {
     /// The stored revision that `record` is based on.
     pub(super) version: Revision,
     /// A newer revision that the watch delivered while a write was in flight.
-    pub(super) newer: Option<Arc<KeyValue>>,
+    pub(super) deferred_update: Option<Arc<KeyValue>>,
     pub(super) is_writing: bool,
     /// Whether writes are suspended because the last one failed.
-    pub(super) is_halted: bool,
+    pub(super) is_write_suspended: bool,
     /// Whether the key was deleted while a write was in flight.
     pub(super) is_deleted: bool,
     pub(super) is_dirty: bool,
@@ -45,16 +45,16 @@ pub(super) struct ActiveSaga {
     /// A failed write that may still have committed.
     write_in_doubt: Option<Box<UnackedWrite>>,
     /// Requests to send once the write in flight has committed.
-    requests: Vec<StepRequest>,
+    requests_after_write: Vec<StepRequest>,
     /// Requests to send once all changes are stored.
-    next_requests: Vec<StepRequest>,
+    requests_after_next_write: Vec<StepRequest>,
     /// Events to publish with the next write.
-    events: Vec<CloudEvent>,
+    unsaved_events: Vec<CloudEvent>,
     /// `publish` steps whose events do not fit into the next write.
     unpublished: Vec<StepRequest>,
     unsaved_results: Vec<StepResult>,
     /// Requests that wait until their service has a free slot.
-    pub(super) queued: Vec<StepRequest>,
+    pub(super) queued_requests: Vec<StepRequest>,
     /// The time of the saga's entry in the orchestrator's timers.
     pub(super) wake_at_ms: Option<u64>,
 }
@@ -84,8 +84,8 @@ struct UnackedWrite {
 
 impl ActiveSaga {
     pub(super) fn new(record: SagaRecord, version: Revision) -> Self {
-        let is_forward = record.saga.journal().abort_reason.is_none();
-        let entries = &record.saga.journal().steps;
+        let is_forward = record.machine.journal().abort_reason.is_none();
+        let entries = &record.machine.journal().steps;
         let awaits = record
             .definition
             .awaited_events()
@@ -94,19 +94,19 @@ impl ActiveSaga {
             awaits_events: is_forward && awaits,
             record,
             version,
-            newer: None,
+            deferred_update: None,
             is_writing: false,
-            is_halted: false,
+            is_write_suspended: false,
             is_deleted: false,
             is_dirty: false,
             write_in_flight: None,
             write_in_doubt: None,
-            requests: Vec::new(),
-            next_requests: Vec::new(),
-            events: Vec::new(),
+            requests_after_write: Vec::new(),
+            requests_after_next_write: Vec::new(),
+            unsaved_events: Vec::new(),
             unpublished: Vec::new(),
             unsaved_results: Vec::new(),
-            queued: Vec::new(),
+            queued_requests: Vec::new(),
             wake_at_ms: None,
         }
     }
@@ -120,44 +120,48 @@ impl ActiveSaga {
         record: SagaRecord,
         version: Revision,
     ) {
-        self.record.saga.replace_journal(record.saga.journal().clone());
+        self.record.machine.replace_journal(record.machine.journal().clone());
         let previous = std::mem::take(&mut self.record.details);
-        self.record = SagaRecord { saga: self.record.saga.clone(), ..record };
-        (self.version, self.is_halted, self.is_dirty) = (version, false, false);
-        (self.write_in_doubt, self.events) = (None, Vec::new());
-        let before = self.record.saga.journal().clone();
+        self.record = SagaRecord { machine: self.record.machine.clone(), ..record };
+        (self.version, self.is_write_suspended, self.is_dirty) = (version, false, false);
+        (self.write_in_doubt, self.unsaved_events) = (None, Vec::new());
+        let before = self.record.machine.journal().clone();
         for (step, details) in previous.into_iter().enumerate() {
             if let Some(early) = details.early {
-                self.store_early(step, early_result(step, *early));
+                self.store_early_event(step, early_result(step, *early));
             }
         }
         for result in std::mem::take(&mut self.unsaved_results) {
             self.replay_result(now_ms, result);
         }
-        let unsent = [&mut self.requests, &mut self.next_requests, &mut self.unpublished];
+        let unsent = [
+            &mut self.requests_after_write,
+            &mut self.requests_after_next_write,
+            &mut self.unpublished,
+        ];
         for StepRequest { step, direction, .. } in unsent.map(std::mem::take).into_iter().flatten()
         {
             // The request was never sent.
-            self.record.saga.apply(
+            self.record.machine.apply(
                 now_ms,
                 SagaInput::Response { step, direction, outcome: StepOutcome::Unavailable },
             );
         }
-        self.is_dirty |= *self.record.saga.journal() != before;
+        self.is_dirty |= *self.record.machine.journal() != before;
         self.step(now_ms, id, SagaInput::Timeout);
     }
 
     /// Reapplies a result that was not stored.
     fn replay_result(&mut self, now_ms: u64, result: StepResult) {
         let StepResult { step, direction, outcome, event, .. } = result;
-        let stage = self.record.saga.journal().steps[step].stage;
+        let stage = self.record.machine.journal().steps[step].stage;
         match (&self.record.definition.spec.steps[step].action, direction, event) {
             // The event was lost with the failed write, so the step publishes it again.
             (SagaAction::Publish(_), StepDirection::Do, _) => {}
-            (_, _, Some(_)) if stage == StepStage::Waiting => self.store_early(step, result),
+            (_, _, Some(_)) if stage == StepStage::Waiting => self.store_early_event(step, result),
             _ => {
                 self.record_details(result);
-                self.record.saga.replay_response(now_ms, step, direction, outcome);
+                self.record.machine.replay_response(now_ms, step, direction, outcome);
             }
         }
     }
@@ -184,8 +188,8 @@ impl ActiveSaga {
     }
 
     /// Stores an event with a step that has not started and has no event yet.
-    fn store_early(&mut self, step: usize, result: StepResult) {
-        let is_waiting = self.record.saga.journal().steps[step].stage == StepStage::Waiting;
+    fn store_early_event(&mut self, step: usize, result: StepResult) {
+        let is_waiting = self.record.machine.journal().steps[step].stage == StepStage::Waiting;
         if !is_waiting || self.record.details[step].early.is_some() {
             return;
         }
@@ -198,11 +202,15 @@ impl ActiveSaga {
 
     /// Drops the unsent requests that a decision, a refusal or the deadline has made obsolete.
     pub(super) fn drop_obsolete(&mut self, now_ms: u64, id: &str) {
-        let unsent = [&mut self.queued, &mut self.requests, &mut self.next_requests];
+        let unsent = [
+            &mut self.queued_requests,
+            &mut self.requests_after_write,
+            &mut self.requests_after_next_write,
+        ];
         let mut obsolete = Vec::new();
         for requests in unsent {
             obsolete.extend(
-                requests.extract_if(.., |request| !self.record.saga.needs_request(*request)),
+                requests.extract_if(.., |request| !self.record.machine.needs_request(*request)),
             );
         }
         for StepRequest { step, direction, .. } in obsolete {
@@ -218,7 +226,7 @@ impl ActiveSaga {
     fn record_details(&mut self, result: StepResult) {
         let result = self.limit_size(result);
         let StepResult { step, direction, outcome, ref response, ref reason, event } = result;
-        let abort_reason = self.record.saga.journal().abort_reason;
+        let abort_reason = self.record.machine.journal().abort_reason;
         let details = &mut self.record.details[step];
         if outcome != StepOutcome::Unavailable {
             details.attempts += 1;
@@ -259,7 +267,7 @@ impl ActiveSaga {
         {
             return;
         }
-        let entries = &self.record.saga.journal().steps;
+        let entries = &self.record.machine.journal().steps;
         let steps = self.record.definition.awaited_events().filter(|(_, kind)| *kind == event.kind);
         let step = steps.map(|(step, _)| step).find(|step| match entries[*step].stage {
             StepStage::Running => true,
@@ -273,12 +281,12 @@ impl ActiveSaga {
         };
         match entries[step].stage {
             StepStage::Running => self.on_result(now_ms, id, result),
-            _ => self.store_early(step, result),
+            _ => self.store_early_event(step, result),
         }
     }
 
     pub(super) fn step(&mut self, now_ms: u64, id: &str, input: SagaInput) {
-        let SagaOutputs { is_changed, requests } = self.record.saga.step(now_ms, input);
+        let SagaOutputs { is_changed, requests } = self.record.machine.step(now_ms, input);
         self.is_dirty |= is_changed;
         for request in requests {
             let details = &mut self.record.details[request.step];
@@ -290,10 +298,10 @@ impl ActiveSaga {
                         Some(early) => {
                             self.on_result(now_ms, id, early_result(request.step, *early))
                         }
-                        None => self.next_requests.push(request),
+                        None => self.requests_after_next_write.push(request),
                     }
                 }
-                _ => self.next_requests.push(request),
+                _ => self.requests_after_next_write.push(request),
             }
         }
         self.publish(now_ms, id);
@@ -304,14 +312,14 @@ impl ActiveSaga {
     pub(super) fn publish(&mut self, now_ms: u64, id: &str) {
         let len = |event: &CloudEvent| event.body().len();
         while !self.unpublished.is_empty()
-            && self.events.iter().map(len).sum::<usize>() < MAX_UNSAVED_EVENT_BYTES
+            && self.unsaved_events.iter().map(len).sum::<usize>() < MAX_UNSAVED_EVENT_BYTES
         {
             let StepRequest { step, direction, .. } = self.unpublished.remove(0);
             self.unpublished.shrink_to_fit();
             let spec = &self.record.definition.spec.steps[step];
             let SagaAction::Publish(kind) = &spec.action else { continue };
             let event = self.build_event(id, &spec.name, kind);
-            self.events.push(event);
+            self.unsaved_events.push(event);
             self.on_result(now_ms, id, StepResult::done(step, direction, None));
         }
     }
@@ -325,11 +333,14 @@ impl ActiveSaga {
                 event.with_data("application/json", &encode_body(&self.record, |_| true))
             });
         let event = event.expect("event types and saga ids are valid event attributes");
-        event.mark_restored(self.record.saga.journal().resumed_ms.is_some())
+        event.mark_restored(self.record.machine.journal().resumed_ms.is_some())
     }
 
     fn has_ended(&self) -> bool {
-        matches!(self.record.saga.state(), SagaState::Done | SagaState::GivenUp | SagaState::Undone)
+        matches!(
+            self.record.machine.state(),
+            SagaState::Done | SagaState::GivenUp | SagaState::Undone
+        )
     }
 
     /// Builds the next write, if one is needed and none is in flight.
@@ -339,11 +350,11 @@ impl ActiveSaga {
         id: &str,
         keyspace: KeyspaceId,
     ) -> Option<SagaWrite> {
-        let state = self.record.saga.state();
+        let state = self.record.machine.state();
         let is_stuck = state == SagaState::Stuck;
         // An operator's decision changes the state without updating the stuck marker.
         let is_due = self.is_dirty || self.has_ended() || is_stuck != self.record.is_marked_stuck;
-        if self.is_writing || self.is_halted || !is_due {
+        if self.is_writing || self.is_write_suspended || !is_due {
             return None;
         }
         let (key, stuck_key) = (key(id), format!("{STUCK_PREFIX}{id}"));
@@ -356,7 +367,7 @@ impl ActiveSaga {
                 false => delete(&stuck_key),
             });
         }
-        let published = self.events.iter();
+        let published = self.unsaved_events.iter();
         ops.extend(published.map(|event| {
             Op::Append(Append::new(keyspace, event.stream(), vec![event.to_record()]))
         }));
@@ -375,7 +386,7 @@ impl ActiveSaga {
             ops.push(Op::Put(Put::new(keyspace, &*key, value.clone())));
             Some(value)
         };
-        let (result_count, event_count) = (self.unsaved_results.len(), self.events.len());
+        let (result_count, event_count) = (self.unsaved_results.len(), self.unsaved_events.len());
         self.write_in_flight = Some(Box::new(UnackedWrite {
             value,
             result_count,
@@ -387,7 +398,7 @@ impl ActiveSaga {
         let check = KeyCheck::ModRevision(CompareOp::Equal, self.version);
         let is_unchanged = Compare { keyspace, range: KeyRange::key(key), check };
         (self.is_writing, self.is_dirty) = (true, false);
-        self.requests = std::mem::take(&mut self.next_requests);
+        self.requests_after_write = std::mem::take(&mut self.requests_after_next_write);
         let end = self.has_ended().then_some(state);
         Some(SagaWrite { txn: Txn::new(ops).when(is_unchanged), end })
     }
@@ -403,10 +414,10 @@ impl ActiveSaga {
         (self.version, self.record.is_marked_stuck, self.write_in_doubt) =
             (version, write.is_marked_stuck, None);
         self.unsaved_results.drain(..write.result_count);
-        self.events.drain(..write.event_count);
+        self.unsaved_events.drain(..write.event_count);
         // Free the buffers, because the saga may now wait for days.
         self.unsaved_results.shrink_to_fit();
-        self.events.shrink_to_fit();
+        self.unsaved_events.shrink_to_fit();
     }
 
     /// Returns whether `kv` holds the write in doubt. If so, marks that write as saved, so that it
@@ -418,30 +429,30 @@ impl ActiveSaga {
             return false;
         };
         self.mark_saved(kv.mod_revision, &write);
-        (self.is_halted, self.is_dirty) = (false, *self.record.encode() != *kv.value);
+        (self.is_write_suspended, self.is_dirty) = (false, *self.record.encode() != *kv.value);
         true
     }
 
     /// Suspends writes until a watch update arrives or the backoff ends. Unless it hit a conflict,
     /// the write may have committed.
     pub(super) fn on_write_failed(&mut self, is_conflict: bool) {
-        (self.is_writing, self.is_dirty, self.is_halted) = (false, true, true);
+        (self.is_writing, self.is_dirty, self.is_write_suspended) = (false, true, true);
         // Keep the first write in doubt: if it committed, the later ones did not.
         let write = self.write_in_flight.take().filter(|_| !is_conflict);
         self.write_in_doubt = self.write_in_doubt.take().or(write);
-        self.requests.append(&mut self.next_requests);
-        self.next_requests = std::mem::take(&mut self.requests);
+        self.requests_after_write.append(&mut self.requests_after_next_write);
+        self.requests_after_next_write = std::mem::take(&mut self.requests_after_write);
     }
 
     /// Takes the requests whose write has committed.
     pub(super) fn take_committed_requests(&mut self) -> Vec<StepRequest> {
-        if self.is_writing { Vec::new() } else { std::mem::take(&mut self.requests) }
+        if self.is_writing { Vec::new() } else { std::mem::take(&mut self.requests_after_write) }
     }
 
     /// Takes the remaining requests if the saga has no unsaved changes.
     pub(super) fn take_requests_if_saved(&mut self) -> Vec<StepRequest> {
-        let is_stored = !self.is_writing && !self.is_dirty && !self.is_halted;
-        if is_stored { std::mem::take(&mut self.next_requests) } else { Vec::new() }
+        let is_stored = !self.is_writing && !self.is_dirty && !self.is_write_suspended;
+        if is_stored { std::mem::take(&mut self.requests_after_next_write) } else { Vec::new() }
     }
 }
 

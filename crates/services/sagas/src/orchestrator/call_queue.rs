@@ -25,7 +25,7 @@ impl Orchestrator {
         let running = self.running.get_mut(&id).expect("only running sagas make requests");
         let queue = self.queues.entry(to.service.clone()).or_default();
         if queue.in_flight >= CONCURRENCY {
-            running.queued.push(request);
+            running.queued_requests.push(request);
             queue.waiting.push_back((id, request));
             return;
         }
@@ -33,7 +33,7 @@ impl Orchestrator {
         self.calls_in_flight += 1;
         let call = step_call::build_request(&id, &running.record, request, running.version);
         let (transport, app) = (Arc::clone(&self.transport), Arc::clone(&self.app_name));
-        self.work.push(Box::pin(async move {
+        self.pending_work.push(Box::pin(async move {
             let response = transport(app, to.clone(), call).await;
             let result = step_call::parse_response(request, &to, response);
             WorkResult::Response { id, service: to.service, result }
@@ -50,9 +50,10 @@ impl Orchestrator {
             && let Some((id, request)) = queue.waiting.pop_front()
         {
             if let Some(running) = self.running.get_mut(&id)
-                && let Some(index) = running.queued.iter().position(|queued| *queued == request)
+                && let Some(index) =
+                    running.queued_requests.iter().position(|queued| *queued == request)
             {
-                running.queued.remove(index);
+                running.queued_requests.remove(index);
                 // The saga may have been renewed, and call another service now.
                 self.dispatch(&id, request);
             }
@@ -66,7 +67,8 @@ impl Orchestrator {
             self.queues.values_mut().flat_map(|queue| queue.waiting.drain(..)).collect();
         for (id, _) in queued {
             let Some(running) = self.running.get_mut(&id) else { continue };
-            for StepRequest { step, direction, .. } in std::mem::take(&mut running.queued) {
+            for StepRequest { step, direction, .. } in std::mem::take(&mut running.queued_requests)
+            {
                 running.step(
                     now_ms,
                     &id,

@@ -14,9 +14,9 @@ impl Orchestrator {
             "the wall clock was set; shifting saga deadlines"
         );
         (self.timebase, self.now_ms) = (timebase, self.clock.in_timebase(timebase));
-        self.warned_ms = None;
+        self.last_warning_ms = None;
         for running in self.running.values_mut() {
-            running.is_dirty |= running.record.rebase(timebase);
+            running.is_dirty |= running.record.convert_to_timebase(timebase);
         }
         for id in self.running.keys().cloned().collect::<Vec<_>>() {
             self.drive(&id);

@@ -19,19 +19,19 @@ pub(super) struct EventCursors {
     /// The sagas that need the events after each position.
     cursors: BTreeMap<Position, SagaIds>,
     /// Sagas that have no cursor yet, oldest first.
-    added: BTreeSet<(Position, Arc<str>)>,
+    unassigned: BTreeSet<(Position, Arc<str>)>,
     /// The positions after which a read is in flight.
-    reading: BTreeSet<Position>,
+    reads_in_flight: BTreeSet<Position>,
 }
 
 impl EventCursors {
     /// Adds a saga that needs the events after `from`.
     pub(super) fn add(&mut self, id: &Arc<str>, from: Position) {
-        self.added.insert((from, Arc::clone(id)));
+        self.unassigned.insert((from, Arc::clone(id)));
     }
 
     pub(super) fn remove(&mut self, id: &Arc<str>, from: Position) {
-        self.added.remove(&(from, Arc::clone(id)));
+        self.unassigned.remove(&(from, Arc::clone(id)));
         self.cursors.retain(|_, ids| {
             ids.remove(id);
             !ids.is_empty()
@@ -44,13 +44,13 @@ impl EventCursors {
 
     /// Returns the positions after which the caller must start a read.
     pub(super) fn start_reads(&mut self) -> Vec<Position> {
-        if let Some(&(last, _)) = self.added.last() {
+        if let Some(&(last, _)) = self.unassigned.last() {
             let newest = self.cursors.keys().copied().fold(last, Position::max);
-            for (from, id) in std::mem::take(&mut self.added) {
+            for (from, id) in std::mem::take(&mut self.unassigned) {
                 self.cursor_for(from, newest).insert(id);
             }
         }
-        self.cursors.keys().copied().filter(|after| self.reading.insert(*after)).collect()
+        self.cursors.keys().copied().filter(|after| self.reads_in_flight.insert(*after)).collect()
     }
 
     /// Picks or creates the cursor for a saga. Sharing an older cursor at most doubles the events
@@ -76,7 +76,7 @@ impl EventCursors {
 
     /// Moves every cursor within a page that was read to the end of that page.
     pub(super) fn advance(&mut self, after: Position, next: Position) {
-        self.reading.remove(&after);
+        self.reads_in_flight.remove(&after);
         while let Some((&position, _)) =
             self.cursors.range(after..).next().filter(|(position, _)| **position < next)
         {

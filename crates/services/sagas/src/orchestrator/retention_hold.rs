@@ -45,7 +45,7 @@ impl RetentionHold {
 impl Orchestrator {
     /// Starts a write of the hold if it is out of date.
     pub(super) fn update_hold(&mut self) {
-        let RetentionHold { state, unsaved } = &mut self.hold;
+        let RetentionHold { state, unsaved } = &mut self.retention_hold;
         if matches!(state, HoldState::Loading | HoldState::Writing) {
             return;
         }
@@ -62,13 +62,15 @@ impl Orchestrator {
             None => Op::Delete(DeleteRange::new(self.keyspace, KeyRange::key(KEY))),
         };
         let store = Arc::clone(&self.store);
-        self.work.push(Box::pin(async move {
+        self.pending_work.push(Box::pin(async move {
             let result = AppKeyspaces::commit_raising_quota(&*store, Txn::new(vec![op])).await;
             // After a deletion, the next saga that waits gets its hold without delay.
             if needed.is_some() || result.is_err() {
                 tokio::time::sleep(INTERVAL).await;
             }
-            WorkResult::Hold(result.map_or(HoldState::Unknown, |_| HoldState::Stored(needed)))
+            WorkResult::RetentionHoldWritten(
+                result.map_or(HoldState::Unknown, |_| HoldState::Stored(needed)),
+            )
         }));
     }
 }

@@ -11,7 +11,7 @@ use crate::clock::Timestamp;
 use crate::end_event::EndedSaga;
 use crate::error::{SagaError, check_len};
 use crate::record::{MAX_WRITE_ATTEMPTS, SAGAS_PREFIX, SagaRecord, key};
-use crate::start::{MAX_INPUT_BYTES, SagaPresence};
+use crate::start::{MAX_INPUT_BYTES, SagaRequestOutcome};
 use crate::step_call::MAX_RESPONSE_BYTES;
 use crate::undo::{is_undoing, undo_saga};
 use crate::{end_event, id};
@@ -61,8 +61,8 @@ impl Sagas {
             let Some((kv, mut record)) = self.read_for_update(keyspace, id).await? else {
                 return self.decide_ended(keyspace, id, decision, now).await;
             };
-            record.rebase(now.timebase);
-            let was_restored = record.saga.journal().is_restored;
+            record.convert_to_timebase(now.timebase);
+            let was_restored = record.machine.journal().is_restored;
             if let DecisionRequest::Retry { step, input } = decision
                 && (!was_restored || step.is_some())
             {
@@ -110,7 +110,7 @@ impl Sagas {
         input: Option<&RawValue>,
     ) -> Result<(), SagaError> {
         let Some(child) = record.child_id(id, step) else { return Ok(()) };
-        let entry = record.saga.journal().steps[step];
+        let entry = record.machine.journal().steps[step];
         if self.read(keyspace, &child).await?.is_some() {
             let retry = DecisionRequest::Retry { step: None, input: input.map(RawValue::to_owned) };
             return match Box::pin(self.decide(keyspace, &child, &retry)).await {
@@ -161,7 +161,7 @@ impl Sagas {
     ) -> Result<Option<String>, SagaError> {
         let record = ended.to_record(id)?;
         for (step, spec) in record.definition.spec.steps.iter().enumerate() {
-            let stage = record.saga.journal().steps[step].stage;
+            let stage = record.machine.journal().steps[step].stage;
             let has_effect = matches!(spec.action, SagaAction::Call(_) | SagaAction::Publish(_));
             if has_effect && matches!(stage, StepStage::Done | StepStage::Unknown) {
                 return Ok(Some(format!("step {} of saga {id}", spec.name)));
@@ -218,19 +218,19 @@ impl Sagas {
             return Err(SagaError::NotApplicable { reason });
         }
         match undo_saga(&*self.store, keyspace, id, now).await? {
-            SagaPresence::Ended(_) | SagaPresence::Running { .. } => Ok(()),
-            SagaPresence::NotUndoable => Err(past_pivot_error(id)),
+            SagaRequestOutcome::Ended(_) | SagaRequestOutcome::Running { .. } => Ok(()),
+            SagaRequestOutcome::NotUndoable => Err(past_pivot_error(id)),
         }
     }
 
     /// Whether a saga can be undone, or is being undone.
     async fn may_undo_steps(&self, keyspace: KeyspaceId, id: &str) -> Result<bool, SagaError> {
         if let Some((_, record)) = self.read(keyspace, id).await? {
-            return Ok(record.saga.can_be_undone() || is_undoing(&record));
+            return Ok(record.machine.can_be_undone() || is_undoing(&record));
         }
         match end_event::read(&*self.store, keyspace, id).await? {
             Some(ended) if ended.summary().state != "undone" => {
-                Ok(ended.to_record(id)?.saga.can_be_undone())
+                Ok(ended.to_record(id)?.machine.can_be_undone())
             }
             _ => Ok(false),
         }
@@ -248,7 +248,7 @@ fn apply(
     now_ms: u64,
     decision: &DecisionRequest,
 ) -> Result<(), SagaError> {
-    let core = match decision {
+    let operator_decision = match decision {
         DecisionRequest::Approve { step: name, response } => {
             let step = find_waiting(id, record, name.as_deref())?;
             if name.is_none() {
@@ -276,8 +276,8 @@ fn apply(
                 let before = std::mem::replace(&mut record.input, input.clone());
                 record.original_input.get_or_insert(before);
             }
-            let was_restored = record.saga.journal().is_restored;
-            record.saga.resume_restored(now_ms);
+            let was_restored = record.machine.journal().is_restored;
+            record.machine.resume_restored(now_ms);
             if was_restored && step.is_none() {
                 return Ok(());
             }
@@ -285,18 +285,18 @@ fn apply(
         }
         DecisionRequest::Skip { step: name } => {
             let step = find_step(record, name.as_deref(), "can be skipped", is_active)?;
-            if name.is_none() && !record.saga.journal().steps[step].is_stuck() {
+            if name.is_none() && !record.machine.journal().steps[step].is_stuck() {
                 reject_duplicate(record, now_ms, step, decision)?;
             }
             record.details[step].unnamed = name.is_none();
             core::OperatorDecision::Skip(step)
         }
         DecisionRequest::Undo if is_undoing(record) => {
-            record.saga.resume_restored(now_ms);
+            record.machine.resume_restored(now_ms);
             return Ok(());
         }
-        DecisionRequest::Undo if record.saga.can_be_undone() => core::OperatorDecision::Undo,
-        DecisionRequest::Undo if record.saga.unconfirmed_refusal().is_some() => {
+        DecisionRequest::Undo if record.machine.can_be_undone() => core::OperatorDecision::Undo,
+        DecisionRequest::Undo if record.machine.unconfirmed_refusal().is_some() => {
             core::OperatorDecision::Undo
         }
         DecisionRequest::Undo => {
@@ -305,7 +305,7 @@ fn apply(
             return Err(SagaError::NotApplicable { reason });
         }
     };
-    record.saga.apply(now_ms, SagaInput::Decision(core));
+    record.machine.apply(now_ms, SagaInput::Decision(operator_decision));
     Ok(())
 }
 
@@ -326,7 +326,7 @@ fn reject_duplicate(
     for (earlier, details) in
         record.details.iter().enumerate().filter(|(_, details)| details.unnamed)
     {
-        let entry = &record.saga.journal().steps[earlier];
+        let entry = &record.machine.journal().steps[earlier];
         if now_ms.saturating_sub(entry.stage_entered_ms) > DUPLICATE_WINDOW_MS {
             continue;
         }
@@ -349,14 +349,16 @@ fn reject_duplicate(
 }
 
 fn apply_outcome(record: &mut SagaRecord, now_ms: u64, step: usize, outcome: StepOutcome) {
-    record.saga.apply(now_ms, SagaInput::Response { step, direction: StepDirection::Do, outcome });
+    record
+        .machine
+        .apply(now_ms, SagaInput::Response { step, direction: StepDirection::Do, outcome });
 }
 
 /// Finds the step that waits for an approval or an event. If there is none, the error names a
 /// running nested saga, which may have one.
 fn find_waiting(id: &str, record: &SagaRecord, name: Option<&str>) -> Result<usize, SagaError> {
     find_step(record, name, "waits for an approval or an event", is_waiting).map_err(|error| {
-        let entries = &record.saga.journal().steps;
+        let entries = &record.machine.journal().steps;
         let mut open = (0..entries.len()).filter(|step| entries[*step].stage == StepStage::Running);
         match open.find_map(|step| record.child_id(id, step)) {
             Some(child) => {
@@ -388,7 +390,7 @@ fn find_step(
     is_eligible: fn(&SagaStep, StepStage) -> bool,
 ) -> Result<usize, SagaError> {
     let steps = &record.definition.spec.steps;
-    let entries = &record.saga.journal().steps;
+    let entries = &record.machine.journal().steps;
     let eligible =
         (0..steps.len()).filter(|index| is_eligible(&steps[*index], entries[*index].stage));
     let eligible: Vec<usize> = eligible.collect();
@@ -407,7 +409,7 @@ fn find_step(
             match (&eligible[..], stuck.next(), stuck.next()) {
                 ([only], ..) | (_, Some(only), None) => return Ok(*only),
                 ([], ..) => {
-                    let state = record.saga.state();
+                    let state = record.machine.state();
                     let state = if state == SagaState::Stuck { "stuck" } else { "running" };
                     format!("no step {description} now; the saga is {state}")
                 }

@@ -44,7 +44,7 @@ impl SagaFilter {
 
 /// Whether a saga is listed among the stuck ones. After a decision while the app was down, its
 /// marker and its state can disagree.
-fn is_listed_first(record: &SagaRecord, view: &SagaView) -> bool {
+fn is_listed_as_stuck(record: &SagaRecord, view: &SagaView) -> bool {
     record.is_marked_stuck && view.state == "stuck"
 }
 
@@ -109,7 +109,7 @@ impl Sagas {
                 let id = key.strip_prefix(STUCK_PREFIX).unwrap_or_default();
                 let Some((_, record)) = self.read(keyspace, id).await? else { continue };
                 let view = SagaView::new(id, &record, None);
-                if is_listed_first(&record, &view) && filter.matches(&view.state, &view.saga) {
+                if is_listed_as_stuck(&record, &view) && filter.matches(&view.state, &view.saga) {
                     views.push(view.to_json());
                 }
                 if views.len() >= filter.limit {
@@ -140,7 +140,7 @@ impl Sagas {
                     &record,
                     None,
                 );
-                let is_new = !is_listed_first(&record, &view) && views.len() < filter.limit;
+                let is_new = !is_listed_as_stuck(&record, &view) && views.len() < filter.limit;
                 if is_new && filter.matches(&view.state, &view.saga) {
                     views.push(view.to_json());
                 }
@@ -206,8 +206,8 @@ impl Sagas {
     ) -> Result<Vec<Arc<StoredRecord>>, StoreError> {
         let (mut after, mut events) = (Position::new(start), Vec::new());
         while after.get() < end {
-            let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
-            let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
+            let (selector, wait) = (RecordSelector::After(after), Duration::ZERO);
+            let request = RecordsRequest { keyspace, selector, bytes_max: PAGE_BYTES, wait };
             match self.store.records(request, Consistency::Linearizable).await {
                 Ok(page) if page.records.is_empty() => break,
                 Ok(page) => {

@@ -18,7 +18,12 @@ impl Sagas {
     ///
     /// # Errors
     /// Fails if the manifest has no saga of that name, or the store fails.
-    pub async fn renew(&self, app: &str, keyspace: KeyspaceId, id: &str) -> Result<(), SagaError> {
+    pub async fn update_targets(
+        &self,
+        app: &str,
+        keyspace: KeyspaceId,
+        id: &str,
+    ) -> Result<(), SagaError> {
         let manifest = self.manifests.get(app).await?;
         let current = &manifest.app.sagas;
         let Some((_, record)) = self.read(keyspace, id).await? else { return Ok(()) };
@@ -30,17 +35,21 @@ impl Sagas {
             );
             return Err(SagaError::NotApplicable { reason });
         }
-        self.renew_one(keyspace, id, current).await?;
+        self.update_targets_of_one(keyspace, id, current).await?;
         let nested_range = KeyRange::prefix(key(&id::nested_prefix(id)));
         for kv in synod_controller::list(&*self.store, keyspace, &[nested_range]).await?.kvs {
             let key = kv.key.to_text_lossy();
-            self.renew_one(keyspace, key.strip_prefix(SAGAS_PREFIX).unwrap_or_default(), current)
-                .await?;
+            self.update_targets_of_one(
+                keyspace,
+                key.strip_prefix(SAGAS_PREFIX).unwrap_or_default(),
+                current,
+            )
+            .await?;
         }
         Ok(())
     }
 
-    async fn renew_one(
+    async fn update_targets_of_one(
         &self,
         keyspace: KeyspaceId,
         id: &str,
@@ -51,8 +60,11 @@ impl Sagas {
                 return Ok(());
             };
             let SagaDefinition { spec, nested, .. } = &*record.definition;
-            let nested = nested.iter().map(|(name, saga)| (name.clone(), renewed(saga, current)));
-            let definition = SagaDefinition::new(renewed(spec, current), &nested.collect());
+            let nested = nested
+                .iter()
+                .map(|(name, saga)| (name.clone(), with_current_targets(saga, current)));
+            let definition =
+                SagaDefinition::new(with_current_targets(spec, current), &nested.collect());
             record.definition = Arc::new(definition);
             if self.replace(keyspace, id, kv.mod_revision, &record).await? {
                 return Ok(());
@@ -62,7 +74,7 @@ impl Sagas {
     }
 }
 
-fn renewed(saga: &SagaSpec, current: &BTreeMap<String, SagaSpec>) -> SagaSpec {
+fn with_current_targets(saga: &SagaSpec, current: &BTreeMap<String, SagaSpec>) -> SagaSpec {
     let mut saga = saga.clone();
     let steps = current.get(&saga.name).map_or(&[][..], |saga| &saga.steps);
     for step in &mut saga.steps {

@@ -107,8 +107,8 @@ impl Sagas {
         for kv in &found.kvs {
             let id = kv.key.to_text_lossy().split_off(SAGAS_PREFIX.len());
             let mut record = SagaRecord::decode(kv, &mut definitions)?;
-            restore.apply(&id, kv, &mut record);
-            if record.saga.journal().is_restored {
+            restore.suspend_if_restored(&id, kv, &mut record);
+            if record.machine.journal().is_restored {
                 ids.insert(id);
             }
         }
@@ -124,7 +124,11 @@ impl Sagas {
         id: &str,
     ) -> Result<Option<(Arc<KeyValue>, SagaRecord)>, SagaError> {
         let Some((kv, mut record)) = self.read(keyspace, id).await? else { return Ok(None) };
-        RestoreMarker::read(&*self.store, keyspace).await?.apply(id, &kv, &mut record);
+        RestoreMarker::read(&*self.store, keyspace).await?.suspend_if_restored(
+            id,
+            &kv,
+            &mut record,
+        );
         Ok(Some((kv, record)))
     }
 }

@@ -31,8 +31,8 @@ pub(crate) async fn count(
         if after >= last {
             break;
         }
-        let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
-        let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
+        let (selector, wait) = (RecordSelector::After(after), Duration::ZERO);
+        let request = RecordsRequest { keyspace, selector, bytes_max: PAGE_BYTES, wait };
         let page = match store.records(request, Consistency::Linearizable).await {
             Err(Error::Rejected(KeyspaceError::RecordsDropped { oldest })) => {
                 after = Position::new(oldest.get() - 1);

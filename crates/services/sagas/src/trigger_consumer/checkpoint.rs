@@ -107,7 +107,7 @@ impl TriggerCheckpoint {
     }
 
     /// Returns the condition that the stored triggers are still these.
-    pub(super) fn unchanged(&self) -> Compare {
+    pub(super) fn unchanged_condition(&self) -> Compare {
         let check = self
             .revision
             .map_or(KeyCheck::Absent, |revision| KeyCheck::ModRevision(CompareOp::Equal, revision));
@@ -130,7 +130,7 @@ impl TriggerCheckpoint {
         let hold = format!("{RETENTION_HOLDS}triggers");
         txn.then.push(write(&hold, triggers.processed_through.to_string().into_bytes()));
         let response =
-            AppKeyspaces::commit_raising_quota(store, txn.when(self.unchanged())).await?;
+            AppKeyspaces::commit_raising_quota(store, txn.when(self.unchanged_condition())).await?;
         if response.succeeded {
             let changed = response.changed.iter().find(|(changed, _)| *changed == keyspace);
             self.revision = changed.map(|(_, revision)| *revision).filter(|_| !triggers.is_empty());

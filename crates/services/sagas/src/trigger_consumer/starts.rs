@@ -51,7 +51,7 @@ pub(super) fn batch(
     {
         let mut record = SagaRecord::new(Arc::clone(definition), input(event), event.position, now);
         if *is_restored {
-            record.saga.mark_restored();
+            record.machine.mark_restored();
         }
         let (key, value) = (key(id), record.with_subject(id, subject.as_deref()).encode());
         bytes += (key.len() + value.len()) as u64;
@@ -59,8 +59,10 @@ pub(super) fn batch(
             break;
         }
         let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: KeyCheck::Absent };
-        let start =
-            vec![end_event::require_none(keyspace, id), Op::Put(Put::new(keyspace, key, value))];
+        let start = vec![
+            end_event::require_never_ended(keyspace, id),
+            Op::Put(Put::new(keyspace, key, value)),
+        ];
         ops.push(Op::Txn(Txn::new(start).when(is_new)));
         if bytes >= BATCH_BYTES {
             break;

@@ -46,8 +46,8 @@ struct RetiredTrigger {
 
 /// A current or retired trigger with its parsed definition.
 pub(super) struct SagaTrigger {
-    from: u64,
-    until: u64,
+    after_position: u64,
+    last_position: u64,
     pub(super) definition: Arc<SagaDefinition>,
 }
 
@@ -85,7 +85,7 @@ impl TriggerSet {
     }
 
     /// Whether a retired trigger has no events after position `to`.
-    pub(super) fn expires_at(&self, to: u64) -> bool {
+    pub(super) fn has_expired_trigger(&self, to: u64) -> bool {
         self.retired.iter().any(|retired| retired.until <= to)
     }
 
@@ -104,7 +104,11 @@ impl TriggerSet {
             .filter_map(|(name, from)| Some((*from, u64::MAX, self.definitions.get(name)?)));
         let mut definitions = DefinitionCache::default();
         let parsed = retired.chain(current).map(|(from, until, text)| {
-            Ok(SagaTrigger { from, until, definition: definitions.get_or_decode(text.clone())? })
+            Ok(SagaTrigger {
+                after_position: from,
+                last_position: until,
+                definition: definitions.get_or_decode(text.clone())?,
+            })
         });
         parsed.collect()
     }
@@ -115,7 +119,7 @@ impl SagaTrigger {
     pub(super) fn matches(&self, record: &StoredRecord) -> Option<CloudEvent> {
         let SagaSpec { name, on, .. } = &self.definition.spec;
         let position = record.position.get();
-        let applies = self.from < position && position <= self.until;
+        let applies = self.after_position < position && position <= self.last_position;
         if !applies || *on.as_ref()?.as_bytes() != *record.record.kind {
             return None;
         }

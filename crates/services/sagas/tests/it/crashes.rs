@@ -14,7 +14,7 @@ use synod_testkit::{FaultyStore, WritePhase};
 
 use crate::test_app::{PendingCall, SagaTestApp, nth_saga_write};
 
-const ID: &str = "story.1";
+const SAGA_ID: &str = "story.1";
 
 const CHAIN: &str = "[saga.story]\nsteps = [\n\
     { name = 'take', call = 'stock:/take', undo = 'stock:/take/undo' },\n\
@@ -35,7 +35,7 @@ const NESTED: &str = "[saga.inner]\nsteps = [\n\
 enum RequestFault {
     Unavailable,
     /// The service returns 425.
-    Busy,
+    InProgress,
     /// The request takes effect, but its response is lost.
     ResponseLost,
     /// This attempt is refused. The next one may succeed.
@@ -64,7 +64,7 @@ struct FakeServices {
     /// Faults for the first requests to these paths.
     faults: Vec<(&'static str, RequestFault)>,
     /// Whether each step is in effect. An undo is final.
-    rows: BTreeMap<String, bool>,
+    in_effect: BTreeMap<String, bool>,
     delayed: Vec<String>,
     log: Vec<String>,
 }
@@ -72,8 +72,8 @@ struct FakeServices {
 impl FakeServices {
     fn apply(&mut self, path: &str) {
         match path.strip_suffix("/undo") {
-            Some(step) => drop(self.rows.insert(step.to_owned(), false)),
-            None => drop(self.rows.entry(path.to_owned()).or_insert(true)),
+            Some(step) => drop(self.in_effect.insert(step.to_owned(), false)),
+            None => drop(self.in_effect.entry(path.to_owned()).or_insert(true)),
         }
     }
 
@@ -83,12 +83,12 @@ impl FakeServices {
         let fault = index.map(|index| self.faults.remove(index).1);
         self.log.push(format!("{path} {fault:?}"));
         // A service that has done a step does not refuse it.
-        let is_done = self.rows.get(&path) == Some(&true);
+        let is_done = self.in_effect.get(&path) == Some(&true);
         match fault {
             Some(RequestFault::Unavailable) => {
                 request.finish_with(CallOutcome::Unavailable { reason: "it is away".into() })
             }
-            Some(RequestFault::Busy) => request.respond(425, ""),
+            Some(RequestFault::InProgress) => request.respond(425, ""),
             Some(RequestFault::ResponseLost) => self.apply(&path),
             Some(RequestFault::Refused) if !is_done => request.respond(409, ""),
             Some(RequestFault::Delayed) => self.delayed.push(path),
@@ -139,7 +139,7 @@ async fn run(
                 is_injected = true;
                 for decision in decisions {
                     // The decision may not apply at this point.
-                    let _ = app.decide(ID, decision.clone()).await;
+                    let _ = app.decide(SAGA_ID, decision.clone()).await;
                 }
                 held.resume();
             }
@@ -158,7 +158,7 @@ async fn run(
                 services.serve(request);
             }
             (Ok(None), _) => {
-                let view = app.show(ID).await;
+                let view = app.show(SAGA_ID).await;
                 idle_rounds += 1;
                 if !view["ended_ms"].is_null() || idle_rounds > 30 {
                     break view;
@@ -166,13 +166,13 @@ async fn run(
                 // Spawned, because this write may be the one that is held.
                 let (sagas, keyspace) = (app.sagas.clone(), app.keyspace().await);
                 let approve = DecisionRequest::Approve { step: None, response: None };
-                tokio::spawn(async move { sagas.decide(keyspace, ID, &approve).await });
+                tokio::spawn(async move { sagas.decide(keyspace, SAGA_ID, &approve).await });
             }
         }
     };
     std::mem::take(&mut services.delayed).iter().for_each(|path| services.apply(path));
     let case = format!("{daemon_fault:?} at {nth}: {services:?}\n{end}");
-    let in_effect = services.rows.values().filter(|is_done| **is_done).count();
+    let in_effect = services.in_effect.values().filter(|is_done| **is_done).count();
     let published = app.event_types().await.iter().filter(|kind| *kind == "story.told").count();
     match end["state"].as_str().unwrap() {
         "done" => assert_eq!((in_effect, published), (3, usize::from(manifest == CHAIN)), "{case}"),
@@ -268,7 +268,7 @@ async fn s7_undoes_steps_parallel_to_refused_step() {
 async fn s8_s12_loses_no_response() {
     check_all_fault_points(
         CHAIN,
-        &[("/pay", RequestFault::Busy), ("/ship", RequestFault::Unavailable)],
+        &[("/pay", RequestFault::InProgress), ("/ship", RequestFault::Unavailable)],
     )
     .await;
     check_all_fault_points(PARALLEL, &[]).await;

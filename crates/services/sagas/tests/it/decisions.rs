@@ -18,26 +18,29 @@ async fn operator_approves_or_refuses() {
         { name = 'check', call = 'payment:/check', undo = 'payment:/drop' },\n\
         { name = 'boss', approval = 'Refund it?' }, { name = 'pay', call = 'payment:/refund' }]";
     let mut app = SagaTestApp::new(manifest).await;
-    let (yes, no) = ("refund.1", "refund.2");
+    let (approved_id, refused_id) = ("refund.1", "refund.2");
     for key in ["1", "2"] {
         app.start("refund", key, json!(key)).await.unwrap();
         app.serve(&["/check"]).await;
     }
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(app.show(yes).await["steps"][1]["action"], "approval: Refund it?");
-    assert_eq!(app.show(yes).await["why"], "boss waits for approval: Refund it?");
+    assert_eq!(app.show(approved_id).await["steps"][1]["action"], "approval: Refund it?");
+    assert_eq!(app.show(approved_id).await["why"], "boss waits for approval: Refund it?");
     let response = Some(RawValue::from_string("{\"by\":\"Ada\"}".into()).unwrap());
-    app.decide(yes, DecisionRequest::Approve { step: None, response }).await.unwrap();
+    app.decide(approved_id, DecisionRequest::Approve { step: None, response }).await.unwrap();
     let pay = app.expect_request("/refund").await;
     assert_eq!(pay.body()["steps"]["boss"], json!({ "by": "Ada" }));
     pay.respond(200, "");
-    assert_eq!(summarize(&app.wait_for_end(yes).await), "done: check=done boss=done pay=done");
+    assert_eq!(
+        summarize(&app.wait_for_end(approved_id).await),
+        "done: check=done boss=done pay=done"
+    );
     let refuse =
         DecisionRequest::Refuse { step: Some("boss".into()), reason: Some("too late".into()) };
-    app.decide(no, refuse).await.unwrap();
+    app.decide(refused_id, refuse).await.unwrap();
     app.serve(&["/drop"]).await;
-    assert_eq!(app.wait_for_end(no).await["why"], "boss was refused: too late");
-    let error = app.decide(no, DecisionRequest::Skip { step: None }).await.unwrap_err();
+    assert_eq!(app.wait_for_end(refused_id).await["why"], "boss was refused: too late");
+    let error = app.decide(refused_id, DecisionRequest::Skip { step: None }).await.unwrap_err();
     assert_eq!(error.to_string(), "saga refund.2 has ended: it is undone");
 }
 
@@ -342,7 +345,7 @@ async fn renew_uses_paths_from_current_manifest() {
     app.assert_idle().await;
     let mut app = SagaTestApp::restart(app.crash().await, CHECKOUT).await;
     app.assert_idle().await;
-    app.sagas.renew("shop", app.keyspace().await, &id).await.unwrap();
+    app.sagas.update_targets("shop", app.keyspace().await, &id).await.unwrap();
     app.decide(&id, DecisionRequest::Retry { step: None, input: None }).await.unwrap();
     app.serve(&["/refunds", "/reservations/undo"]).await;
     assert_eq!(app.wait_for_end(&id).await["state"], "undone");

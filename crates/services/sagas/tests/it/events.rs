@@ -135,8 +135,11 @@ async fn published_events_inherit_subject() {
     app.publish_with_subject("order.placed", "orders/8", json!(1)).await;
     app.start("pay", "ann@example.com", json!(1)).await.unwrap();
     app.assert_idle().await;
-    assert_eq!(app.stream("orders/8").await, ["order.placed", "order.paid", "order.packed"]);
-    assert_eq!(app.stream("ann@example.com").await, ["order.paid", "order.packed"]);
+    assert_eq!(
+        app.stream_event_types("orders/8").await,
+        ["order.placed", "order.paid", "order.packed"]
+    );
+    assert_eq!(app.stream_event_types("ann@example.com").await, ["order.paid", "order.packed"]);
 }
 
 #[test]

@@ -57,7 +57,7 @@ async fn s20_backs_off_when_unauthorized() {
     assert_eq!(view["state"], "stuck");
     assert!(view["why"].as_str().unwrap().ends_with("times: answered 401: who are you?"));
     // The deadline still applies, and the attempted step is undone.
-    app.serve_until("/reservations/undo").await;
+    app.fail_requests_until("/reservations/undo").await;
     let end = app.wait_for_end(&id).await;
     assert_eq!(summarize(&end), "undone: reserve=undone pay=waiting ship=waiting");
     assert_eq!(end["why"], "the saga did not finish within 10m");

@@ -137,7 +137,7 @@ async fn reports_non_idempotent_steps() {
         ),
         (ServiceBug::StrictUndo, &["never done: answered 404", "undone twice: answered 404"]),
     ] {
-        let IdempotencyReport { violations, failed, .. } = run_check(bug).await;
+        let IdempotencyReport { violations, failed_step: failed, .. } = run_check(bug).await;
         assert_eq!((violations.len(), failed), (expect.len(), None), "{violations:?}");
         for ((step, message), expected) in violations.iter().zip(expected) {
             assert!(

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::test_app::{CHECKOUT, SagaTestApp, summarize};
 
 /// Restarts the daemon while the pivot of `checkout.7` is in flight.
-async fn interrupted_pivot() -> SagaTestApp {
+async fn app_with_interrupted_pivot() -> SagaTestApp {
     let mut app = SagaTestApp::new(CHECKOUT).await;
     app.start("checkout", "7", json!(1)).await.unwrap();
     app.serve(&["/reservations", "/charges"]).await;
@@ -23,7 +23,7 @@ async fn interrupted_pivot() -> SagaTestApp {
 
 #[tokio::test(start_paused = true)]
 async fn retries_pivot_refused_after_lost_response() {
-    let mut app = interrupted_pivot().await;
+    let mut app = app_with_interrupted_pivot().await;
     app.expect_request("/parcels").await.respond(409, "being processed");
     app.serve(&["/parcels"]).await;
     assert_eq!(app.wait_for_end("checkout.7").await["state"], "done");
@@ -31,7 +31,7 @@ async fn retries_pivot_refused_after_lost_response() {
 
 #[tokio::test(start_paused = true)]
 async fn final_refusal_of_the_pivot_needs_no_operator() {
-    let mut app = interrupted_pivot().await;
+    let mut app = app_with_interrupted_pivot().await;
     app.expect_request("/parcels").await.respond(409, r#"{"final":false}"#);
     app.expect_request("/parcels").await.respond(422, r#"{"detail":"no address","final":true}"#);
     app.serve(&["/refunds", "/reservations/undo"]).await;
@@ -40,7 +40,7 @@ async fn final_refusal_of_the_pivot_needs_no_operator() {
 
 #[tokio::test(start_paused = true)]
 async fn operator_confirms_a_lasting_refusal_of_the_pivot() {
-    let mut app = interrupted_pivot().await;
+    let mut app = app_with_interrupted_pivot().await;
     for _ in 0..STUCK_AFTER_FAILURES {
         let request = app.expect_request("/parcels").await;
         app.decide("checkout.7", DecisionRequest::Undo).await.unwrap_err();

@@ -32,7 +32,7 @@ async fn restore(app: SagaTestApp) -> StoppedApp {
 }
 
 /// Restores a backup taken during the first request of `NAME.7`.
-async fn restored(manifest: &str, name: &str) -> SagaTestApp {
+async fn restored_app(manifest: &str, name: &str) -> SagaTestApp {
     let mut app = SagaTestApp::new(manifest).await;
     app.start(name, "7", json!(1)).await.unwrap();
     let _in_flight = app.next_request().await;
@@ -47,7 +47,7 @@ async fn decide_all(app: &SagaTestApp, decision: RestoredDecision) -> RestoredRe
 
 #[tokio::test(start_paused = true)]
 async fn restored_saga_waits_across_restarts_while_new_ones_run() {
-    let app = restored(CHECKOUT, "checkout").await;
+    let app = restored_app(CHECKOUT, "checkout").await;
     assert_eq!(app.event_types().await, ["synod.saga.stuck"]);
     let mut app = SagaTestApp::restart(app.crash().await, CHECKOUT).await;
     app.start("checkout", "8", json!(1)).await.unwrap();
@@ -63,7 +63,7 @@ async fn restored_saga_waits_across_restarts_while_new_ones_run() {
 
 #[tokio::test(start_paused = true)]
 async fn resumed_saga_with_a_pivot_is_not_undone_automatically() {
-    let mut app = restored(CHECKOUT, "checkout").await;
+    let mut app = restored_app(CHECKOUT, "checkout").await;
     decide_all(&app, RestoredDecision::Retry).await;
     app.expect_request("/reservations").await.respond(409, "already shipped");
     sleep(DAY).await;
@@ -73,19 +73,19 @@ async fn resumed_saga_with_a_pivot_is_not_undone_automatically() {
 
 #[tokio::test(start_paused = true)]
 async fn resumed_saga_without_a_pivot_gets_a_new_deadline() {
-    let mut app = restored(NESTED, "bill").await;
+    let mut app = restored_app(NESTED, "bill").await;
     decide_all(&app, RestoredDecision::Retry).await;
     let view = app.show("bill.7").await;
     assert_eq!(view["deadline_ms"], view["resumed_ms"].as_u64().unwrap() + 600_000);
     app.expect_request("/charges").await.respond(500, "");
-    app.serve_until("/refunds").await;
+    app.fail_requests_until("/refunds").await;
     assert_eq!(app.wait_for_end("bill.7").await["state"], "undone");
 }
 
 #[tokio::test(start_paused = true)]
 async fn undo_includes_steps_that_had_not_started_at_the_backup() {
     for gives_up_first in [false, true] {
-        let mut app = restored(CHECKOUT, "checkout").await;
+        let mut app = restored_app(CHECKOUT, "checkout").await;
         if gives_up_first {
             decide_all(&app, RestoredDecision::GiveUp).await;
             assert_eq!(app.wait_for_end("checkout.7").await["state"], "given-up");
@@ -124,7 +124,7 @@ async fn nested_sagas_follow_their_parent() {
         (RestoredDecision::Retry, "/charges", "done"),
         (RestoredDecision::Undo, "/refunds", "undone"),
     ] {
-        let mut app = restored(NESTED, "order").await;
+        let mut app = restored_app(NESTED, "order").await;
         assert_eq!(decide_all(&app, decision).await.decided, ["order.7"]);
         app.serve(&[path, path]).await;
         assert_eq!(app.wait_for_end("order.7").await["state"], state);
@@ -133,7 +133,7 @@ async fn nested_sagas_follow_their_parent() {
 
 #[tokio::test(start_paused = true)]
 async fn changes_before_the_app_starts_do_not_release_a_saga() {
-    let mut app = restored(CHECKOUT, "checkout").await;
+    let mut app = restored_app(CHECKOUT, "checkout").await;
     decide_all(&app, RestoredDecision::Retry).await;
     let _in_flight = app.next_request().await;
     let (sagas, keyspace) = (app.sagas.clone(), app.keyspace().await);
@@ -170,7 +170,7 @@ async fn saga_whose_trigger_was_in_the_backup_waits() {
 async fn saga_triggered_by_resumed_saga_waits() {
     let manifest = "[saga.order]\nsteps = [{ name = 'a', call = 'stock:/a' }, { name = 'b', publish = 'placed' }]\n\
         [saga.bill]\non = 'placed'\nsteps = [{ name = 'pay', call = 'payment:/charges' }]";
-    let mut app = restored(manifest, "order").await;
+    let mut app = restored_app(manifest, "order").await;
     decide_all(&app, RestoredDecision::Retry).await;
     app.serve(&["/a"]).await;
     app.assert_idle().await;

@@ -147,11 +147,10 @@ async fn s17_steps_sleep_publish_and_wait_for_events() {
     assert_eq!(bill.body()["steps"], json!({ "there": { "by": "Bo" } }));
     bill.respond(200, "");
     app.wait_for_end(&id).await;
-    let (keyspace, pick) = (app.keyspace().await, RecordSelector::After(Position::ZERO));
-    let request =
-        RecordsRequest { keyspace, selector: pick, bytes_max: 1 << 20, wait: Duration::ZERO };
+    let (keyspace, selector) = (app.keyspace().await, RecordSelector::After(Position::ZERO));
+    let request = RecordsRequest { keyspace, selector, bytes_max: 1 << 20, wait: Duration::ZERO };
     let found = app.store.records(request, Consistency::Linearizable).await.unwrap().records;
-    let kinds: Vec<_> = found.iter().map(|appended| appended.record.kind.to_text_lossy()).collect();
+    let kinds: Vec<_> = found.iter().map(|stored| stored.record.kind.to_text_lossy()).collect();
     assert_eq!(kinds, ["parcel.delivered", "parcel.delivered", "parcel.sent", "synod.saga.done"]);
     let sent = CloudEvent::from_record(&found[2]).unwrap();
     assert_eq!(sent.subject(), Some("9"));

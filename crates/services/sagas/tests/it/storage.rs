@@ -78,7 +78,7 @@ async fn publishes_stuck_event_once_despite_outage() {
         assert_eq!(app.list(Some("stuck")).await, ["checkout.7 stuck"], "{availability:?}");
         assert_eq!(app.event_types().await, ["synod.saga.stuck"], "{availability:?}");
         assert_eq!(
-            app.stream("7").await,
+            app.stream_event_types("7").await,
             Vec::<String>::new(),
             "the subject's stream belongs to the app"
         );
@@ -172,7 +172,10 @@ async fn splits_large_events_across_writes() {
     let id = app.start("long", "1", json!("a".repeat(450_000))).await.unwrap();
     app.assert_idle().await;
     assert_eq!(app.show(&id).await["state"], "done");
-    assert_eq!(app.stream("1").await, Vec::from_iter((0..20).map(|nth| format!("part.{nth}"))));
+    assert_eq!(
+        app.stream_event_types("1").await,
+        Vec::from_iter((0..20).map(|nth| format!("part.{nth}")))
+    );
 }
 
 /// A stored saga that lacks the definitions of its nested sagas.

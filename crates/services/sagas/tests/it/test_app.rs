@@ -137,7 +137,7 @@ impl SagaTestApp {
             }) as BoxFuture<'static, PushResult>
         };
         let mut deliveries = subscriptions.delivery_service("here", Arc::new(deliver));
-        deliveries.extension = sagas.orchestrator(Arc::new(transport));
+        deliveries.extension = sagas.app_extension(Arc::new(transport));
         tokio::spawn(deliveries.run(tasks.child()));
         let app = Self { store, started, jump_ms, boot, sagas, spec, requests, delivered, tasks };
         app.apply(app.spec.clone()).await;
@@ -236,10 +236,10 @@ impl SagaTestApp {
     }
 
     /// Returns the types of the events in a stream.
-    pub(crate) async fn stream(&self, name: &str) -> Vec<String> {
+    pub(crate) async fn stream_event_types(&self, name: &str) -> Vec<String> {
         let records = self.records().await.into_iter();
-        let records = records.filter(|appended| *appended.stream == *name.as_bytes());
-        records.map(|appended| appended.record.kind.to_text_lossy()).collect()
+        let records = records.filter(|stored| *stored.stream == *name.as_bytes());
+        records.map(|stored| stored.record.kind.to_text_lossy()).collect()
     }
 
     pub(crate) async fn keys(&self) -> Vec<String> {
@@ -249,13 +249,13 @@ impl SagaTestApp {
     }
 
     pub(crate) async fn event_types(&self) -> Vec<String> {
-        self.records().await.iter().map(|appended| appended.record.kind.to_text_lossy()).collect()
+        self.records().await.iter().map(|stored| stored.record.kind.to_text_lossy()).collect()
     }
 
     async fn records(&self) -> Vec<Arc<StoredRecord>> {
-        let (keyspace, pick) = (self.keyspace().await, RecordSelector::After(Position::ZERO));
+        let (keyspace, selector) = (self.keyspace().await, RecordSelector::After(Position::ZERO));
         let request =
-            RecordsRequest { keyspace, selector: pick, bytes_max: 64 << 20, wait: Duration::ZERO };
+            RecordsRequest { keyspace, selector, bytes_max: 64 << 20, wait: Duration::ZERO };
         self.store.records(request, Consistency::Linearizable).await.unwrap().records
     }
 
@@ -301,7 +301,7 @@ impl SagaTestApp {
     }
 
     /// Fails all requests until one is for `path`, which succeeds.
-    pub(crate) async fn serve_until(&mut self, path: &str) {
+    pub(crate) async fn fail_requests_until(&mut self, path: &str) {
         loop {
             let request = self.next_request().await;
             if request.to.path == path {

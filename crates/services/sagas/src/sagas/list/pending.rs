@@ -76,7 +76,7 @@ impl Sagas {
                 sagas.extend(page.into_iter().map(|(id, record)| RunningSaga {
                     id,
                     saga: record.definition.spec.name.clone(),
-                    is_stuck: record.saga.state() == SagaState::Stuck,
+                    is_stuck: record.machine.state() == SagaState::Stuck,
                     services: needed_services(&record),
                 }));
             }
@@ -117,7 +117,7 @@ impl Sagas {
 }
 
 fn needed_services(record: &SagaRecord) -> BTreeSet<String> {
-    let (definition, journal) = (&record.definition, record.saga.journal());
+    let (definition, journal) = (&record.definition, record.machine.journal());
     let is_past_pivot =
         definition.plan.pivot().is_some_and(|pivot| journal.steps[pivot].stage == StepStage::Done);
     let mut needed = BTreeSet::new();
