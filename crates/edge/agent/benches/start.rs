@@ -36,7 +36,7 @@ fn declared_to_running(bencher: divan::Bencher<'_, '_>) {
     let store = MemoryStore::new();
     let tasks = Tasks::new();
     let revision = watch::Sender::new(Revision::new(u64::MAX));
-    let gateway = GatewayProgress { routed: revision.subscribe(), applied: revision.subscribe() };
+    let gateway = GatewayProgress { routed: revision.subscribe(), drained: revision.subscribe() };
     let options =
         AgentOptions::new("local", data.path(), Arc::new(store.clone()), gateway, tasks.child());
     runtime.block_on(async {

@@ -44,7 +44,7 @@ use ports::PortAllocator;
 use status_queue::StatusQueue;
 
 /// The maximum number of instances per node. Each uses a few of the daemon's file descriptors.
-const CAPACITY: u32 = 1000;
+const NODE_CAPACITY: u32 = 1000;
 /// The capacity of the channel on which each instance task reports once that it has finished.
 const FINISHED_QUEUE_CAPACITY: usize = 64;
 
@@ -56,7 +56,7 @@ pub struct Agent {
     running: BTreeMap<InstanceKey, InstanceTaskHandle>,
     /// The creation times of exited instances, so that they are not started again.
     exited: BTreeMap<InstanceKey, u64>,
-    finished: mpsc::Sender<InstanceKey>,
+    finished_tx: mpsc::Sender<InstanceKey>,
 }
 
 /// An instance's app and id.
@@ -180,12 +180,12 @@ impl Agent {
                 watch::channel(Arc::new(address_watch.entries().clone()));
             tasks.spawn(TaskKind::long_running("addresses"), address_watch.publish(addresses));
 
-            let (finished, mut finished_rx) = mpsc::channel(FINISHED_QUEUE_CAPACITY);
+            let (finished_tx, mut finished_rx) = mpsc::channel(FINISHED_QUEUE_CAPACITY);
             let context = Arc::new(AgentContext {
                 node: options.node,
-                logs: options.data_dir.join("logs"),
+                logs_dir: options.data_dir.join("logs"),
                 data_dir: options.data_dir,
-                driver: ShimLauncher::new(options.shim),
+                shim_launcher: ShimLauncher::new(options.shim),
                 registry: Registry::new(store),
                 lease,
                 statuses,
@@ -203,12 +203,12 @@ impl Agent {
                 assignments: BTreeMap::new(),
                 running: BTreeMap::new(),
                 exited: BTreeMap::new(),
-                finished,
+                finished_tx,
             };
             agent.context.environments.remove_unused(|id| assignments.may_need_environment(id));
             agent.recover(assigned, &assignments)?;
-            if let Some(passes) = &agent.context.tokens {
-                passes.mark_recovered();
+            if let Some(tokens) = &agent.context.tokens {
+                tokens.mark_recovered();
             }
             loop {
                 // Handle finished tasks first, because a new instance may reuse an id.
@@ -245,7 +245,7 @@ impl Agent {
         let keys: Vec<InstanceKey> = self.assignments.keys().cloned().collect();
         for key in keys {
             let service = self.assignments[&key].job.spec.name.clone();
-            self.delete_unneeded(&key.0, &service);
+            self.delete_unneeded_data(&key.0, &service);
             self.sync_instance(&key);
         }
         Ok(())
@@ -292,8 +292,8 @@ impl Agent {
         let key = match change {
             AssignmentChange::Removed { app, id } => {
                 let key = (app, id);
-                if let Some(ended) = self.assignments.remove(&key) {
-                    self.delete_unneeded(&key.0, &ended.job.spec.name);
+                if let Some(removed) = self.assignments.remove(&key) {
+                    self.delete_unneeded_data(&key.0, &removed.job.spec.name);
                 }
                 key
             }
@@ -301,11 +301,11 @@ impl Agent {
                 let key = (assignment.instance.app.clone(), assignment.instance.id.clone());
                 let service = assignment.job.spec.name.clone();
                 self.assignments.insert(key.clone(), assignment);
-                self.delete_unneeded(&key.0, &service);
+                self.delete_unneeded_data(&key.0, &service);
                 key
             }
-            AssignmentChange::EnvironmentUnused { environment_id: environment } => {
-                return self.context.environments.remove(&environment);
+            AssignmentChange::EnvironmentUnused { environment_id } => {
+                return self.context.environments.remove(&environment_id);
             }
             AssignmentChange::AppReadable { app } => {
                 let app_keys = self.running.keys().filter(|key| key.0 == app);
@@ -323,8 +323,8 @@ impl Agent {
         if let Some(task) = self.running.remove(key) {
             self.exited.insert(key.clone(), task.created_ms);
         }
-        if let Some(ended) = self.assignments.get(key) {
-            self.delete_unneeded(&key.0, &ended.job.spec.name);
+        if let Some(assignment) = self.assignments.get(key) {
+            self.delete_unneeded_data(&key.0, &assignment.job.spec.name);
         }
         self.sync_instance(key);
     }
@@ -336,8 +336,8 @@ impl Agent {
         if let Some(task) = self.running.get(key) {
             // Follow the assignment only if it is for this very instance. Otherwise stop the
             // instance.
-            let same = created_ms == Some(task.created_ms);
-            let next = match assignment.filter(|_| same) {
+            let is_same_instance = created_ms == Some(task.created_ms);
+            let next = match assignment.filter(|_| is_same_instance) {
                 Some(assignment) if assignment.instance.desired == Desired::Hold => return,
                 Some(assignment) => desired_mode(assignment),
                 None => DesiredMode::Stop,
@@ -389,7 +389,11 @@ impl Agent {
 
     fn spawn(&self, key: InstanceKey, task: impl Future<Output = ()> + Send + 'static) {
         // Notify the loop even if the task panics.
-        let guard = SendOnDrop { finished: self.finished.clone(), key, tasks: self.tasks.clone() };
+        let guard = TaskFinishedGuard {
+            finished_tx: self.finished_tx.clone(),
+            key,
+            tasks: self.tasks.clone(),
+        };
         self.tasks.spawn(TaskKind::transient("instance"), async move {
             let _guard = guard;
             task.await;
@@ -416,22 +420,24 @@ impl Drop for CancelOnDrop {
     }
 }
 
-struct SendOnDrop {
-    finished: mpsc::Sender<InstanceKey>,
+struct TaskFinishedGuard {
+    finished_tx: mpsc::Sender<InstanceKey>,
     key: InstanceKey,
     tasks: Tasks,
 }
 
-impl Drop for SendOnDrop {
+impl Drop for TaskFinishedGuard {
     fn drop(&mut self) {
         let key = std::mem::take(&mut self.key);
-        let Err(mpsc::error::TrySendError::Full(key)) = self.finished.try_send(key) else { return };
+        let Err(mpsc::error::TrySendError::Full(key)) = self.finished_tx.try_send(key) else {
+            return;
+        };
         if self.tasks.is_cancelled() {
             return;
         }
-        let finished = self.finished.clone();
+        let finished_tx = self.finished_tx.clone();
         self.tasks.spawn(TaskKind::transient("instance-end"), async move {
-            let _ = finished.send(key).await;
+            let _ = finished_tx.send(key).await;
         });
     }
 }
@@ -451,7 +457,7 @@ async fn register_node(name: String, lease: Arc<NodeLease>, writer: StatusWriter
         ("os".to_owned(), std::env::consts::OS.to_owned()),
     ]);
     attributes.extend(network_id().map(|id| (Node::NETWORK.to_owned(), id)));
-    let node = Node { name, eligible: true, capacity: CAPACITY, attributes };
+    let node = Node { name, eligible: true, capacity: NODE_CAPACITY, attributes };
     let mut current = lease.subscribe();
     loop {
         let id = *current.borrow_and_update();

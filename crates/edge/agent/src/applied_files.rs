@@ -17,7 +17,9 @@ pub(crate) async fn files_unchanged(assignment: &Assignment) -> bool {
     let dir = spec.dir.clone();
     let check = move || {
         let latest_ms = latest_change_ms(&dir, &sources);
-        latest_ms.is_some_and(|now| sources.youngest_ms.is_some_and(|applied| now <= applied))
+        latest_ms.is_some_and(|changed_ms| {
+            sources.youngest_ms.is_some_and(|applied_ms| changed_ms <= applied_ms)
+        })
     };
     // This blocks only briefly, so it need not be in the task tree.
     tokio::task::spawn_blocking(check).await.unwrap_or(false)

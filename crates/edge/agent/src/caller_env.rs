@@ -5,8 +5,8 @@
 //! the job refers to it by a random id. The values are kept in files that only this user can read.
 //! They never appear in the store, logs, responses or arguments.
 
-mod caller;
 mod store;
+mod supplied_environment;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,8 +15,8 @@ use std::path::Path;
 
 use synod_shim::{InstanceDirectory, MARK_VARIABLE};
 
-pub use caller::{EnvReference, SuppliedEnvironment, references};
 pub use store::{ApplyCaller, EnvironmentStore};
+pub use supplied_environment::{EnvReference, SuppliedEnvironment, references};
 
 /// Returns the full environment of an instance that is running on this node or has just exited.
 ///

@@ -118,7 +118,7 @@ impl EnvironmentBuilder<'_> {
         for (name, value) in DEFAULTS {
             environment.entry(name.to_owned()).or_insert_with(|| value.to_owned());
         }
-        environment.extend(self.injected());
+        environment.extend(self.injected_variables());
         for (name, value) in self.api_variables {
             environment.entry(name.clone()).or_insert_with(|| value.clone());
         }
@@ -131,12 +131,12 @@ impl EnvironmentBuilder<'_> {
     }
 
     /// Returns the first injected service address that is not bound yet.
-    pub(crate) fn unbound(&self) -> Option<UnboundAddress> {
-        let keys = self.app.services.values().filter_map(|service| self.default_key(service));
+    pub(crate) fn first_unbound_address(&self) -> Option<UnboundAddress> {
+        let keys = self.app.services.values().filter_map(|service| self.first_port_key(service));
         keys.into_iter().find(|key| !self.addresses.contains_key(key)).map(UnboundAddress)
     }
 
-    fn injected(&self) -> BTreeMap<String, String> {
+    fn injected_variables(&self) -> BTreeMap<String, String> {
         let mut variables = BTreeMap::from([
             ("SYNOD_APP".to_owned(), self.app.name.clone()),
             ("SYNOD_SERVICE".to_owned(), self.service.name.clone()),
@@ -162,7 +162,7 @@ impl EnvironmentBuilder<'_> {
         variables
     }
 
-    fn default_key(&self, service: &Service) -> Option<AddressKey> {
+    fn first_port_key(&self, service: &Service) -> Option<AddressKey> {
         let port = service.ports.first()?;
         Some(AddressKey::service(&self.app.name, &service.name, &port.name))
     }

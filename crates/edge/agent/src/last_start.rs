@@ -17,7 +17,7 @@ use synod_shim::InstanceDirectory;
 use crate::instance_command::instance_command;
 
 /// The files that record how an instance was started.
-const RECORDS: [&str; 2] = ["assignment.json", "environment.json"];
+const START_RECORD_FILES: [&str; 2] = ["assignment.json", "environment.json"];
 
 fn archive_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("last")
@@ -36,7 +36,7 @@ pub(crate) fn archive_and_remove(directory: &InstanceDirectory) -> io::Result<()
 /// releases.
 fn archive(directory: &InstanceDirectory) -> io::Result<()> {
     let path = directory.path();
-    if !RECORDS.iter().all(|name| path.join(name).exists()) {
+    if !START_RECORD_FILES.iter().all(|name| path.join(name).exists()) {
         return Ok(());
     }
     let (Some(data_dir), Some((app, id))) = (path.ancestors().nth(3), directory.app_and_id())
@@ -48,7 +48,9 @@ fn archive(directory: &InstanceDirectory) -> io::Result<()> {
     let last = InstanceDirectory::new(&archive_dir(data_dir), &app, service);
     // The environment may contain secrets.
     DirBuilder::new().recursive(true).mode(0o700).create(last.path())?;
-    RECORDS.iter().try_for_each(|name| fs::rename(path.join(name), last.path().join(name)))
+    START_RECORD_FILES
+        .iter()
+        .try_for_each(|name| fs::rename(path.join(name), last.path().join(name)))
 }
 
 /// Like [`instance_command`], for the last instance of a service that has none now.
@@ -92,13 +94,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let directory = InstanceDirectory::new(dir.path(), "shop", "pay-next-0-12");
         directory.create().unwrap();
-        for name in RECORDS {
+        for name in START_RECORD_FILES {
             fs::write(directory.path().join(name), name).unwrap();
         }
         archive_and_remove(&directory).unwrap();
         assert!(!directory.path().exists());
         let last = InstanceDirectory::new(&archive_dir(dir.path()), "shop", "pay-next");
-        assert!(RECORDS.iter().all(|name| last.path().join(name).exists()));
+        assert!(START_RECORD_FILES.iter().all(|name| last.path().join(name).exists()));
         remove_start_records(dir.path(), "shop").unwrap();
         remove_start_records(dir.path(), "shop").unwrap();
         assert!(!last.path().exists());

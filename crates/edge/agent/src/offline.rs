@@ -59,13 +59,13 @@ pub fn is_running(data_dir: &Path, app: &str) -> io::Result<bool> {
 /// Returns whether the instance was started on this node and its process is gone.
 #[must_use]
 pub fn has_exited(data_dir: &Path, app: &str, id: &str) -> bool {
-    let started = InstanceDirectory::new(data_dir, app, id).start_record().ok().flatten();
-    started.is_some_and(|started| !Process::from(started.instance).is_running())
+    let start_record = InstanceDirectory::new(data_dir, app, id).start_record().ok().flatten();
+    start_record.is_some_and(|start_record| !Process::from(start_record.instance).is_running())
 }
 
 pub(crate) fn has_shim(directory: &InstanceDirectory) -> bool {
-    let started = directory.start_record().ok().flatten();
-    started.is_some_and(|started| Process::from(started.shim).is_running())
+    let start_record = directory.start_record().ok().flatten();
+    start_record.is_some_and(|start_record| Process::from(start_record.shim).is_running())
 }
 
 /// Stops all instances of an app and blocks until their processes are gone. `grace` caps each
@@ -87,7 +87,7 @@ pub fn stop_all(
         stops.push((directory, processes, link));
     }
     let mut stopped = Vec::new();
-    let mut failed = None;
+    let mut last_error = None;
     for (directory, processes, link) in stops {
         let was_running = link.is_some();
         match wait_and_kill(&directory, processes, link, grace) {
@@ -95,10 +95,10 @@ pub fn stop_all(
                 let instance = directory.app_and_id().map(|(_, id)| id).unwrap_or_default();
                 stopped.push(StoppedInstance { instance, was_running });
             }
-            Err(error) => failed = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    failed.map_or(Ok(stopped), Err)
+    last_error.map_or(Ok(stopped), Err)
 }
 
 /// Stops the instance in `directory` and blocks until it is gone. `grace` overrides its own grace
@@ -142,8 +142,8 @@ fn request_stop(
 
 /// Waits for the shim to exit, which it does after recording the instance's exit.
 fn wait_for_shim(directory: &InstanceDirectory) {
-    let Ok(Some(started)) = directory.start_record() else { return };
-    let shim = Process::from(started.shim);
+    let Ok(Some(start_record)) = directory.start_record() else { return };
+    let shim = Process::from(start_record.shim);
     let deadline = Instant::now() + SHIM_STOP_TIMEOUT;
     while shim.is_running() && Instant::now() < deadline {
         thread::sleep(POLL_INTERVAL);

@@ -51,7 +51,7 @@ pub(crate) struct HealthState {
     /// The reason the instance is not ready or a probe is failing.
     pub(crate) reason: Option<String>,
     /// The fatal probe failure for which the instance must be stopped.
-    pub(crate) failed: Option<String>,
+    pub(crate) fatal_failure: Option<String>,
     /// The address at which a probe reached the instance.
     pub(crate) address: Option<IpAddr>,
     has_responded: bool,
@@ -142,7 +142,7 @@ impl Prober {
             let mut scan = PortScan::default();
             while let Err(error) = self.probe_once(probe).await {
                 last_error.clone_from(&error.text);
-                let reason = self.reason("start", &error, &mut scan).await;
+                let reason = self.failure_reason("start", &error, &mut scan).await;
                 self.update(|state| state.reason = reason);
                 sleep(schedule.next_delay(ProbeOutcome::Unready)).await;
             }
@@ -182,8 +182,8 @@ impl Prober {
     }
 
     async fn watch_ready(&self, probe: &Probe) {
-        let once = matches!(probe.action, ProbeAction::Log { .. });
-        if once && self.state.borrow().ready {
+        let is_log_probe = matches!(probe.action, ProbeAction::Log { .. });
+        if is_log_probe && self.state.borrow().ready {
             // The probe passed before the daemon restarted, and the line may have been rotated out
             // of the log.
             return self.track_address().await;
@@ -202,14 +202,14 @@ impl Prober {
                         (state.ready, state.reason, state.has_responded) = (true, None, true);
                         state.address = address.or(state.address);
                     });
-                    if once {
+                    if is_log_probe {
                         return self.track_address().await;
                     }
                     ProbeOutcome::Passed
                 }
                 Err(error) => {
                     failures += u32::from(self.is_past_grace(probe));
-                    let reason = self.reason("ready", &error, &mut scan).await;
+                    let reason = self.failure_reason("ready", &error, &mut scan).await;
                     let over_threshold = failures >= probe.failure_threshold;
                     let serves = over_threshold && self.registration.record_failure(error.failure);
                     self.update(|state| {
@@ -233,7 +233,7 @@ impl Prober {
     }
 
     async fn watch_live(&self, probe: &Probe) {
-        let every = self.health.live_interval();
+        let healthy_interval = self.health.live_interval();
         let mut rechecks = self.registration.rechecks();
         let mut failures = 0;
         loop {
@@ -241,7 +241,7 @@ impl Prober {
             match self.probe_once(probe).await {
                 Ok(_) => {
                     failures = 0;
-                    sleep_or_recheck(every, &mut rechecks).await;
+                    sleep_or_recheck(healthy_interval, &mut rechecks).await;
                 }
                 Err(error) => {
                     failures += u32::from(self.is_past_grace(probe));
@@ -261,15 +261,15 @@ impl Prober {
 
     /// Returns the status reason for a failed probe, or `None` for a starting server that is not
     /// listening yet.
-    async fn reason(
+    async fn failure_reason(
         &self,
-        role: &str,
+        probe_name: &str,
         error: &HealthCheckError,
         scan: &mut PortScan,
     ) -> Option<String> {
         let HealthCheckError { failure, text } = error;
         if *failure != ProbeFailure::Refused || self.state.borrow().has_responded {
-            return Some(format!("{role}: {text}"));
+            return Some(format!("{probe_name}: {text}"));
         }
         if self.started.elapsed() < LISTEN_GRACE {
             return None;
@@ -279,7 +279,7 @@ impl Prober {
             None if self.target.close_stdin => String::new(),
             None => STDIN_HINT.to_owned(),
         };
-        Some(format!("{role}: {text}{hint}"))
+        Some(format!("{probe_name}: {text}{hint}"))
     }
 
     async fn probe_once(&self, probe: &Probe) -> Result<Option<IpAddr>, HealthCheckError> {
@@ -310,11 +310,11 @@ impl Prober {
         }
     }
 
-    fn fail(&self, probe: &str, reason: &str) {
+    fn fail(&self, probe_name: &str, reason: &str) {
         self.update(|state| {
             state.ready = false;
-            state.reason = Some(format!("{probe}: {reason}"));
-            state.failed = Some(format!("{probe}: {reason}"));
+            state.reason = Some(format!("{probe_name}: {reason}"));
+            state.fatal_failure = Some(format!("{probe_name}: {reason}"));
         });
     }
 

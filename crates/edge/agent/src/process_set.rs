@@ -58,8 +58,8 @@ impl ProcessSet {
         if let Ok(Some(processes)) = directory.assignment() {
             return Some(processes);
         }
-        let started = directory.start_record().ok().flatten();
-        let shim = started.map(|started| Process::from(started.shim));
+        let start_record = directory.start_record().ok().flatten();
+        let shim = start_record.map(|start_record| Process::from(start_record.shim));
         let shim = shim.filter(Process::is_running).or_else(|| responding_shim(directory))?;
         Self::from_pid(shim.pid)
     }
@@ -106,8 +106,8 @@ impl ProcessSet {
     /// Fails if a process cannot be killed or does not exit in time.
     pub(crate) fn kill_all(&self, directory: &InstanceDirectory) -> io::Result<()> {
         let cgroup = self.cgroup.clone().map(Cgroup::from_path);
-        let started = directory.start_record().ok().flatten();
-        let group = started.map(|started| Process::from(started.instance));
+        let start_record = directory.start_record().ok().flatten();
+        let group_leader = start_record.map(|start_record| Process::from(start_record.instance));
         let mark = format!("{MARK_VARIABLE}={}", self.mark);
         let deadline = Instant::now() + KILL_TIMEOUT;
         // Remember each process, because an exiting one loses its environment before it is gone.
@@ -116,7 +116,7 @@ impl ProcessSet {
             // If one kill fails, still try the others.
             let mut kill_error = None;
             // The process group id is only known to be ours while its leader is running.
-            if let Some(leader) = group.filter(Process::is_running) {
+            if let Some(leader) = group_leader.filter(Process::is_running) {
                 kill_error = signal_group(leader.pid, Signal::KILL).err();
             }
             if let Some(cgroup) = &cgroup {
@@ -128,9 +128,9 @@ impl ProcessSet {
             }
             // The killed processes may have forked, so repeat until a scan finds none.
             let none_marked = marked.is_empty();
-            seen.extend(marked.into_iter().chain(group));
-            let grouped = cgroup.as_ref().map_or(Ok(Vec::new()), Cgroup::pids)?;
-            seen.extend(grouped.into_iter().filter_map(Process::find));
+            seen.extend(marked.into_iter().chain(group_leader));
+            let cgroup_pids = cgroup.as_ref().map_or(Ok(Vec::new()), Cgroup::pids)?;
+            seen.extend(cgroup_pids.into_iter().filter_map(Process::find));
             seen.retain(Process::is_running);
             if none_marked && seen.is_empty() {
                 break;

@@ -68,11 +68,12 @@ impl ServiceUser {
     /// Checks that the user can enter `directory`. Unlike the kernel's error, this names the
     /// ancestor that denies access.
     pub(crate) fn check_access(&self, directory: &Path) -> Result<(), InstanceStartError> {
-        let closed = self.credentials().and_then(|user| user.first_inaccessible(directory));
-        closed.map_or(Ok(()), |closed| {
+        let inaccessible_dir =
+            self.credentials().and_then(|user| user.first_inaccessible(directory));
+        inaccessible_dir.map_or(Ok(()), |inaccessible_dir| {
             Err(InstanceStartError::DirectoryAccessDenied {
                 name: self.user.name.clone(),
-                closed,
+                closed: inaccessible_dir,
                 to: directory.to_owned(),
             })
         })
@@ -113,9 +114,9 @@ mod tests {
     fn only_root_can_switch_user() {
         let root = SystemUser::find("root").unwrap().unwrap();
         let other = SystemUser::find("nobody").unwrap().unwrap();
-        let own = other.credentials.user;
-        assert!(check_can_switch(&other, 0).is_ok() && check_can_switch(&other, own).is_ok());
-        let refused = check_can_switch(&root, own).unwrap_err().to_string();
+        let other_uid = other.credentials.user;
+        assert!(check_can_switch(&other, 0).is_ok() && check_can_switch(&other, other_uid).is_ok());
+        let refused = check_can_switch(&root, other_uid).unwrap_err().to_string();
         assert!(refused.contains("run as root") && refused.contains("sudo synod up"), "{refused}");
     }
 }

@@ -133,7 +133,7 @@ pub(crate) fn find_program(
 /// `used`.
 pub(crate) fn choose_ports(
     ports: &[Port],
-    used: impl Fn(u16) -> bool,
+    is_reserved: impl Fn(u16) -> bool,
 ) -> Result<BTreeMap<String, u16>, InstanceStartError> {
     let mut chosen = BTreeMap::new();
     for port in ports {
@@ -144,7 +144,7 @@ pub(crate) fn choose_ports(
             }
             None => loop {
                 let number = synod_sys::port::free().map_err(InstanceStartError::NoPort)?;
-                if !used(number) && !chosen.values().any(|&other| other == number) {
+                if !is_reserved(number) && !chosen.values().any(|&other| other == number) {
                     break number;
                 }
             },
@@ -216,8 +216,8 @@ mod tests {
 
     #[test]
     fn chooses_fixed_or_free_ports() {
-        let outcome = TcpListener::bind("127.0.0.1:0").unwrap();
-        let number = outcome.local_addr().unwrap().port();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let number = listener.local_addr().unwrap().port();
         let port =
             |name: &str, number| Port { name: name.into(), number, protocol: Protocol::Http };
         let error = choose_ports(&[port("http", Some(number))], |_| false).unwrap_err();

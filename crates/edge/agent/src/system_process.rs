@@ -27,7 +27,7 @@ const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// The run time after which the backoff is reset.
 const BACKOFF_RESET: Duration = Duration::from_secs(10);
 /// The time between the stop signal and the kill.
-const GRACE: Duration = Duration::from_secs(10);
+const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// A supervised process that runs the current executable with other arguments.
 #[derive(Clone, Debug)]
@@ -109,7 +109,7 @@ impl SystemProcess {
     pub async fn stop(self) -> io::Result<()> {
         let directory = self.shim_directory();
         // This blocks for a few seconds at most, so it need not be in the task tree.
-        tokio::task::spawn_blocking(move || offline::stop(&directory, Some(GRACE))).await?
+        tokio::task::spawn_blocking(move || offline::stop(&directory, Some(STOP_GRACE))).await?
     }
 
     fn shim_directory(&self) -> InstanceDirectory {
@@ -170,8 +170,8 @@ impl SystemProcess {
         let processes = processes.await??;
         let program = current_executable();
         let spec = self.spec(&program, &processes);
-        let driver = ShimLauncher::new(vec![program.into(), "shim".into()]);
-        driver.start(&spec, &processes.mark, None).await
+        let launcher = ShimLauncher::new(vec![program.into(), "shim".into()]);
+        launcher.start(&spec, &processes.mark, None).await
     }
 
     fn spec(&self, program: &Path, processes: &ProcessSet) -> ShimSpec {
@@ -188,7 +188,7 @@ impl SystemProcess {
             working_directory: self.directory.clone(),
             cgroup: processes.cgroup.clone(),
             stop_signal: Signal::TERM.get(),
-            stop_grace_ms: u64::try_from(GRACE.as_millis()).unwrap_or(u64::MAX),
+            stop_grace_ms: u64::try_from(STOP_GRACE.as_millis()).unwrap_or(u64::MAX),
             orphan_after_ms: None,
             credentials: None,
             open_input: false,

@@ -158,8 +158,8 @@ impl InstanceToken {
 
 /// Returns the MAC input of an app token. The leading zero byte separates it from that of any
 /// instance token.
-fn app_mac_input(app: &str) -> Vec<u8> {
-    [&[0], app.as_bytes()].concat()
+fn app_mac_input(claim: &str) -> Vec<u8> {
+    [&[0], claim.as_bytes()].concat()
 }
 
 impl Drop for InstanceToken {

@@ -49,21 +49,21 @@ impl UsageReader {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         match &*cache {
             Some(sample) if sample.0.elapsed() < CACHE_TTL => Ok(sample.clone()),
-            _ => Ok(cache.insert((Instant::now(), read(&self.data_dir)?)).clone()),
+            _ => Ok(cache.insert((Instant::now(), sample_usage(&self.data_dir)?)).clone()),
         }
     }
 }
 
-fn read(data_dir: &Path) -> io::Result<Vec<InstanceUsage>> {
-    let mut found = Vec::new();
+fn sample_usage(data_dir: &Path) -> io::Result<Vec<InstanceUsage>> {
+    let mut running = Vec::new();
     for directory in InstanceDirectory::all(data_dir)? {
         let shim = directory.start_record().ok().flatten().map(|start| Process::from(start.shim));
         let Some(shim) = shim.filter(Process::is_running) else { continue };
         if let Ok(Some(record)) = directory.assignment::<AssignmentRecord>() {
-            found.push((shim.pid, record));
+            running.push((shim.pid, record));
         }
     }
-    let shims: Vec<u32> = found.iter().map(|(shim, _)| *shim).collect();
+    let shims: Vec<u32> = running.iter().map(|(shim, _)| *shim).collect();
     let usages = usage::descendant_usage(&shims);
     let instance = |((_, record), usage): ((u32, AssignmentRecord), ResourceUsage)| InstanceUsage {
         app: record.app,
@@ -71,5 +71,5 @@ fn read(data_dir: &Path) -> io::Result<Vec<InstanceUsage>> {
         instance: record.instance,
         usage,
     };
-    Ok(found.into_iter().zip(usages).map(instance).collect())
+    Ok(running.into_iter().zip(usages).map(instance).collect())
 }

@@ -104,7 +104,7 @@ impl DaemonComponents {
             node.as_str(),
             data_dir.path(),
             Arc::clone(store),
-            GatewayProgress { routed: view.routed(), applied: view.applied() },
+            GatewayProgress { routed: view.routed(), drained: view.applied() },
             edge.child(),
         );
         options.gateway_port = Some(data_plane.port());

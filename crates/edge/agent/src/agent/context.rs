@@ -23,8 +23,8 @@ pub(crate) const STORE_RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(crate) struct AgentContext {
     pub(crate) node: String,
     pub(crate) data_dir: PathBuf,
-    pub(crate) logs: PathBuf,
-    pub(crate) driver: ShimLauncher,
+    pub(crate) logs_dir: PathBuf,
+    pub(crate) shim_launcher: ShimLauncher,
     pub(crate) registry: Registry,
     pub(crate) lease: Arc<NodeLease>,
     pub(crate) statuses: Arc<StatusQueue>,

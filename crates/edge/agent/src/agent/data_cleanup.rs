@@ -13,7 +13,7 @@ use super::Agent;
 impl Agent {
     /// Deletes a service's unneeded data directories. Locked ones are retried when an instance of
     /// the service exits.
-    pub(super) fn delete_unneeded(&self, app: &str, service: &str) {
+    pub(super) fn delete_unneeded_data(&self, app: &str, service: &str) {
         let assignments = self.assignments.iter().filter(|((assigned_app, _), assignment)| {
             assigned_app == app && assignment.job.spec.name == service
         });

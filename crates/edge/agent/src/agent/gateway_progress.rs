@@ -19,7 +19,7 @@ pub struct GatewayProgress {
     pub routed: watch::Receiver<Revision>,
     /// The gateway has also drained all instances deregistered up to this revision. An instance
     /// gets its stop signal only then.
-    pub applied: watch::Receiver<Revision>,
+    pub drained: watch::Receiver<Revision>,
 }
 
 impl GatewayProgress {
@@ -29,8 +29,8 @@ impl GatewayProgress {
     }
 
     /// Waits until the gateway has drained the instances deregistered at `revision`.
-    pub(crate) async fn wait_applied(&self, revision: Revision) {
-        wait_for_revision(self.applied.clone(), revision).await;
+    pub(crate) async fn wait_drained(&self, revision: Revision) {
+        wait_for_revision(self.drained.clone(), revision).await;
     }
 }
 

@@ -82,7 +82,7 @@ pub(crate) struct InstanceTask {
     desired: watch::Receiver<DesiredMode>,
     status: InstanceStatus,
     /// The last status queued for writing.
-    reported: Option<InstanceStatus>,
+    reported_status: Option<InstanceStatus>,
     /// The error that prevents writing the instance's log, if any.
     log_error: Option<String>,
     /// The instance's ports, reserved until it exits.
@@ -134,7 +134,7 @@ impl InstanceTask {
             id: id.to_owned(),
             desired,
             status: previous.clone().unwrap_or(initial),
-            reported: previous,
+            reported_status: previous,
             log_error: None,
             ports: None,
             token: None,
@@ -268,9 +268,9 @@ impl InstanceTask {
         if let Ok(adoption) = timeout(SLOW_SHIM_THRESHOLD, &mut adopted).await {
             return adoption;
         }
-        let started = directory.start_record().ok().flatten();
-        let is_running =
-            started.is_some_and(|started| Process::from(started.instance).is_running());
+        let start_record = directory.start_record().ok().flatten();
+        let is_running = start_record
+            .is_some_and(|start_record| Process::from(start_record.instance).is_running());
         self.status.ready &= is_running;
         self.status.standby_address = self.status.standby_address.filter(|_| is_running);
         self.status.reason = Some("its shim is not responding yet".to_owned());
@@ -314,7 +314,7 @@ impl InstanceTask {
                 _ = self.desired.changed() => self.on_health(&health.borrow()),
                 _ = health.changed() => {
                     let health = health.borrow_and_update().clone();
-                    if let Some(reason) = health.failed {
+                    if let Some(reason) = health.fatal_failure {
                         return MonitorOutcome::ProbeFailed(reason);
                     }
                     self.on_health(&health);
@@ -445,9 +445,9 @@ impl InstanceTask {
     /// later one only reflects an earlier agent's cleanup.
     fn report_status(&mut self) {
         let has_exited =
-            self.reported.as_ref().is_some_and(|reported| reported.phase == Phase::Exited);
-        if !has_exited && self.reported.as_ref() != Some(&self.status) {
-            self.reported = Some(self.status.clone());
+            self.reported_status.as_ref().is_some_and(|reported| reported.phase == Phase::Exited);
+        if !has_exited && self.reported_status.as_ref() != Some(&self.status) {
+            self.reported_status = Some(self.status.clone());
             self.context.statuses.set(&self.app, self.status.clone());
         }
     }

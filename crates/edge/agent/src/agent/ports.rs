@@ -12,8 +12,8 @@ use crate::start_check::{InstanceStartError, choose_ports};
 #[derive(Debug, Default)]
 pub(crate) struct PortAllocator {
     /// The gateway's port, if any.
-    gateway: Option<u16>,
-    held: Mutex<BTreeMap<u16, Vec<String>>>,
+    gateway_port: Option<u16>,
+    holders_by_port: Mutex<BTreeMap<u16, Vec<String>>>,
     /// Notified whenever ports are released.
     freed: watch::Sender<()>,
 }
@@ -27,8 +27,8 @@ pub(crate) struct PortReservation {
 }
 
 impl PortAllocator {
-    pub(crate) fn new(gateway: Option<u16>) -> Self {
-        Self { gateway, ..Self::default() }
+    pub(crate) fn new(gateway_port: Option<u16>) -> Self {
+        Self { gateway_port, ..Self::default() }
     }
 
     /// Chooses unused ports and reserves them at once. The instance may take long to listen, and
@@ -41,7 +41,8 @@ impl PortAllocator {
         instance: &str,
         requested: &[Port],
     ) -> Result<PortReservation, InstanceStartError> {
-        let is_gateway_port = |port: &&Port| port.number.is_some() && port.number == self.gateway;
+        let is_gateway_port =
+            |port: &&Port| port.number.is_some() && port.number == self.gateway_port;
         if let Some(Port { name, number: Some(number), .. }) =
             requested.iter().find(is_gateway_port)
         {
@@ -50,7 +51,7 @@ impl PortAllocator {
                 number: *number,
             });
         }
-        let mut held = self.held();
+        let mut held = self.lock_holders();
         let chosen = choose_ports(requested, |number| held.contains_key(&number));
         let numbers = chosen.map_err(|error| match error {
             InstanceStartError::PortInUse { name, number, by } => match held.get(&number) {
@@ -67,7 +68,7 @@ impl PortAllocator {
     }
 
     /// Returns a receiver that is notified whenever ports are released.
-    pub(crate) fn freed(&self) -> watch::Receiver<()> {
+    pub(crate) fn subscribe_to_releases(&self) -> watch::Receiver<()> {
         self.freed.subscribe()
     }
 
@@ -77,13 +78,13 @@ impl PortAllocator {
         instance: &str,
         numbers: BTreeMap<String, u16>,
     ) -> PortReservation {
-        add_holder(&mut self.held(), instance, &numbers);
+        add_holder(&mut self.lock_holders(), instance, &numbers);
         PortReservation { allocator: Arc::clone(self), instance: instance.to_owned(), numbers }
     }
 
     /// Ignores poisoning, because nothing that can panic runs under this lock.
-    fn held(&self) -> MutexGuard<'_, BTreeMap<u16, Vec<String>>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_holders(&self) -> MutexGuard<'_, BTreeMap<u16, Vec<String>>> {
+        self.holders_by_port.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -99,7 +100,7 @@ fn add_holder(
 
 impl Drop for PortReservation {
     fn drop(&mut self) {
-        let mut held = self.allocator.held();
+        let mut held = self.allocator.lock_holders();
         for number in self.numbers.values() {
             if let Some(holders) = held.get_mut(number) {
                 let index = holders.iter().position(|holder| *holder == self.instance);
@@ -131,8 +132,8 @@ mod tests {
         // A second task adopts the instance while the first still holds its port.
         let again = ports.reserve("web-0-1", chosen[0].numbers.clone());
         drop(chosen);
-        assert_eq!(ports.held().len(), 1);
+        assert_eq!(ports.lock_holders().len(), 1);
         drop(again);
-        assert!(ports.held().is_empty());
+        assert!(ports.lock_holders().is_empty());
     }
 }

@@ -37,14 +37,14 @@ impl RegistryEntry {
     pub(crate) fn new(
         context: Arc<AgentContext>,
         record: &AssignmentRecord,
-        was_started: bool,
+        may_be_registered: bool,
     ) -> Self {
-        let serves = record.service.kind == Kind::Service;
+        let is_service = record.service.kind == Kind::Service;
         let ports = record.service.ports.iter().filter_map(|port| {
             let number = *record.ports.get(&port.name)?;
             Some((port.name.clone(), RegisteredPort { number, protocol: port.protocol }))
         });
-        let registration = serves.then(|| Registration {
+        let registration = is_service.then(|| Registration {
             app: record.app.clone(),
             service: record.service.name.clone(),
             instance: record.instance.clone(),
@@ -55,13 +55,7 @@ impl RegistryEntry {
             health: InstanceHealth::Failing,
             since_ms: now_ms(),
         });
-        Self {
-            context,
-            registration,
-            registered: None,
-            may_be_registered: was_started,
-            retry_at: None,
-        }
+        Self { context, registration, registered: None, may_be_registered, retry_at: None }
     }
 
     /// Restores the address that an earlier agent registered, so that requests keep going there
@@ -70,9 +64,9 @@ impl RegistryEntry {
         let Some(registration) = &mut self.registration else { return };
         let filter = RegistryFilter::service(&registration.app, &registration.service);
         let Ok(listing) = self.context.registry.list(&filter).await else { return };
-        let own =
+        let existing =
             listing.registrations.iter().find(|entry| entry.instance == registration.instance);
-        registration.address = own.map_or(registration.address, |own| own.address);
+        registration.address = existing.map_or(registration.address, |existing| existing.address);
     }
 
     /// Sets the instance's address, if it is known.
@@ -141,7 +135,7 @@ impl RegistryEntry {
                 .set_health(&key.app, &key.service, &key.instance, InstanceHealth::Draining)
                 .await
             {
-                Ok(revision) => self.context.gateway.wait_applied(revision).await,
+                Ok(revision) => self.context.gateway.wait_drained(revision).await,
                 Err(error) => tracing::debug!(%error, "failed to mark the instance as draining"),
             }
         };

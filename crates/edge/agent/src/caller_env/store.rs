@@ -24,7 +24,7 @@ const ID_BYTES: usize = 8;
 pub struct EnvironmentStore {
     directory: PathBuf,
     /// This process's environment, for jobs that were applied without one.
-    daemon: Arc<SuppliedEnvironment>,
+    daemon_env: Arc<SuppliedEnvironment>,
     /// The ids of the environments that an earlier daemon saved.
     preexisting: Arc<[String]>,
 }
@@ -39,13 +39,13 @@ impl EnvironmentStore {
         let daemon =
             Arc::new(SuppliedEnvironment { environment, ..SuppliedEnvironment::default() });
         // If the files cannot be listed, they cannot be removed either.
-        let preexisting = ids(&directory).unwrap_or_default().into();
-        Self { directory, daemon, preexisting }
+        let preexisting = list_ids(&directory).unwrap_or_default().into();
+        Self { directory, daemon_env: daemon, preexisting }
     }
 
     #[must_use]
     pub fn daemon_environment(&self) -> &SuppliedEnvironment {
-        &self.daemon
+        &self.daemon_env
     }
 
     /// Creates the [`CallerEnvironment`] for an apply on `node`.
@@ -54,7 +54,7 @@ impl EnvironmentStore {
     /// Fails if the system provides no randomness.
     pub fn caller(&self, node: &str, environment: SuppliedEnvironment) -> io::Result<ApplyCaller> {
         let mut merged = environment.clone();
-        for (name, value) in &self.daemon.environment {
+        for (name, value) in &self.daemon_env.environment {
             merged.environment.entry(name.clone()).or_insert_with(|| value.clone());
         }
         let merged = Some(Box::new(self.new_caller(node, merged)?));
@@ -83,7 +83,7 @@ impl EnvironmentStore {
     ) -> io::Result<Arc<SuppliedEnvironment>> {
         match reference.filter(|reference| !reference.is_daemon()) {
             Some(reference) => Ok(Arc::new(self.read(&reference.id)?)),
-            None => Ok(self.daemon.clone()),
+            None => Ok(self.daemon_env.clone()),
         }
     }
 
@@ -91,10 +91,10 @@ impl EnvironmentStore {
     /// if the environment was removed or is on another node.
     #[must_use]
     pub fn referenced_variables(&self, job: &Job) -> BTreeMap<String, String> {
-        let Ok(caller) = self.load(job.environment.as_ref()) else { return BTreeMap::new() };
-        let referred = references(&job.spec)
-            .filter_map(|reference| Some((reference.name, caller.value(reference)?)));
-        let all = referred.chain(caller.env_file_variables(&job.spec.name));
+        let Ok(caller_env) = self.load(job.environment.as_ref()) else { return BTreeMap::new() };
+        let referenced = references(&job.spec)
+            .filter_map(|reference| Some((reference.name, caller_env.value(reference)?)));
+        let all = referenced.chain(caller_env.env_file_variables(&job.spec.name));
         all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
@@ -143,7 +143,7 @@ impl EnvironmentStore {
     }
 }
 
-fn ids(directory: &Path) -> io::Result<Vec<String>> {
+fn list_ids(directory: &Path) -> io::Result<Vec<String>> {
     let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name()));
     let names = names.collect::<io::Result<Vec<_>>>()?;
     let names = names.iter().filter_map(|name| name.to_str()?.strip_suffix(".json"));
@@ -224,12 +224,12 @@ mod tests {
 
     use super::*;
 
-    fn shell(pairs: &[(&str, &str)]) -> SuppliedEnvironment {
+    fn environment_with(pairs: &[(&str, &str)]) -> SuppliedEnvironment {
         let environment = pairs.iter().map(|&(name, value)| (name.into(), value.into())).collect();
         SuppliedEnvironment { environment, ..SuppliedEnvironment::default() }
     }
 
-    fn apply(program: &str) -> ApplyParams {
+    fn apply_params(program: &str) -> ApplyParams {
         let text = format!("app = 'a'\nservice.s.run = '{program}'");
         let options = synod_manifest::ManifestOptions::default();
         let app = synod_manifest::parse(&text, Path::new("/app.toml"), &options).unwrap();
@@ -241,10 +241,11 @@ mod tests {
     async fn service_keeps_daemon_variables_until_replaced() {
         for names_node in [false, true] {
             let (dir, store) = (tempfile::tempdir().unwrap(), Arc::new(MemoryStore::new()));
-            let daemon = Arc::new(shell(&[("DB_PASS", "x"), ("MODE", "old")]));
-            let environments = EnvironmentStore { daemon, ..EnvironmentStore::new(dir.path()) };
+            let daemon = Arc::new(environment_with(&[("DB_PASS", "x"), ("MODE", "old")]));
+            let environments =
+                EnvironmentStore { daemon_env: daemon, ..EnvironmentStore::new(dir.path()) };
             let environment_after = async |jobs: Jobs, program: &str| {
-                jobs.apply(&apply(program)).await.unwrap();
+                jobs.apply(&apply_params(program)).await.unwrap();
                 let request = RangeRequest::new(SYNOD, KeyRange::key(keys::job("a", "s")));
                 let found = store.range(request, Consistency::Linearizable).await.unwrap();
                 let job: Job = keys::decode(&found.kvs[0]).unwrap();
@@ -252,14 +253,15 @@ mod tests {
             };
             let jobs = Jobs::new(store.clone());
             let first = if names_node { jobs.on_node("n") } else { jobs.clone() };
-            assert_eq!(environment_after(first, "one").await, environments.daemon);
+            assert_eq!(environment_after(first, "one").await, environments.daemon_env);
 
-            let caller = shell(&[("MODE", "new")]);
-            let up =
-                || jobs.with_caller(Arc::new(environments.caller("n", caller.clone()).unwrap()));
-            let merged = shell(&[("DB_PASS", "x"), ("MODE", "new")]);
+            let caller_env = environment_with(&[("MODE", "new")]);
+            let up = || {
+                jobs.with_caller(Arc::new(environments.caller("n", caller_env.clone()).unwrap()))
+            };
+            let merged = environment_with(&[("DB_PASS", "x"), ("MODE", "new")]);
             assert_eq!(*environment_after(up(), "one").await, merged);
-            assert_eq!(*environment_after(up(), "two").await, caller);
+            assert_eq!(*environment_after(up(), "two").await, caller_env);
         }
     }
 }

@@ -34,8 +34,11 @@ pub struct RunningInstance {
 /// Fails if the data directory cannot be read.
 pub fn running(data_dir: &Path) -> io::Result<Vec<RunningInstance>> {
     let directories = InstanceDirectory::all(data_dir)?;
-    let mut instances: Vec<RunningInstance> =
-        directories.iter().filter(|directory| has_shim(directory)).filter_map(read).collect();
+    let mut instances: Vec<RunningInstance> = directories
+        .iter()
+        .filter(|directory| has_shim(directory))
+        .filter_map(read_instance)
+        .collect();
     let order = |instance: &RunningInstance| {
         (instance.app.clone(), instance.service.clone(), instance.slot, instance.created_ms)
     };
@@ -43,7 +46,7 @@ pub fn running(data_dir: &Path) -> io::Result<Vec<RunningInstance>> {
     Ok(instances)
 }
 
-fn read(directory: &InstanceDirectory) -> Option<RunningInstance> {
+fn read_instance(directory: &InstanceDirectory) -> Option<RunningInstance> {
     let record: AssignmentRecord = directory.assignment().ok()??;
     let start = directory.start_record().ok()??;
     Some(RunningInstance {

@@ -28,40 +28,40 @@ impl Drop for ProcessGroupGuard {
 
 /// Runs `command` in `shell`. If it fails, the error contains the last line of its output.
 pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), HealthCheckError> {
-    let failed = |error: io::Error| {
+    let to_error = |error: io::Error| {
         HealthCheckError::no_response(format!("failed to run `{command}`: {error}"))
     };
-    let (read, write) = spawn::pipe().map_err(failed)?;
-    let output = pipe::Receiver::from_owned_fd(read).map_err(failed)?;
+    let (read, write) = spawn::pipe().map_err(to_error)?;
+    let output = pipe::Receiver::from_owned_fd(read).map_err(to_error)?;
     let mut child = {
         shell
             .args(["-c", command])
             .stdin(Stdio::null())
-            .stdout(write.try_clone().map_err(failed)?)
+            .stdout(write.try_clone().map_err(to_error)?)
             .stderr(write)
             .process_group(0);
         // Dropping the command closes our write ends of the pipe.
-        tokio::process::Command::from(shell).spawn().map_err(failed)?
+        tokio::process::Command::from(shell).spawn().map_err(to_error)?
     };
     let group = child.id().map(ProcessGroupGuard);
-    let mut last = LastLine::default();
+    let mut last_line = LastLine::default();
     let status = loop {
         tokio::select! {
             biased;
-            status = child.wait() => break status.map_err(failed)?,
-            readable = output.readable(), if !last.is_eof => {
-                readable.map_err(failed)?;
-                last.read(&output);
+            status = child.wait() => break status.map_err(to_error)?,
+            readable = output.readable(), if !last_line.is_eof => {
+                readable.map_err(to_error)?;
+                last_line.read(&output);
             }
         }
     };
     // Kill background processes, so that they write no more output.
     drop(group);
-    last.read(&output);
+    last_line.read(&output);
     if status.success() {
         return Ok(());
     }
-    Err(HealthCheckError::unhealthy(last.text().unwrap_or_else(|| {
+    Err(HealthCheckError::unhealthy(last_line.text().unwrap_or_else(|| {
         let outcome = match status.code() {
             Some(code) => format!("exited with code {code}"),
             None => "was killed".to_owned(),
@@ -130,13 +130,13 @@ mod tests {
             (&["\n \n"], None),
             (&[], None),
         ] {
-            let mut last = LastLine::default();
-            chunks.iter().for_each(|chunk| last.add(chunk.as_bytes()));
-            assert_eq!(last.text().as_deref(), expected, "{chunks:?}");
+            let mut last_line = LastLine::default();
+            chunks.iter().for_each(|chunk| last_line.add(chunk.as_bytes()));
+            assert_eq!(last_line.text().as_deref(), expected, "{chunks:?}");
         }
-        let mut last = LastLine::default();
-        last.add(&vec![b'x'; 2 * LINE_BYTES_MAX]);
-        assert_eq!(last.text().unwrap().len(), LINE_BYTES_MAX);
+        let mut last_line = LastLine::default();
+        last_line.add(&vec![b'x'; 2 * LINE_BYTES_MAX]);
+        assert_eq!(last_line.text().unwrap().len(), LINE_BYTES_MAX);
     }
 
     #[tokio::test]

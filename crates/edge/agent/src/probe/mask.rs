@@ -16,7 +16,7 @@ use crate::caller_env::instance_environment;
 const VALUE_BYTES_MIN: usize = 6;
 
 /// Variables that describe the instance or its user. Messages are much clearer with their values.
-const PUBLIC: [&str; 11] = [
+const PUBLIC_VARIABLES: [&str; 11] = [
     "HOME",
     "LOGNAME",
     "OLDPWD",
@@ -38,7 +38,7 @@ impl SecretMask {
     pub(super) fn load(data_dir: &Path, app: &str, instance: &str) -> io::Result<Self> {
         let directory = InstanceDirectory::new(data_dir, app, instance);
         let mut environment = instance_environment(data_dir, app, instance)?.unwrap_or_default();
-        environment.retain(|name, _| !PUBLIC.contains(&name.as_str()));
+        environment.retain(|name, _| !PUBLIC_VARIABLES.contains(&name.as_str()));
         let record: Option<AssignmentRecord> = directory.assignment()?;
         for (name, text) in record.iter().flat_map(|record| &record.service.env) {
             // The manifest is in the store anyway.

@@ -73,18 +73,19 @@ impl ProbeRegistration {
     /// serving anyway. The lock serializes the decisions for simultaneous failures.
     pub(crate) fn record_failure(&self, failure: ProbeFailure) -> bool {
         let mut entries = self.registry.entries();
-        let Some(own) = entries.get(&self.instance).filter(|entry| entry.serves.is_some()) else {
+        let Some(own_entry) = entries.get(&self.instance).filter(|entry| entry.serves.is_some())
+        else {
             return false;
         };
-        let peers = entries.iter().filter(|(_, entry)| entry.service == own.service);
-        let (mut others, mut total) = (0, 0);
+        let peers = entries.iter().filter(|(_, entry)| entry.service == own_entry.service);
+        let (mut others_serving, mut total) = (0, 0);
         for (instance, entry) in peers {
             total += usize::from(entry.serves.is_some());
-            others += usize::from(entry.serves == Some(true) && *instance != self.instance);
+            others_serving += usize::from(entry.serves == Some(true) && *instance != self.instance);
         }
-        let serves = is_last_resort(failure, others, total);
-        if let Some(own) = entries.get_mut(&self.instance) {
-            own.serves = Some(serves);
+        let serves = is_last_resort(failure, others_serving, total);
+        if let Some(own_entry) = entries.get_mut(&self.instance) {
+            own_entry.serves = Some(serves);
         }
         serves
     }

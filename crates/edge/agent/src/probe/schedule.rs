@@ -21,7 +21,7 @@ pub(super) enum ProbeOutcome {
 /// unready one. For a degraded instance it keeps growing, because each probe adds load.
 #[derive(Debug)]
 pub(super) struct ProbeSchedule {
-    previous: Duration,
+    previous_delay: Duration,
     /// The maximum delay while the instance is unready.
     unready_interval: Duration,
     healthy_interval: Duration,
@@ -29,20 +29,20 @@ pub(super) struct ProbeSchedule {
 
 impl ProbeSchedule {
     pub(super) fn new(unready_interval: Duration, healthy_interval: Duration) -> Self {
-        Self { previous: Duration::ZERO, unready_interval, healthy_interval }
+        Self { previous_delay: Duration::ZERO, unready_interval, healthy_interval }
     }
 
     pub(super) fn next_delay(&mut self, outcome: ProbeOutcome) -> Duration {
         let max = match outcome {
             ProbeOutcome::Passed => {
-                self.previous = Duration::ZERO;
+                self.previous_delay = Duration::ZERO;
                 return self.healthy_interval;
             }
             ProbeOutcome::Degraded => self.healthy_interval.max(self.unready_interval),
             ProbeOutcome::Unready => self.unready_interval,
         };
-        self.previous = Backoff::new(INITIAL_DELAY, max).after(self.previous);
-        self.previous
+        self.previous_delay = Backoff::new(INITIAL_DELAY, max).after(self.previous_delay);
+        self.previous_delay
     }
 }
 

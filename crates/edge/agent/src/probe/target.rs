@@ -126,9 +126,9 @@ impl ProbeTarget {
             whole_lines: true,
             ..LogQuery::new(&self.app)
         };
-        let failed = |error: std::io::Error| format!("failed to read the log: {error}");
-        let mut lines = self.logs.query(query).map_err(failed)?;
-        while let Some(line) = lines.next().await.map_err(failed)? {
+        let to_error = |error: std::io::Error| format!("failed to read the log: {error}");
+        let mut lines = self.logs.query(query).map_err(to_error)?;
+        while let Some(line) = lines.next().await.map_err(to_error)? {
             if [Some(&line.text), line.raw.as_ref()]
                 .into_iter()
                 .flatten()
@@ -147,9 +147,9 @@ impl ProbeTarget {
         let shell =
             spawn_blocking(move || instance_command(&data_dir, &app, &instance, "/bin/sh")).await;
         let shell = shell.unwrap_or_else(|error| Err(error.into()));
-        let failed =
+        let to_error =
             |error| HealthCheckError::no_response(format!("failed to run `{command}`: {error}"));
-        let mut shell = shell.map_err(failed)?;
+        let mut shell = shell.map_err(to_error)?;
         ProcessSet::mark_probe(&self.mark, &mut shell);
         self.mask_failure(exec::run(command, shell).await).await
     }
@@ -175,7 +175,7 @@ impl ProbeTarget {
     }
 
     /// Formats the start of a response body, to be appended after the status code.
-    async fn quote(&self, body: &str) -> String {
+    async fn quote_body(&self, body: &str) -> String {
         let Some(line) = body.trim().lines().next() else { return String::new() };
         // Mask first: a value that is cut in half would not be found.
         let line = self.mask(line.to_owned()).await;
@@ -215,7 +215,7 @@ impl ProbeTarget {
         if (200..400).contains(&status) {
             return Ok(Some(address));
         }
-        let quote = self.quote(&response.body_start(BODY_TIMEOUT).await).await;
+        let quote = self.quote_body(&response.body_start(BODY_TIMEOUT).await).await;
         Err(HealthCheckError::unhealthy(format!("returned {status}{quote}")))
     }
 

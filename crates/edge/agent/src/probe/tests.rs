@@ -43,19 +43,19 @@ fn http() -> ProbeAction {
     ProbeAction::Http { port: "http".into(), path: "/up".into() }
 }
 
-fn probe(fails: u32) -> Probe {
+fn probe(failure_threshold: u32) -> Probe {
     Probe {
         action: http(),
         interval: Duration::from_millis(5),
         interval_is_explicit: true,
         timeout: Duration::from_secs(5),
-        failure_threshold: fails,
+        failure_threshold,
         grace: Duration::ZERO,
     }
 }
 
-const GOOD: &str = "HTTP/1.1 204 No Content\r\n\r\n";
-const BAD: &str = "HTTP/1.1 500 Oh\r\ncontent-length: 9\r\n\r\nno stock\n";
+const HEALTHY_RESPONSE: &str = "HTTP/1.1 204 No Content\r\n\r\n";
+const UNHEALTHY_RESPONSE: &str = "HTTP/1.1 500 Oh\r\ncontent-length: 9\r\n\r\nno stock\n";
 
 #[test]
 fn probes_are_unsampled() {
@@ -67,9 +67,9 @@ fn probes_are_unsampled() {
 #[tokio::test]
 async fn http_status_decides_result() {
     for (response, expected) in [
-        (GOOD, Ok(())),
+        (HEALTHY_RESPONSE, Ok(())),
         ("HTTP/1.0 302 Found\r\n\r\n", Ok(())),
-        (BAD, Err("returned 500: no stock")),
+        (UNHEALTHY_RESPONSE, Err("returned 500: no stock")),
         ("HTTP/1.1 404\r\n\r\n", Err("returned 404")),
         ("HTTP/1.1 199 Odd\r\n\r\n", Err("returned 199")),
         ("SSH-2.0-server\r\n", Err("got no HTTP response")),
@@ -91,7 +91,17 @@ async fn http_status_decides_result() {
 
 #[tokio::test]
 async fn unready_after_consecutive_failures_and_ready_after_one_success() {
-    let target = server(&[BAD, GOOD, BAD, GOOD, BAD, BAD, BAD, GOOD]).await;
+    let target = server(&[
+        UNHEALTHY_RESPONSE,
+        HEALTHY_RESPONSE,
+        UNHEALTHY_RESPONSE,
+        HEALTHY_RESPONSE,
+        UNHEALTHY_RESPONSE,
+        UNHEALTHY_RESPONSE,
+        UNHEALTHY_RESPONSE,
+        HEALTHY_RESPONSE,
+    ])
+    .await;
     let health = Health { ready: Some(probe(3)), live: None, start: None };
     let (prober, mut state) = Prober::new(
         Kind::Service,
@@ -118,12 +128,14 @@ async fn unready_after_consecutive_failures_and_ready_after_one_success() {
     // One failure between two passes did not count.
     assert_eq!(changes, [false, true, false, true]);
     let last = state.borrow().clone();
-    assert_eq!((last.reason, last.failed), (None, None));
+    assert_eq!((last.reason, last.fatal_failure), (None, None));
 }
 
 #[tokio::test]
 async fn start_probe_runs_before_others() {
-    let target = server(&[BAD, BAD, GOOD, BAD]).await;
+    let target =
+        server(&[UNHEALTHY_RESPONSE, UNHEALTHY_RESPONSE, HEALTHY_RESPONSE, UNHEALTHY_RESPONSE])
+            .await;
     let start = Probe { grace: Duration::from_secs(30), ..probe(1) };
     let health = Health { ready: None, live: Some(probe(1)), start: Some(start) };
     let (prober, mut state) = Prober::new(
@@ -134,8 +146,8 @@ async fn start_probe_runs_before_others() {
         &ProbeRegistry::default(),
     );
     tokio::select! {
-        failed = state.wait_for(|state| state.failed.is_some()) => {
-            let reason = failed.unwrap().failed.clone().unwrap();
+        failed = state.wait_for(|state| state.fatal_failure.is_some()) => {
+            let reason = failed.unwrap().fatal_failure.clone().unwrap();
             // `start` tolerated two failures, and the first failure of `live` was fatal.
             assert!(reason.starts_with("live: GET /up"), "{reason}");
         }
@@ -145,7 +157,7 @@ async fn start_probe_runs_before_others() {
 
 #[tokio::test(start_paused = true)]
 async fn start_probe_fails_at_deadline() {
-    let target = ProbeTarget { ports: BTreeMap::new(), ..server(&[GOOD]).await };
+    let target = ProbeTarget { ports: BTreeMap::new(), ..server(&[HEALTHY_RESPONSE]).await };
     let start =
         Probe { grace: Duration::from_secs(7), interval: Duration::from_secs(1), ..probe(1) };
     let health = Health { ready: None, live: None, start: Some(start) };
@@ -158,8 +170,8 @@ async fn start_probe_fails_at_deadline() {
         &ProbeRegistry::default(),
     );
     tokio::select! {
-        failed = state.wait_for(|state| state.failed.is_some()) => {
-            assert!(failed.unwrap().failed.as_ref().unwrap().contains("(for 7s)"));
+        failed = state.wait_for(|state| state.fatal_failure.is_some()) => {
+            assert!(failed.unwrap().fatal_failure.as_ref().unwrap().contains("(for 7s)"));
         }
         () = prober.run() => {}
     }
@@ -168,7 +180,7 @@ async fn start_probe_fails_at_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn ignores_live_failures_during_grace() {
-    let target = ProbeTarget { ports: BTreeMap::new(), ..server(&[GOOD]).await };
+    let target = ProbeTarget { ports: BTreeMap::new(), ..server(&[HEALTHY_RESPONSE]).await };
     let live =
         Probe { grace: Duration::from_secs(60), interval: Duration::from_secs(1), ..probe(2) };
     let health = Health { ready: None, live: Some(live), start: None };
@@ -181,7 +193,7 @@ async fn ignores_live_failures_during_grace() {
         &ProbeRegistry::default(),
     );
     tokio::select! {
-        _ = state.wait_for(|state| state.failed.is_some()) => {}
+        _ = state.wait_for(|state| state.fatal_failure.is_some()) => {}
         () = prober.run() => {}
     }
     assert!(started.elapsed() >= Duration::from_secs(61), "{:?}", started.elapsed());
@@ -189,7 +201,7 @@ async fn ignores_live_failures_during_grace() {
 
 #[tokio::test(start_paused = true)]
 async fn service_without_probes_is_ready_after_delay() {
-    let target = ProbeTarget { started_ms: now_ms(), ..server(&[BAD]).await };
+    let target = ProbeTarget { started_ms: now_ms(), ..server(&[UNHEALTHY_RESPONSE]).await };
     let health = Health { ready: None, live: None, start: None };
     let started = Instant::now();
     let (prober, mut state) = Prober::new(
@@ -208,7 +220,7 @@ async fn service_without_probes_is_ready_after_delay() {
 
     // An instance that has already run for long, as after a daemon restart, is ready at once.
     let started = Instant::now();
-    let target = server(&[BAD]).await;
+    let target = server(&[UNHEALTHY_RESPONSE]).await;
     let (prober, mut state) = Prober::new(
         Kind::Service,
         health.clone(),
@@ -222,7 +234,7 @@ async fn service_without_probes_is_ready_after_delay() {
     }
     assert!(started.elapsed() < UNPROBED_READY_DELAY);
 
-    let target = server(&[BAD]).await;
+    let target = server(&[UNHEALTHY_RESPONSE]).await;
     let (prober, mut state) = Prober::new(
         Kind::Task,
         health,
@@ -245,7 +257,7 @@ async fn log_probe_ignores_clock_set_back() {
     let mut log = LogWriter::new(slot, SegmentLimits::default(), "web-0-1".into());
     log.print(1_000_000, LogStream::Stdout, b"up\n{\"msg\":\"started\",\"port\":3000}\n");
     let logs = LogReader::new(dir.path());
-    let target = ProbeTarget { started_ms: 3_600_000, logs, ..server(&[GOOD]).await };
+    let target = ProbeTarget { started_ms: 3_600_000, logs, ..server(&[HEALTHY_RESPONSE]).await };
     for pattern in ["^up$", "^started$", "started.*3000"] {
         let seen = tokio::time::timeout(Duration::from_secs(30), target.wait_for_log_line(pattern));
         assert_eq!(seen.await.expect(pattern), Ok(()));
@@ -318,13 +330,13 @@ async fn mentions_port_variable_if_instance_listens_elsewhere() {
         Prober::new(Kind::Service, health, target, PreviousHealth::default(), &registry);
     let error = prober.target.probe(&http()).await.unwrap_err();
     sleep(LISTEN_GRACE).await;
-    let reason = prober.reason("ready", &error, &mut PortScan::default()).await.unwrap();
+    let reason = prober.failure_reason("ready", &error, &mut PortScan::default()).await.unwrap();
     assert!(reason.contains("$PORT") && !reason.contains("stdin"), "{reason}");
 }
 
 #[tokio::test]
 async fn requested_probe_runs_at_once() {
-    let target = server(&[GOOD, BAD]).await;
+    let target = server(&[HEALTHY_RESPONSE, UNHEALTHY_RESPONSE]).await;
     let registry = ProbeRegistry::default();
     let hourly = Probe { interval: Duration::from_secs(3600), ..probe(1) };
     let health = Health { ready: Some(hourly), live: None, start: None };

@@ -9,13 +9,13 @@ use synod_placement::{DataDirectories, Desired, ExitCause, Instance, InstanceSta
 use synod_spec::Service;
 use synod_sys::directory_lock::DirectoryLock;
 
-use crate::harness::{AgentHarness, instance, poll_until, text};
+use crate::harness::{AgentHarness, instance, literal_template, poll_until};
 
 /// Returns a service that uses `dir` as its data directory and prints the path.
 fn service_with_data(harness: &AgentHarness, name: &str, dir: &Path, script: &str) -> Service {
     let name = name.to_owned();
-    let data = Some(text(dir.to_str().unwrap()));
-    Service { name, data, ..harness.script(&format!("echo has $SYNOD_DATA; {script}")) }
+    let data = Some(literal_template(dir.to_str().unwrap()));
+    Service { name, data, ..harness.shell_service(&format!("echo has $SYNOD_DATA; {script}")) }
 }
 
 #[tokio::test]

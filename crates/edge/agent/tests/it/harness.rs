@@ -34,7 +34,7 @@ pub(crate) struct AgentHarness {
     pub(crate) store: MemoryStore,
     /// The simulated gateway's revisions; see [`GatewayProgress`].
     pub(crate) routed: watch::Sender<Revision>,
-    pub(crate) applied: watch::Sender<Revision>,
+    pub(crate) drained: watch::Sender<Revision>,
     pub(crate) log_limits: SegmentLimits,
     pub(crate) orphan_after_ms: Option<u64>,
     agent: Option<Tasks>,
@@ -53,7 +53,7 @@ impl AgentHarness {
             dir: tempfile::tempdir().unwrap(),
             store: MemoryStore::new(),
             routed: watch::Sender::new(Revision::new(u64::MAX)),
-            applied: watch::Sender::new(Revision::new(u64::MAX)),
+            drained: watch::Sender::new(Revision::new(u64::MAX)),
             log_limits: SegmentLimits::default(),
             orphan_after_ms: None,
             agent: None,
@@ -63,7 +63,7 @@ impl AgentHarness {
     pub(crate) fn start_agent(&mut self) {
         let tasks = Tasks::new();
         let gateway =
-            GatewayProgress { routed: self.routed.subscribe(), applied: self.applied.subscribe() };
+            GatewayProgress { routed: self.routed.subscribe(), drained: self.drained.subscribe() };
         let mut options = AgentOptions::new(
             "local",
             self.data_dir(),
@@ -94,15 +94,15 @@ impl AgentHarness {
     }
 
     /// Returns a service that runs `script` with `sh`.
-    pub(crate) fn script(&self, script: &str) -> Service {
-        self.command(&["sh", "-c", script])
+    pub(crate) fn shell_service(&self, script: &str) -> Service {
+        self.command_service(&["sh", "-c", script])
     }
 
-    pub(crate) fn command(&self, command: &[&str]) -> Service {
+    pub(crate) fn command_service(&self, command: &[&str]) -> Service {
         Service {
             name: "web".into(),
             kind: Kind::Service,
-            run: command.iter().map(|part| text(part)).collect(),
+            run: command.iter().map(|part| literal_template(part)).collect(),
             dir: self.dir.path().to_owned(),
             data: None,
             build: None,
@@ -363,7 +363,7 @@ pub(crate) fn instance(id: &str, service: &str, desired: Desired) -> Instance {
     }
 }
 
-pub(crate) fn text(literal: &str) -> Template {
+pub(crate) fn literal_template(literal: &str) -> Template {
     Template { segments: vec![TemplateSegment::Literal(literal.into())] }
 }
 

@@ -51,13 +51,13 @@ async fn instance_survives_corrupt_records() {
     ];
     for corrupt in corruptions {
         let mut harness = AgentHarness::new().await;
-        harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+        harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
         let before = harness.wait_for_status("web-0-1", |status| status.ready).await;
         harness.kill_agent().await;
         corrupt(&harness);
 
         harness.start_agent();
-        harness.assign("web-0-2", &harness.script("exec sleep 1000")).await;
+        harness.assign("web-0-2", &harness.shell_service("exec sleep 1000")).await;
         harness.wait_for_status("web-0-2", |status| status.ready).await;
         assert_eq!(harness.status("web-0-1").await.unwrap(), before);
         harness.stop("web-0-1").await;
@@ -70,7 +70,7 @@ async fn instance_survives_corrupt_records() {
 #[tokio::test]
 async fn kills_all_processes_of_lost_instance() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("sleep 1000 & echo up; wait")).await;
+    harness.assign("web-0-1", &harness.shell_service("sleep 1000 & echo up; wait")).await;
     harness.wait_for_line("up").await;
     harness.wait_for_running("web-0-1").await;
     harness.kill_agent().await;
@@ -86,7 +86,7 @@ async fn kills_all_processes_of_lost_instance() {
 #[tokio::test]
 async fn removes_unassigned_instance_with_corrupt_record() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     harness.wait_for_running("web-0-1").await;
     harness.kill_agent().await;
     fs::write(record_path(&harness, "web-0-1"), "{").unwrap();
@@ -103,7 +103,7 @@ async fn removes_unassigned_instance_with_corrupt_record() {
 #[tokio::test]
 async fn slot_stays_occupied_until_last_process_exits() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     harness.wait_for_running("web-0-1").await;
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
     harness.kill_agent().await;
@@ -138,7 +138,7 @@ async fn slot_stays_occupied_until_last_process_exits() {
 #[tokio::test]
 async fn reported_exit_is_final() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("true")).await;
+    harness.assign("web-0-1", &harness.shell_service("true")).await;
     let before = harness.wait_for_exit("web-0-1").await;
     assert!(!before.exit.as_ref().unwrap().failure);
     harness.kill_agent().await;
@@ -148,9 +148,9 @@ async fn reported_exit_is_final() {
     let mut watch = watch(&harness, keys::status(APP, "web-0-1")).await;
     start_agent(&mut harness).await;
     // A new instance with this id starts only after the first one's last status.
-    let mut again = instance("web-0-1", "web", Desired::Run);
-    again.created_ms = 2;
-    harness.write_instance(&again).await;
+    let mut same_id = instance("web-0-1", "web", Desired::Run);
+    same_id.created_ms = 2;
+    harness.write_instance(&same_id).await;
     let reported = watch.next().await.unwrap();
     let reported: InstanceStatus = keys::decode(&reported.events[0].kv).unwrap();
     assert_ne!(reported.exit.map(|exit| exit.cause), Some(ExitCause::ShimLost));
@@ -160,7 +160,7 @@ async fn reported_exit_is_final() {
 #[tokio::test]
 async fn unreadable_app_keeps_running() {
     let mut harness = AgentHarness::new().await;
-    let service = harness.script("exec sleep 1000");
+    let service = harness.shell_service("exec sleep 1000");
     for id in ["web-0-1", "web-0-2"] {
         harness.assign(id, &service).await;
         harness.wait_for_status(id, |status| status.ready).await;

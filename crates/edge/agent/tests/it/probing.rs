@@ -8,13 +8,13 @@ use synod_store::Revision;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::harness::{AgentHarness, poll_until, port, probe, text};
+use crate::harness::{AgentHarness, literal_template, poll_until, port, probe};
 
 fn tcp() -> Probe {
     probe(ProbeAction::Tcp { port: "http".into() })
 }
 
-const SERVER: &str = "exec python3 -u -c '
+const FILE_CHECK_SERVER: &str = "exec python3 -u -c '
 import http.server, os
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
@@ -28,7 +28,7 @@ http.server.HTTPServer((\"127.0.0.1\", int(os.environ[\"PORT\"])), Handler).serv
 #[tokio::test]
 async fn failing_live_probe_stops_instance() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("exec sleep 1000");
+    let mut service = harness.shell_service("exec sleep 1000");
     service.ports = vec![port("http", None)];
     service.health.live = Some(tcp());
     harness.assign("web-0-1", &service).await;
@@ -44,7 +44,7 @@ async fn failing_live_probe_stops_instance() {
 #[tokio::test]
 async fn start_timeout_stops_instance() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("exec sleep 1000");
+    let mut service = harness.shell_service("exec sleep 1000");
     service.ports = vec![port("http", None)];
     service.health.start = Some(Probe { grace: Duration::from_millis(150), ..tcp() });
     harness.assign("web-0-1", &service).await;
@@ -59,7 +59,7 @@ async fn start_timeout_stops_instance() {
 #[tokio::test]
 async fn readiness_follows_http_status() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script(SERVER);
+    let mut service = harness.shell_service(FILE_CHECK_SERVER);
     service.ports = vec![port("http", None)];
     let action = ProbeAction::Http { port: "http".into(), path: "/healthy".into() };
     service.health.ready = Some(probe(action));
@@ -89,27 +89,27 @@ async fn readiness_follows_http_status() {
 /// A single-worker server would block on the stalled probe's connection and serve no other client.
 #[tokio::test]
 async fn cancels_probe_before_draining() {
-    let free = synod_testkit::reserved_address();
+    let address = synod_testkit::reserved_address();
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("exec sleep 1000");
-    service.ports = vec![port("http", Some(free.port()))];
+    let mut service = harness.shell_service("exec sleep 1000");
+    service.ports = vec![port("http", Some(address.port()))];
     let action = ProbeAction::Http { port: "http".into(), path: "/".into() };
     service.health.ready = Some(probe(action));
     harness.assign("web-0-1", &service).await;
     harness.wait_for_running("web-0-1").await;
-    let server = TcpListener::bind(free).await.unwrap();
+    let server = TcpListener::bind(address).await.unwrap();
     let (mut first, _) = server.accept().await.unwrap();
     first.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.unwrap();
     harness.wait_for_status("web-0-1", |status| status.ready).await;
 
     let (mut second, _) = server.accept().await.unwrap();
     // The gateway still has requests in flight.
-    harness.applied.send_replace(Revision::ZERO);
+    harness.drained.send_replace(Revision::ZERO);
     harness.stop("web-0-1").await;
     second.read_to_end(&mut Vec::new()).await.unwrap();
     let status = harness.wait_for_status("web-0-1", |status| status.phase != Phase::Running).await;
     assert_eq!(status.phase, Phase::Draining);
-    harness.applied.send_replace(Revision::new(u64::MAX));
+    harness.drained.send_replace(Revision::new(u64::MAX));
     harness.wait_for_exit("web-0-1").await;
     harness.shutdown().await;
 }
@@ -121,7 +121,7 @@ async fn log_line_makes_instance_ready() {
     let created = std::process::Command::new("mkfifo").arg(&fifo).status().unwrap();
     assert!(created.success());
     let mut service =
-        harness.script("echo preparing; read x < go; echo listening on 80; sleep 1000");
+        harness.shell_service("echo preparing; read x < go; echo listening on 80; sleep 1000");
     service.health.ready = Some(probe(ProbeAction::Log { pattern: r"listening on \d+".into() }));
     harness.assign("web-0-1", &service).await;
     let status = harness.wait_for_status("web-0-1", |status| status.reason.is_some()).await;
@@ -137,8 +137,8 @@ async fn log_line_makes_instance_ready() {
 #[tokio::test]
 async fn exec_probe_uses_instance_environment_and_cleans_up() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("exec sleep 1000");
-    service.env.insert("FILE".into(), text("healthy"));
+    let mut service = harness.shell_service("exec sleep 1000");
+    service.env.insert("FILE".into(), literal_template("healthy"));
     let command = "sleep 1000 & test -e $FILE || { echo no $FILE in ${PWD##*/}; exit 1; }";
     service.health.ready = Some(probe(ProbeAction::Exec { command: command.into() }));
     harness.assign("web-0-1", &service).await;
@@ -164,7 +164,7 @@ async fn exec_probe_uses_instance_environment_and_cleans_up() {
 async fn log_probe_matches_raw_json() {
     let harness = AgentHarness::new().await;
     let line = r#"{"level":"info","msg":"server started","port":3000}"#;
-    let mut service = harness.script(&format!("echo '{line}'; exec sleep 1000"));
+    let mut service = harness.shell_service(&format!("echo '{line}'; exec sleep 1000"));
     service.health.ready = Some(probe(ProbeAction::Log { pattern: "started.*3000".into() }));
     harness.assign("web-0-1", &service).await;
     harness.wait_for_status("web-0-1", |status| status.ready).await;

@@ -33,10 +33,10 @@ async fn wait_for_registry(
 #[tokio::test]
 async fn signals_instance_only_after_gateway_drains() {
     let mut harness = AgentHarness::without_agent();
-    harness.applied.send_replace(Revision::ZERO);
+    harness.drained.send_replace(Revision::ZERO);
     harness.start_agent();
     let script = "trap 'echo ended; exit 0' TERM; echo up; while :; do sleep 0.01; done";
-    let mut service = harness.script(script);
+    let mut service = harness.shell_service(script);
     service.ports = vec![port("http", None)];
     harness.assign("web-0-1", &service).await;
     harness.wait_for_line("up").await;
@@ -56,7 +56,7 @@ async fn signals_instance_only_after_gateway_drains() {
     assert_eq!((draining.phase, draining.ready), (Phase::Draining, false));
     assert_eq!(harness.output().await, ["up"]);
 
-    harness.applied.send_replace(listing.revision);
+    harness.drained.send_replace(listing.revision);
     harness.wait_for_exit("web-0-1").await;
     wait_for_registry(&harness, |listing| listing.registrations.is_empty()).await;
     assert_eq!(harness.output().await, ["up", "ended"]);
@@ -68,7 +68,7 @@ async fn reports_ready_only_after_gateway_routes() {
     let mut harness = AgentHarness::without_agent();
     harness.routed.send_replace(Revision::ZERO);
     harness.start_agent();
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     let listing = wait_for_registry(&harness, |listing| !listing.registrations.is_empty()).await;
     assert!(!harness.wait_for_status("web-0-1", |_| true).await.ready);
     harness.routed.send_replace(listing.revision);
@@ -79,7 +79,7 @@ async fn reports_ready_only_after_gateway_routes() {
 #[tokio::test]
 async fn deregisters_dead_instance() {
     let harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     let pid = harness.wait_for_status("web-0-1", |status| status.ready).await.pid.unwrap();
     wait_for_registry(&harness, |listing| !listing.registrations.is_empty()).await;
     let process = synod_sys::process::Process::find(pid).unwrap();
@@ -91,7 +91,7 @@ async fn deregisters_dead_instance() {
 #[tokio::test]
 async fn restores_keys_after_lost_lease() {
     let harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     harness.wait_for_status("web-0-1", |status| status.ready).await;
     wait_for_registry(&harness, |listing| !listing.registrations.is_empty()).await;
     let node = synod_store::KeyRange::prefix("nodes/");
@@ -102,7 +102,7 @@ async fn restores_keys_after_lost_lease() {
     wait_for_registry(&harness, |listing| !listing.registrations.is_empty()).await;
     crate::harness::poll_until_async("the node's record was not restored", async || {
         let found = harness.store.range(request.clone(), Default::default()).await.unwrap();
-        found.kvs.first().is_some_and(|kv| kv.lease.is_some_and(|now| now != lease))
+        found.kvs.first().is_some_and(|kv| kv.lease.is_some_and(|current| current != lease))
     })
     .await;
     harness.shutdown().await;
@@ -113,7 +113,7 @@ async fn registers_ipv6_loopback_address() {
     let Ok(server) = TcpListener::bind("[::1]:0").await else { return };
     let address = server.local_addr().unwrap();
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("exec sleep 1000");
+    let mut service = harness.shell_service("exec sleep 1000");
     service.ports = vec![port("http", Some(address.port()))];
     service.health.ready = Some(probe(ProbeAction::Tcp { port: "http".into() }));
     harness.assign("web-0-1", &service).await;

@@ -58,9 +58,9 @@ impl OldShim {
     fn status(&self, kind: &str, stopping: bool, exit: &str) -> String {
         let pid = self.sleeper.id();
         let start = Process::find(pid).map_or(0, |process| process.start);
-        let head = if kind == "hello" { r#""protocol":1,"# } else { "" };
+        let protocol_field = if kind == "hello" { r#""protocol":1,"# } else { "" };
         format!(
-            r#"{{"type":"{kind}",{head}"status":{{"instance":"web-0-1","shim":{{"pid":{pid},"start":{start}}},"process":{{"pid":{pid},"start":{start}}},"started_ms":6,"stopping":{stopping},"exit":{exit},"dropped_lines":0,"log_trouble":null}}}}"#
+            r#"{{"type":"{kind}",{protocol_field}"status":{{"instance":"web-0-1","shim":{{"pid":{pid},"start":{start}}},"process":{{"pid":{pid},"start":{start}}},"started_ms":6,"stopping":{stopping},"exit":{exit},"dropped_lines":0,"log_trouble":null}}}}"#
         )
     }
 
@@ -95,7 +95,7 @@ impl OldShim {
 #[tokio::test]
 async fn adopts_and_stops_first_release_instance() {
     let mut harness = AgentHarness::without_agent();
-    let service = harness.command(&["sleep", "1000"]);
+    let service = harness.command_service(&["sleep", "1000"]);
     harness.assign("web-0-1", &service).await;
     let shim = OldShim::start(&harness, "web-0-1");
     let pid = shim.sleeper.id();

@@ -10,7 +10,7 @@ use crate::harness::{AgentHarness, poll_until, probe};
 #[tokio::test]
 async fn next_daemon_adopts_instance() {
     let mut harness = AgentHarness::new().await;
-    let mut service = harness.script("echo first; exec sleep 1000");
+    let mut service = harness.shell_service("echo first; exec sleep 1000");
     // The line is printed only once, so readiness must carry over.
     service.health.ready = Some(probe(ProbeAction::Log { pattern: "^first$".into() }));
     harness.assign("web-0-1", &service).await;
@@ -20,7 +20,7 @@ async fn next_daemon_adopts_instance() {
 
     harness.start_agent();
     // Once the new agent starts an instance, it has processed the existing ones.
-    harness.assign("web-0-2", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-2", &harness.shell_service("exec sleep 1000")).await;
     harness.wait_for_running("web-0-2").await;
     let after = harness.status("web-0-1").await.unwrap();
     assert_eq!(after, before);
@@ -34,7 +34,7 @@ async fn next_daemon_adopts_instance() {
 #[tokio::test]
 async fn next_daemon_kills_stale_probe_commands() {
     let mut harness = AgentHarness::new().await;
-    let mut service = harness.script("exec sleep 1000");
+    let mut service = harness.shell_service("exec sleep 1000");
     // The command leaves its process group, so the first agent does not kill it.
     let command = "test -e left && exit; setsid sh -c 'echo $$ > new; mv new left; exec sleep 1000' & \
                    while ! test -e left; do sleep 0.01; done";
@@ -54,7 +54,7 @@ async fn next_daemon_kills_stale_probe_commands() {
 #[tokio::test]
 async fn waits_for_slow_shim() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     let before = harness.wait_for_status("web-0-1", |status| status.ready).await;
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
     harness.kill_agent().await;
@@ -77,7 +77,7 @@ async fn records_exit_without_daemon() {
     harness
         .assign(
             "web-0-1",
-            &harness.script("echo up; trap 'exit 9' USR1; while :; do sleep 0.01; done"),
+            &harness.shell_service("echo up; trap 'exit 9' USR1; while :; do sleep 0.01; done"),
         )
         .await;
     harness.wait_for_line("up").await;
@@ -96,7 +96,7 @@ async fn records_exit_without_daemon() {
 #[tokio::test]
 async fn detects_shim_killed_without_daemon() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("setsid sleep 1000 & echo up; wait")).await;
+    harness.assign("web-0-1", &harness.shell_service("setsid sleep 1000 & echo up; wait")).await;
     harness.wait_for_line("up").await;
     harness.wait_for_running("web-0-1").await;
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
@@ -116,7 +116,7 @@ async fn stops_orphan_after_timeout() {
     let mut harness = AgentHarness::without_agent();
     harness.orphan_after_ms = Some(200);
     harness.start_agent();
-    harness.assign("web-0-1", &harness.script("echo up; exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("echo up; exec sleep 1000")).await;
     harness.wait_for_line("up").await;
     harness.wait_for_running("web-0-1").await;
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
@@ -134,8 +134,8 @@ async fn stops_orphan_after_timeout() {
 #[tokio::test]
 async fn next_daemon_applies_pending_stops() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
-    harness.assign("web-0-2", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
+    harness.assign("web-0-2", &harness.shell_service("exec sleep 1000")).await;
     harness.wait_for_running("web-0-1").await;
     harness.wait_for_running("web-0-2").await;
     harness.kill_agent().await;
@@ -154,7 +154,7 @@ async fn next_daemon_applies_pending_stops() {
 #[tokio::test]
 async fn vanished_instance_is_lost_and_not_restarted() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     harness.wait_for_running("web-0-1").await;
     let shim = Process::find(harness.shim_pid("web-0-1")).unwrap();
     harness.kill_agent().await;
@@ -179,7 +179,7 @@ async fn vanished_instance_is_lost_and_not_restarted() {
 #[tokio::test]
 async fn shim_records_boot_id() {
     let harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     harness.wait_for_running("web-0-1").await;
     let record = std::fs::read(harness.instance_dir("web-0-1").join("start.json")).unwrap();
     let record: serde_json::Value = serde_json::from_slice(&record).unwrap();

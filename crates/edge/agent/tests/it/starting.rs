@@ -9,7 +9,7 @@ use synod_registry::{AddressKey, AddressStore};
 use synod_spec::{Kind, Template, TemplateSegment};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
-use crate::harness::{APP, AgentHarness, instance, port, text};
+use crate::harness::{APP, AgentHarness, instance, literal_template, port};
 
 async fn start_failure(harness: &AgentHarness, service: &synod_spec::Service) -> String {
     harness.assign("web-0-1", service).await;
@@ -23,7 +23,7 @@ async fn start_failure(harness: &AgentHarness, service: &synod_spec::Service) ->
 #[tokio::test]
 async fn sets_environment_and_logs_output() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script(
+    let mut service = harness.shell_service(
         "echo $SYNOD_SLOT $SYNOD_INSTANCE $X p=$PORT $PORT_ADMIN_UI; \
         echo to-stderr >&2; exec sleep 1000",
     );
@@ -67,7 +67,7 @@ poll = select.poll()
 poll.register(0)
 print('open' if poll.poll(0) == [] else 'over', os.environ['PWD'])
 import time; time.sleep(1000)";
-    let mut service = harness.command(&["python3", "-c", script]);
+    let mut service = harness.command_service(&["python3", "-c", script]);
     harness.assign("web-0-1", &service).await;
     // Without `PYTHONUNBUFFERED`, Python would never flush this line.
     let line = harness.wait_for_line("open").await;
@@ -81,8 +81,8 @@ import time; time.sleep(1000)";
 #[tokio::test]
 async fn instance_command_uses_instance_environment() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("exec sleep 1000");
-    service.env.insert("X".into(), text("its own"));
+    let mut service = harness.shell_service("exec sleep 1000");
+    service.env.insert("X".into(), literal_template("its own"));
     harness.assign("web-0-1", &service).await;
     harness.wait_for_running("web-0-1").await;
     let mut command =
@@ -98,7 +98,7 @@ async fn instance_command_uses_instance_environment() {
 #[tokio::test]
 async fn finished_task_does_not_rerun() {
     let mut harness = AgentHarness::new().await;
-    let mut service = harness.script("echo seeding");
+    let mut service = harness.shell_service("echo seeding");
     service.kind = Kind::Task;
     harness.assign("web-0-1", &service).await;
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
@@ -106,12 +106,12 @@ async fn finished_task_does_not_rerun() {
 
     // Neither this agent nor the next restarts the task. Once an agent has started a later
     // instance, it has processed the task.
-    let again = harness.script("exec sleep 1000");
-    harness.assign("web-0-2", &again).await;
+    let later_service = harness.shell_service("exec sleep 1000");
+    harness.assign("web-0-2", &later_service).await;
     harness.wait_for_running("web-0-2").await;
     harness.kill_agent().await;
     harness.start_agent();
-    harness.assign("web-0-3", &again).await;
+    harness.assign("web-0-3", &later_service).await;
     harness.wait_for_running("web-0-3").await;
     assert_eq!(harness.output().await, ["seeding"]);
     harness.shutdown().await;
@@ -120,7 +120,7 @@ async fn finished_task_does_not_rerun() {
 #[tokio::test]
 async fn missing_program_error_omits_path() {
     let harness = AgentHarness::new().await;
-    let cause = start_failure(&harness, &harness.command(&["no-such-program", "x"])).await;
+    let cause = start_failure(&harness, &harness.command_service(&["no-such-program", "x"])).await;
     let path = std::env::var("PATH").unwrap();
     assert!(cause.contains("no-such-program") && !cause.contains(&path), "{cause}");
     let environment = instance_environment(&harness.data_dir(), APP, "web-0-1").unwrap().unwrap();
@@ -131,7 +131,7 @@ async fn missing_program_error_omits_path() {
 #[tokio::test]
 async fn missing_file_error_names_directory() {
     let harness = AgentHarness::new().await;
-    let cause = start_failure(&harness, &harness.command(&["./bin/server"])).await;
+    let cause = start_failure(&harness, &harness.command_service(&["./bin/server"])).await;
     let dir = harness.work_dir().to_str().unwrap().to_owned();
     assert!(cause.contains("bin/server") && cause.contains(&dir), "{cause}");
     harness.shutdown().await;
@@ -145,7 +145,7 @@ async fn bad_interpreter_fails_start() {
         let file = harness.work_dir().join("tool");
         std::fs::write(&file, format!("#!{interpreter}\n")).unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let cause = start_failure(&harness, &harness.command(&["./tool"])).await;
+        let cause = start_failure(&harness, &harness.command_service(&["./tool"])).await;
         assert!(cause.contains(interpreter) && !cause.contains("tool"), "{cause}");
         harness.shutdown().await;
     }
@@ -156,7 +156,7 @@ async fn reports_port_in_use() {
     let harness = AgentHarness::new().await;
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let number = taken.local_addr().unwrap().port();
-    let mut service = harness.script("exec sleep 1000");
+    let mut service = harness.shell_service("exec sleep 1000");
     service.ports = vec![port("http", Some(number))];
     let cause = start_failure(&harness, &service).await;
     assert!(cause.contains(&format!("port http ({number}) is already in use")), "{cause}");
@@ -167,7 +167,7 @@ async fn reports_port_in_use() {
 #[tokio::test]
 async fn waits_for_port_of_other_instance() {
     let harness = AgentHarness::new().await;
-    let free = synod_testkit::reserved_address().port();
+    let free_port = synod_testkit::reserved_address().port();
     let addresses = AddressStore::for_node(std::sync::Arc::new(harness.store.clone()), "local");
     for name in ["web", "api"] {
         // Bind the service address, or the start would wait for it.
@@ -178,13 +178,14 @@ async fn waits_for_port_of_other_instance() {
 s = socket.create_server(('127.0.0.1', int(os.environ['PORT'])))
 print('listens', flush=True)
 time.sleep(1000)";
-    let mut service = harness.command(&["python3", "-c", server]);
-    service.ports = vec![port("http", Some(free))];
+    let mut service = harness.command_service(&["python3", "-c", server]);
+    service.ports = vec![port("http", Some(free_port))];
     harness.assign("web-0-1", &service).await;
     harness.wait_for_line("listens").await;
     service.name = "api".into();
     harness.assign("api-0-2", &service).await;
-    let reason = format!("waiting for port http ({free}), which is in use by web-0-1 of app {APP}");
+    let reason =
+        format!("waiting for port http ({free_port}), which is in use by web-0-1 of app {APP}");
     harness.wait_for_status("api-0-2", |status| status.reason.as_ref() == Some(&reason)).await;
     harness.stop("web-0-1").await;
     harness.wait_for_running("api-0-2").await;
@@ -194,7 +195,7 @@ time.sleep(1000)";
 #[tokio::test]
 async fn waits_for_referenced_addresses() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("echo told $AT; exec sleep 1000");
+    let mut service = harness.shell_service("echo told $AT; exec sleep 1000");
     let part = synod_spec::EndpointPart::Url;
     let segments = vec![TemplateSegment::Route { route: "home".into(), part }];
     service.env.insert("AT".into(), Template { segments });
@@ -216,7 +217,7 @@ async fn waits_for_referenced_addresses() {
 #[tokio::test]
 async fn does_not_start_held_or_stopped_instance() {
     let harness = AgentHarness::new().await;
-    let service = harness.command(&["sh", "-c", "echo started"]);
+    let service = harness.command_service(&["sh", "-c", "echo started"]);
     let mut held = instance("web-0-1", "web", Desired::Hold);
     held.wait_reasons = vec!["stock is not ready".into()];
     harness.assign_as("web-0-2", &service, Desired::Stop).await;
@@ -236,7 +237,7 @@ async fn does_not_start_held_or_stopped_instance() {
 #[tokio::test]
 async fn node_reports_containment() {
     let harness = AgentHarness::new().await;
-    let service = harness.script("exec sleep 1000");
+    let service = harness.shell_service("exec sleep 1000");
     harness.assign("web-0-1", &service).await;
     harness.wait_for_running("web-0-1").await;
     let request = RangeRequest::new(SYNOD, KeyRange::prefix("nodes/"));
@@ -251,7 +252,7 @@ async fn node_reports_containment() {
 #[tokio::test]
 async fn outdated_task_runs_to_completion() {
     let harness = AgentHarness::new().await;
-    let mut task = harness.script("echo begun; while [ ! -e go ]; do sleep 0.05; done");
+    let mut task = harness.shell_service("echo begun; while [ ! -e go ]; do sleep 0.05; done");
     task.kind = Kind::Task;
     harness.assign("web-0-1", &task).await;
     harness.wait_for_line("begun").await;
@@ -268,7 +269,7 @@ async fn outdated_task_runs_to_completion() {
 #[tokio::test]
 async fn closed_stdin_reads_eof() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("cat; echo end of input; exec sleep 1000");
+    let mut service = harness.shell_service("cat; echo end of input; exec sleep 1000");
     service.close_stdin = true;
     harness.assign("web-0-1", &service).await;
     harness.wait_for_line("end of input").await;

@@ -38,7 +38,7 @@ fn kill(pid: u32) {
 async fn requested_stop_is_not_a_failure() {
     let harness = AgentHarness::new().await;
     let script = "trap 'echo bye; exit 7' TERM; echo up; while :; do sleep 0.01; done";
-    harness.assign("web-0-1", &harness.script(script)).await;
+    harness.assign("web-0-1", &harness.shell_service(script)).await;
     harness.wait_for_line("up").await;
     harness.stop("web-0-1").await;
     let status = harness.wait_for_exit("web-0-1").await;
@@ -53,7 +53,7 @@ async fn requested_stop_is_not_a_failure() {
 async fn kills_instance_after_grace() {
     let harness = AgentHarness::new().await;
     // Ignored signals stay ignored over exec.
-    let mut service = harness.script("trap '' TERM; echo deaf; exec sleep 1000");
+    let mut service = harness.shell_service("trap '' TERM; echo deaf; exec sleep 1000");
     service.stop.grace = Duration::from_millis(300);
     harness.assign("web-0-1", &service).await;
     harness.wait_for_line("deaf").await;
@@ -74,7 +74,7 @@ async fn kills_instance_after_grace() {
 async fn logs_kill_of_child_after_main_process_exits() {
     let harness = AgentHarness::new().await;
     let script = "(trap '' TERM; echo deaf; exec sleep 1000) & trap 'exit 0' TERM; while :; do sleep 0.01; done";
-    let mut service = harness.script(script);
+    let mut service = harness.shell_service(script);
     service.stop.grace = Duration::from_millis(300);
     harness.assign("web-0-1", &service).await;
     harness.wait_for_line("deaf").await;
@@ -90,7 +90,7 @@ async fn logs_kill_of_child_after_main_process_exits() {
 async fn sends_configured_stop_signal() {
     let harness = AgentHarness::new().await;
     let script = "trap 'echo interrupted; exit 0' INT; echo up; while :; do sleep 0.01; done";
-    let mut service = harness.script(script);
+    let mut service = harness.shell_service(script);
     service.stop.signal = "INT".into();
     harness.assign("web-0-1", &service).await;
     harness.wait_for_line("up").await;
@@ -103,7 +103,7 @@ async fn sends_configured_stop_signal() {
 #[tokio::test]
 async fn stops_processes_outside_process_group() {
     let harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script(PROCESS_TREE)).await;
+    harness.assign("web-0-1", &harness.shell_service(PROCESS_TREE)).await;
     let processes = process_tree(&harness).await;
     harness.stop("web-0-1").await;
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
@@ -139,14 +139,14 @@ async fn signals_wrapped_server_once() {
         let harness = AgentHarness::new().await;
         fs::write(harness.work_dir().join("server.py"), SERVER).unwrap();
         fs::write(harness.work_dir().join("launcher.py"), LAUNCHER).unwrap();
-        harness.assign("web-0-1", &harness.command(command)).await;
+        harness.assign("web-0-1", &harness.command_service(command)).await;
         harness.wait_for_line("up").await;
-        let first = harness.wait_for_running("web-0-1").await.pid.unwrap();
+        let main_pid = harness.wait_for_running("web-0-1").await.pid.unwrap();
         harness.stop("web-0-1").await;
         harness.wait_for_line("told 1").await;
         if is_shell {
             // Wait until the shim has reaped the shell.
-            let process = format!("/proc/{first}");
+            let process = format!("/proc/{main_pid}");
             poll_until("the shell did not exit", || !fs::exists(&process).unwrap()).await;
         }
         fs::write(harness.work_dir().join("go"), "").unwrap();
@@ -161,7 +161,7 @@ async fn stops_daemonized_program_and_logs_reason() {
     let harness = AgentHarness::new().await;
     let daemon = "trap 'echo asked; exit' TERM; echo up; while :; do sleep 0.01; done";
     let script = format!("setsid sh -c \"{daemon}\" & echo started");
-    let task = Service { kind: Kind::Task, ..harness.script(&script) };
+    let task = Service { kind: Kind::Task, ..harness.shell_service(&script) };
     harness.assign("web-0-1", &task).await;
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::Code(0), false));
@@ -174,7 +174,7 @@ async fn stops_daemonized_program_and_logs_reason() {
 #[tokio::test]
 async fn killing_main_process_stops_descendants() {
     let harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script(PROCESS_TREE)).await;
+    harness.assign("web-0-1", &harness.shell_service(PROCESS_TREE)).await;
     let processes = process_tree(&harness).await;
     let status = harness.wait_for_running("web-0-1").await;
     kill(status.pid.unwrap());
@@ -187,7 +187,7 @@ async fn killing_main_process_stops_descendants() {
 #[tokio::test]
 async fn killing_shim_stops_all_processes() {
     let harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script(PROCESS_TREE)).await;
+    harness.assign("web-0-1", &harness.shell_service(PROCESS_TREE)).await;
     let processes = process_tree(&harness).await;
     harness.wait_for_running("web-0-1").await;
     kill(harness.shim_pid("web-0-1"));
@@ -200,7 +200,7 @@ async fn killing_shim_stops_all_processes() {
 #[tokio::test]
 async fn ok_exit_decides_failure() {
     let harness = AgentHarness::new().await;
-    let mut service = harness.script("exit 3");
+    let mut service = harness.shell_service("exit 3");
     harness.assign("web-0-1", &service).await;
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::Code(3), true));
@@ -217,7 +217,7 @@ async fn exit_without_orphans_skips_stopping_phase() {
     let range = KeyRange::key(keys::status(APP, "web-0-1"));
     let mut watch =
         harness.store.watch(WatchRequest { keyspace: SYNOD, range, from: None }).await.unwrap();
-    harness.assign("web-0-1", &harness.script("exit 3")).await;
+    harness.assign("web-0-1", &harness.shell_service("exit 3")).await;
     loop {
         let batch = timeout(TIMEOUT, watch.next()).await.unwrap().unwrap();
         let events = batch.events.iter();
@@ -235,7 +235,7 @@ async fn exit_without_orphans_skips_stopping_phase() {
 async fn keeps_final_output() {
     let harness = AgentHarness::new().await;
     let script = "i=0; while [ $i -lt 5000 ]; do echo line $i; i=$((i+1)); done; printf end";
-    harness.assign("web-0-1", &harness.script(script)).await;
+    harness.assign("web-0-1", &harness.shell_service(script)).await;
     harness.wait_for_exit("web-0-1").await;
     let lines = harness.output().await;
     assert_eq!(
@@ -251,7 +251,7 @@ async fn keeps_output_forwarded_by_helper_after_crash() {
     let harness = AgentHarness::new().await;
     let script = "mkfifo say; { while kill -0 $$ 2>/dev/null; do sleep 0.05; done; exec cat; } < say & \
                   exec > say; echo no such table; exit 3";
-    harness.assign("web-0-1", &harness.script(script)).await;
+    harness.assign("web-0-1", &harness.shell_service(script)).await;
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::Code(3), true));
     assert_eq!(harness.output().await, ["no such table"]);
@@ -264,10 +264,10 @@ async fn logs_rotate_and_outlive_instances() {
     harness.log_limits = SegmentLimits { segment_bytes: 4096, segments: 2 };
     harness.start_agent();
     let script = "i=0; while [ $i -lt 2000 ]; do echo line $i; i=$((i+1)); done";
-    harness.assign("web-0-1", &harness.script(script)).await;
+    harness.assign("web-0-1", &harness.shell_service(script)).await;
     harness.wait_for_exit("web-0-1").await;
     harness.remove_instance("web-0-1").await;
-    harness.assign("web-0-2", &harness.script("echo second")).await;
+    harness.assign("web-0-2", &harness.shell_service("echo second")).await;
     harness.wait_for_exit("web-0-2").await;
 
     let slot = harness.data_dir().join("logs/shop/web/0");
@@ -286,7 +286,7 @@ async fn full_disk_only_drops_log_lines() {
     let created = std::process::Command::new("mkfifo").arg(&fifo).status().unwrap();
     assert!(created.success());
     let script = "echo up; while read -r line; do echo \"$line\"; done < say; exec sleep 1000";
-    harness.assign("web-0-1", &harness.script(script)).await;
+    harness.assign("web-0-1", &harness.shell_service(script)).await;
     harness.wait_for_line("up").await;
     let pid = harness.wait_for_running("web-0-1").await.pid;
     let mut input = fs::OpenOptions::new().write(true).open(&fifo).unwrap();
@@ -316,7 +316,7 @@ async fn full_disk_only_drops_log_lines() {
 #[tokio::test]
 async fn removing_record_stops_instance_and_deletes_directory() {
     let harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("exec sleep 1000")).await;
     harness.wait_for_running("web-0-1").await;
     assert!(harness.instance_dir("web-0-1").exists());
     harness.remove_instance("web-0-1").await;
@@ -331,11 +331,11 @@ async fn removing_record_stops_instance_and_deletes_directory() {
 #[tokio::test]
 async fn instance_with_reused_id_waits_for_predecessor() {
     let harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("echo run; exec sleep 1000")).await;
+    harness.assign("web-0-1", &harness.shell_service("echo run; exec sleep 1000")).await;
     let first = harness.wait_for_running("web-0-1").await.pid;
-    let mut again = instance("web-0-1", "web", Desired::Run);
-    again.created_ms = 2;
-    harness.write_instance(&again).await;
+    let mut same_id = instance("web-0-1", "web", Desired::Run);
+    same_id.created_ms = 2;
+    harness.write_instance(&same_id).await;
     let second = harness
         .wait_for_status("web-0-1", |status| status.pid.is_some() && status.pid != first)
         .await;
@@ -347,8 +347,8 @@ async fn instance_with_reused_id_waits_for_predecessor() {
 #[tokio::test]
 async fn stops_instances_without_daemon() {
     let mut harness = AgentHarness::new().await;
-    harness.assign("web-0-1", &harness.script("echo one; exec sleep 1000")).await;
-    harness.assign("web-0-2", &harness.script(PROCESS_TREE)).await;
+    harness.assign("web-0-1", &harness.shell_service("echo one; exec sleep 1000")).await;
+    harness.assign("web-0-2", &harness.shell_service(PROCESS_TREE)).await;
     process_tree(&harness).await;
     harness.wait_for_running("web-0-1").await;
     harness.wait_for_running("web-0-2").await;
@@ -372,7 +372,7 @@ async fn stops_instances_without_daemon() {
 async fn logs_requested_kill() {
     let harness = AgentHarness::new().await;
     let script = "trap 'echo waits' TERM; echo up; while :; do sleep 0.01; done";
-    harness.assign("web-0-1", &harness.script(script)).await;
+    harness.assign("web-0-1", &harness.shell_service(script)).await;
     harness.wait_for_line("up").await;
     harness.stop("web-0-1").await;
     harness.wait_for_line("waits").await;
@@ -387,7 +387,7 @@ async fn logs_requested_kill() {
 async fn stops_instance_with_corrupt_record() {
     let mut harness = AgentHarness::new().await;
     for id in ["web-0-1", "web-0-2"] {
-        harness.assign(id, &harness.script("exec sleep 1000")).await;
+        harness.assign(id, &harness.shell_service("exec sleep 1000")).await;
         harness.wait_for_running(id).await;
     }
     harness.kill_agent().await;
@@ -407,7 +407,7 @@ async fn daemonized_service_is_never_ready() {
     let mut watch =
         harness.store.watch(WatchRequest { keyspace: SYNOD, range, from: None }).await.unwrap();
     let daemon = "while kill -0 $$; do sleep 0.01; done; sleep 0.2; echo listens; sleep 1000";
-    let mut service = harness.script(&format!("({daemon}) & echo started"));
+    let mut service = harness.shell_service(&format!("({daemon}) & echo started"));
     let pattern = "listens".into();
     service.health.ready = Some(probe(ProbeAction::Log { pattern }));
     harness.assign("web-0-1", &service).await;

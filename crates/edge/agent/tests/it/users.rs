@@ -9,10 +9,10 @@ use synod_placement::ExitCause;
 use synod_spec::Service;
 use synod_sys::user::SystemUser;
 
-use crate::harness::{AgentHarness, text};
+use crate::harness::{AgentHarness, literal_template};
 
 /// A user that exists on every system and owns no files.
-const OTHER: &str = "nobody";
+const OTHER_USER: &str = "nobody";
 
 fn is_root() -> bool {
     let is_root = synod_sys::user::id() == 0;
@@ -35,11 +35,11 @@ async fn start_failure(harness: &AgentHarness, id: &str, service: &Service) -> S
 async fn rejects_unusable_user() {
     let harness = AgentHarness::new().await;
     let service_as =
-        |user: &str| Service { user: Some(user.into()), ..harness.script("echo started") };
+        |user: &str| Service { user: Some(user.into()), ..harness.shell_service("echo started") };
     let reason = start_failure(&harness, "web-0-1", &service_as("no-such-user")).await;
     assert!(reason.contains("no user no-such-user") && reason.contains("useradd"), "{reason}");
     if synod_sys::user::id() != 0 {
-        let reason = start_failure(&harness, "web-0-2", &service_as(OTHER)).await;
+        let reason = start_failure(&harness, "web-0-2", &service_as(OTHER_USER)).await;
         assert!(reason.contains("sudo synod up"), "{reason}");
     }
     assert!(harness.output().await.is_empty());
@@ -52,12 +52,12 @@ async fn runs_as_user_and_chowns_data() {
         return;
     }
     let harness = AgentHarness::new().await;
-    let other = SystemUser::find(OTHER).unwrap().unwrap();
+    let other = SystemUser::find(OTHER_USER).unwrap().unwrap();
     let data = harness.work_dir().join("pgdata");
     let mut service =
-        harness.script("echo $(id -un) $HOME $USER; touch $SYNOD_DATA/file; echo made");
-    service.user = Some(OTHER.into());
-    service.data = Some(text(data.to_str().unwrap()));
+        harness.shell_service("echo $(id -un) $HOME $USER; touch $SYNOD_DATA/file; echo made");
+    service.user = Some(OTHER_USER.into());
+    service.data = Some(literal_template(data.to_str().unwrap()));
 
     // The same mode as root's home directory.
     fs::set_permissions(harness.work_dir(), Permissions::from_mode(0o700)).unwrap();
@@ -72,14 +72,14 @@ async fn runs_as_user_and_chowns_data() {
     harness.wait_for_line("made").await;
     harness.wait_for_exit("web-0-2").await;
     let output = &harness.output().await[0];
-    assert_eq!(*output, format!("{OTHER} {} {OTHER}", other.home.display()));
+    assert_eq!(*output, format!("{OTHER_USER} {} {OTHER_USER}", other.home.display()));
     let owner = |name: &str| fs::metadata(data.join(name)).unwrap().uid();
     assert_eq!([owner("."), owner("file")], [other.credentials.user; 2]);
     assert_eq!(fs::metadata(harness.data_dir().join("logs/shop/web/0")).unwrap().uid(), 0);
 
     std::os::unix::fs::chown(&data, Some(0), Some(0)).unwrap();
     let reason = start_failure(&harness, "web-0-3", &service).await;
-    assert!(reason.contains(&format!("chown -R {OTHER} {}", data.display())), "{reason}");
+    assert!(reason.contains(&format!("chown -R {OTHER_USER} {}", data.display())), "{reason}");
     harness.shutdown().await;
 }
 
@@ -89,8 +89,8 @@ async fn user_can_open_dev_stdout_and_stderr() {
         return;
     }
     let harness = AgentHarness::new().await;
-    let script = harness.script("echo out > /dev/stdout; echo err > /dev/stderr");
-    harness.assign("web-0-1", &Service { user: Some(OTHER.into()), ..script }).await;
+    let script = harness.shell_service("echo out > /dev/stdout; echo err > /dev/stderr");
+    harness.assign("web-0-1", &Service { user: Some(OTHER_USER.into()), ..script }).await;
     assert_eq!(harness.wait_for_line("out").await.stream, LogStream::Stdout);
     assert_eq!(harness.wait_for_line("err").await.stream, LogStream::Stderr);
     harness.shutdown().await;

@@ -22,7 +22,7 @@ impl InstanceTask {
         self.ports = Some(self.context.ports.reserve(&self.name(), record.ports.clone()));
         let previous = PreviousHealth {
             ready: self
-                .reported
+                .reported_status
                 .as_ref()
                 .is_some_and(|status| status.ready || status.standby_address.is_some()),
         };

@@ -19,7 +19,7 @@ use crate::run_as::ServiceUser;
 use crate::start_check::InstanceStartError;
 
 /// The polling interval for a locked directory. There is no notification when a lock is released.
-const POLL: Backoff = Backoff::from_millis(10, 1_000);
+const LOCK_POLL_BACKOFF: Backoff = Backoff::from_millis(10, 1_000);
 
 impl InstanceTask {
     /// Locks the instance's `data` directory, waiting while another process holds it. Returns
@@ -33,7 +33,7 @@ impl InstanceTask {
         let Some(dir) = assignment.job.spec.numbered_data_dir(slot, directory) else {
             return Ok(Some(None));
         };
-        let mut delay = POLL.min;
+        let mut delay = LOCK_POLL_BACKOFF.min;
         loop {
             let lock = create_private_dir(&dir).and_then(|()| DirectoryLock::acquire(&dir));
             match lock {
@@ -51,7 +51,7 @@ impl InstanceTask {
             tokio::select! {
                 biased;
                 () = self.start_cancelled() => return Ok(None),
-                () = sleep(delay) => delay = POLL.after(delay),
+                () = sleep(delay) => delay = LOCK_POLL_BACKOFF.after(delay),
             }
         }
     }
@@ -77,9 +77,11 @@ fn wait_reason(dir: &Path, data_dir: &Path) -> String {
     let owner = service.or_else(|| Some(format!("process {}", holders.first()?)));
     let owner = owner.unwrap_or_else(|| "another process".to_owned());
     let shims = holders.iter().filter_map(|&pid| InstanceDirectory::from_shim_pid(pid));
-    let own = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    let other = shims.filter_map(|shim| shim.data_dir()).find(|other| *other != own);
-    let other = other.map(|other| format!(", under the daemon of {}", other.display()));
-    let (dir, other) = (dir.display(), other.unwrap_or_default());
-    one_line(&format!("waiting for {dir}, which {owner} has locked{other}"))
+    let own_data_dir = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    let other_daemon =
+        shims.filter_map(|shim| shim.data_dir()).find(|other_daemon| *other_daemon != own_data_dir);
+    let other_daemon = other_daemon
+        .map(|other_daemon| format!(", under the daemon of {}", other_daemon.display()));
+    let (dir, other_daemon) = (dir.display(), other_daemon.unwrap_or_default());
+    one_line(&format!("waiting for {dir}, which {owner} has locked{other_daemon}"))
 }

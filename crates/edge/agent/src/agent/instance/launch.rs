@@ -58,16 +58,17 @@ impl InstanceTask {
             None => None,
         };
         let lock = self.lock_data_dir(assignment, run_as.as_ref()).await;
-        let Some(data) = lock.map_err(|error| start_failed_exit(&error))? else {
+        let Some(data_lock) = lock.map_err(|error| start_failed_exit(&error))? else {
             return Err(cancelled_exit());
         };
         self.register_token(&service.name, assignment.instance.created_ms);
         let prepared = self.prepare(assignment, run_as.as_ref()).await;
-        let Some((spec, record, caller)) = prepared.map_err(|error| start_failed_exit(&error))?
+        let Some((spec, record, caller_env)) =
+            prepared.map_err(|error| start_failed_exit(&error))?
         else {
             return Err(cancelled_exit());
         };
-        let started = self.start(&spec, &record, &caller, data).await;
+        let started = self.start(&spec, &record, &caller_env, data_lock).await;
         match started {
             Ok((link, status)) => Ok((link, status, record)),
             Err(error) => {
@@ -86,11 +87,11 @@ impl InstanceTask {
     {
         let service = &assignment.job.spec;
         let Some(ports) = self.reserve_ports(&service.ports).await? else { return Ok(None) };
-        let caller = self.context.environments.load(assignment.job.environment.as_ref());
-        let caller = caller.map_err(InstanceStartError::EnvironmentUnreadable)?;
+        let caller_env = self.context.environments.load(assignment.job.environment.as_ref());
+        let caller_env = caller_env.map_err(InstanceStartError::EnvironmentUnreadable)?;
         let user = run_as.map(|run_as| &run_as.user);
         let Some((command, mut environment)) =
-            self.resolve_command(assignment, &caller, &ports, user).await
+            self.resolve_command(assignment, &caller_env, &ports, user).await
         else {
             return Ok(None);
         };
@@ -109,7 +110,7 @@ impl InstanceTask {
             }
         };
         let signal = Signal::parse(&service.stop.signal).unwrap_or(Signal::TERM);
-        let (logs, slot) = (&self.context.logs, assignment.instance.slot);
+        let (logs, slot) = (&self.context.logs_dir, assignment.instance.slot);
         let spec = ShimSpec {
             instance: self.id.clone(),
             directory: self.directory.path().to_owned(),
@@ -127,11 +128,11 @@ impl InstanceTask {
             // Some programs exit when stdin closes, such as watchers and servers with a prompt.
             open_input: service.kind == Kind::Service && !service.close_stdin,
             is_service: service.kind == Kind::Service,
-            open_files: Some(caller.open_files.unwrap_or_else(initial_open_files)),
-            umask: caller.umask,
+            open_files: Some(caller_env.open_files.unwrap_or_else(initial_open_files)),
+            umask: caller_env.umask,
             main_process_only: false,
         };
-        Ok(Some((spec, record, caller)))
+        Ok(Some((spec, record, caller_env)))
     }
 
     /// Reserves the ports. Waits while another instance holds a fixed one, as after a service is
@@ -140,13 +141,13 @@ impl InstanceTask {
         &mut self,
         requested: &[Port],
     ) -> Result<Option<BTreeMap<String, u16>>, InstanceStartError> {
-        let mut freed = self.context.ports.freed();
+        let mut freed = self.context.ports.subscribe_to_releases();
         loop {
             freed.mark_unchanged();
             match self.context.ports.allocate(&self.name(), requested) {
-                Ok(held) => {
-                    let numbers = held.numbers.clone();
-                    self.ports = Some(held);
+                Ok(reservation) => {
+                    let numbers = reservation.numbers.clone();
+                    self.ports = Some(reservation);
                     return Ok(Some(numbers));
                 }
                 Err(error @ InstanceStartError::PortHeld { .. }) => {
@@ -168,17 +169,17 @@ impl InstanceTask {
     async fn resolve_command(
         &mut self,
         assignment: &Assignment,
-        caller: &SuppliedEnvironment,
+        caller_env: &SuppliedEnvironment,
         ports: &BTreeMap<String, u16>,
         user: Option<&SystemUser>,
     ) -> Option<(Vec<String>, BTreeMap<String, String>)> {
         let mut addresses = self.context.addresses.clone();
         let optional_deadline = Instant::now() + OPTIONAL_ADDRESS_TIMEOUT;
-        let service = caller.substitute(&assignment.job.spec);
-        let inherited = caller.inherited(&service.name);
+        let service = caller_env.substitute(&assignment.job.spec);
+        let inherited = caller_env.inherited(&service.name);
         let api_variables = self.token.as_ref().map(InstanceToken::environment).unwrap_or_default();
         loop {
-            let book = addresses.borrow_and_update().clone();
+            let address_book = addresses.borrow_and_update().clone();
             let builder = EnvironmentBuilder {
                 app: &assignment.app.app,
                 service: &service,
@@ -186,14 +187,15 @@ impl InstanceTask {
                 slot: assignment.instance.slot,
                 directory: assignment.instance.directory,
                 ports,
-                addresses: &book,
+                addresses: &address_book,
                 user,
                 inherited: &inherited,
                 api_variables: &api_variables,
             };
             let command = builder.command();
             let environment = builder.environment();
-            let (missing, deadline) = match (command, environment, builder.unbound()) {
+            let (missing, deadline) = match (command, environment, builder.first_unbound_address())
+            {
                 (Ok(command), Ok(environment), None) => return Some((command, environment)),
                 (Ok(command), Ok(environment), Some(_)) if Instant::now() >= optional_deadline => {
                     return Some((command, environment));
@@ -225,21 +227,24 @@ impl InstanceTask {
         &mut self,
         spec: &ShimSpec,
         record: &AssignmentRecord,
-        caller: &SuppliedEnvironment,
-        data: Option<DirectoryLock>,
+        caller_env: &SuppliedEnvironment,
+        data_lock: Option<DirectoryLock>,
     ) -> Result<(ShimLink, ShimStatus), std::io::Error> {
         self.status.reason = None;
         self.write_records(record, &spec.environment)?;
         // A value from `.env` may be only a part of a variable or of an argument.
         let values: BTreeMap<_, _> = references(&record.service)
             .filter_map(|reference| {
-                Some((reference.name, caller.value(EnvReference { default: None, ..reference })?))
+                Some((
+                    reference.name,
+                    caller_env.value(EnvReference { default: None, ..reference })?,
+                ))
             })
             .collect();
         if !values.is_empty() {
             self.directory.write_references(&values)?;
         }
-        self.context.driver.start(spec, &record.processes.mark, data).await
+        self.context.shim_launcher.start(spec, &record.processes.mark, data_lock).await
     }
 
     fn write_records(

@@ -50,8 +50,8 @@ pub struct EnvReference<'a> {
 
 /// Returns a service's references to its caller's environment.
 pub fn references(service: &Service) -> impl Iterator<Item = EnvReference<'_>> {
-    let texts = service.run.iter().chain(service.env.values());
-    texts.flat_map(|text| &text.segments).filter_map(|segment| match segment {
+    let templates = service.run.iter().chain(service.env.values());
+    templates.flat_map(|text| &text.segments).filter_map(|segment| match segment {
         TemplateSegment::Env { name, default } => {
             Some(EnvReference { name, default: default.as_deref() })
         }
@@ -64,10 +64,11 @@ impl SuppliedEnvironment {
     #[must_use]
     pub fn value<'a>(&'a self, reference: EnvReference<'a>) -> Option<&'a str> {
         let EnvReference { name, default } = reference;
-        let set = self.environment.get(name).or_else(|| self.dotenv.get(name)).map(String::as_str);
+        let value =
+            self.environment.get(name).or_else(|| self.dotenv.get(name)).map(String::as_str);
         match default {
-            Some(default) => set.filter(|value| !value.is_empty()).or(Some(default)),
-            None => set,
+            Some(default) => value.filter(|value| !value.is_empty()).or(Some(default)),
+            None => value,
         }
     }
 
@@ -98,12 +99,13 @@ impl SuppliedEnvironment {
                 || API_VARIABLES.contains(&name)
                 || has_injected_otel && name.starts_with(opentelemetry::PREFIX)
         };
-        let own = self.environment.iter().filter(|(name, _)| !is_instance_specific(name));
-        let own = own.map(|(name, value)| (name.clone(), value.clone()));
+        let caller_variables =
+            self.environment.iter().filter(|(name, _)| !is_instance_specific(name));
+        let caller_variables = caller_variables.map(|(name, value)| (name.clone(), value.clone()));
         let added = self
             .env_file_variables(service)
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        own.chain(added).collect()
+        caller_variables.chain(added).collect()
     }
 
     /// Returns the variables from the service's `env_file`, except the port and identity variables
@@ -119,22 +121,25 @@ impl SuppliedEnvironment {
 
     /// Returns the variables that the user seems to have set or changed since `old`.
     pub(super) fn changed_variables(&self, old: &Self) -> Vec<String> {
-        let now = self.environment.iter();
-        let new = now.filter(|(name, value)| old.environment.get(*name) != Some(*value));
-        new.filter(|(name, _)| !is_session_variable(name)).map(|(name, _)| name.clone()).collect()
+        let current = self.environment.iter();
+        let changed = current.filter(|(name, value)| old.environment.get(*name) != Some(*value));
+        changed
+            .filter(|(name, _)| !is_session_variable(name))
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Returns the variables that the service uses by name and whose values differ from `old`.
     pub(super) fn changed_for_service(&self, service: &Service, old: &Self) -> Vec<String> {
-        let referred =
+        let referenced =
             references(service).filter(|reference| self.value(*reference) != old.value(*reference));
-        let mut changed: BTreeSet<&str> = referred.map(|reference| reference.name).collect();
+        let mut changed: BTreeSet<&str> = referenced.map(|reference| reference.name).collect();
         let name = service.name.as_str();
         // Adding or removing `env_file` already counts as a change of its own.
         if old.env_files.contains_key(name) && self.env_files.contains_key(name) {
-            let now: BTreeSet<_> = self.env_file_variables(name).collect();
+            let current: BTreeSet<_> = self.env_file_variables(name).collect();
             let before: BTreeSet<_> = old.env_file_variables(name).collect();
-            changed.extend(now.symmetric_difference(&before).map(|(name, _)| *name));
+            changed.extend(current.symmetric_difference(&before).map(|(name, _)| *name));
         }
         changed.into_iter().map(str::to_owned).collect()
     }
@@ -220,12 +225,12 @@ mod tests {
     }
 
     fn caller(
-        own: &[(&str, &str)],
+        caller_variables: &[(&str, &str)],
         dotenv: &[(&str, &str)],
         file: &[(&str, &str)],
     ) -> SuppliedEnvironment {
         let env_files = BTreeMap::from([("s".to_owned(), pairs(file))]);
-        let (environment, dotenv) = (pairs(own), pairs(dotenv));
+        let (environment, dotenv) = (pairs(caller_variables), pairs(dotenv));
         SuppliedEnvironment { environment, dotenv, env_files, open_files: None, umask: None }
     }
 
@@ -245,7 +250,7 @@ mod tests {
 
     #[test]
     fn env_files_cannot_set_reserved_variables() {
-        let own = [
+        let caller_variables = [
             ("HOME", "/h"),
             ("A", "own"),
             ("PORT", "1"),
@@ -262,7 +267,7 @@ mod tests {
             ("PORTAL", "p"),
             ("SYNOD_APP", "x"),
         ];
-        let inherited = caller(&own, &[("D", "d")], &file).inherited("s");
+        let inherited = caller(&caller_variables, &[("D", "d")], &file).inherited("s");
         let expected =
             [("A", "file"), ("HOME", "/h"), ("PORT", "1"), ("PORTAL", "p"), ("SYNOD_URL", "u")];
         assert_eq!(inherited, pairs(&expected));
