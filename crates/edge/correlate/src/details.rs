@@ -108,7 +108,7 @@ pub fn exception_summary(attributes: &Attributes) -> Option<String> {
 }
 
 /// Returns the exception's innermost stack frame, preferring application code to libraries.
-pub(crate) fn frame(attributes: &Attributes) -> Option<String> {
+pub(crate) fn stack_frame(attributes: &Attributes) -> Option<String> {
     let lines = attributes.get("exception.stacktrace")?.as_str()?.lines().map(str::trim);
     // Python prints the innermost frame last; other languages print it first.
     let python = lines.clone().rev().filter(|line| line.starts_with("File \""));
@@ -121,17 +121,17 @@ pub(crate) fn frame(attributes: &Attributes) -> Option<String> {
 /// Returns a key for deduplicating exceptions. Prefers the stack frame, because logs and spans
 /// format the type and message differently.
 pub(crate) fn exception_key(attributes: &Attributes) -> Option<String> {
-    frame(attributes).or_else(|| exception_summary(attributes))
+    stack_frame(attributes).or_else(|| exception_summary(attributes))
 }
 
 /// Formats a log line's fields as ` name=value`, omitting boilerplate.
 #[must_use]
-pub fn fields<'a>(all: impl IntoIterator<Item = (&'a String, &'a Value)>) -> String {
+pub fn fields<'a>(fields: impl IntoIterator<Item = (&'a String, &'a Value)>) -> String {
     let is_boilerplate = |name: &str| {
         BOILERPLATE_FIELDS.contains(&name)
             || BOILERPLATE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     };
-    let informative = all.into_iter().filter(|(name, _)| !is_boilerplate(name)).take(FIELDS_MAX);
+    let informative = fields.into_iter().filter(|(name, _)| !is_boilerplate(name)).take(FIELDS_MAX);
     let field = |(name, value): (&String, &Value)| {
         format!(" {name}={}", one_line(&value.to_string(), VALUE_MAX))
     };
@@ -159,7 +159,7 @@ mod tests {
     fn finds_innermost_application_frame() {
         let check = |stack: &str, expect: Option<&str>| {
             let attributes = Map::from_iter([("exception.stacktrace".to_owned(), stack.into())]);
-            assert_eq!(frame(&attributes).as_deref(), expect);
+            assert_eq!(stack_frame(&attributes).as_deref(), expect);
         };
         let python = r#"Traceback (most recent call last):
   File "/app/main.py", line 30, in order

@@ -36,8 +36,8 @@ pub fn trace_lines<'a>(
         let apps: BTreeSet<&str> = trace.spans.iter().map(|span| &*span.app).collect();
         let mut found = Vec::new();
         // App names in spans are untrusted and become paths, so only known apps are searched.
-        let known = reader.services()?;
-        for app in apps.into_iter().filter(|app| known.contains_key(*app)).take(APPS_MAX) {
+        let known_apps = reader.services()?;
+        for app in apps.into_iter().filter(|app| known_apps.contains_key(*app)).take(APPS_MAX) {
             let time = start_us..=end_us.saturating_add(TRACE_GRACE_US);
             found.extend(
                 lines_between(reader, LogQuery::new(app), time, &|line| mentions(line, &id))

@@ -11,18 +11,18 @@ pub const DUPLICATE_WINDOW_US: u64 = 2_000_000;
 
 /// Removes the record that was printed as `line`, if any. `logs` must be sorted oldest first.
 pub fn drop_printed(logs: &mut Vec<Log>, line: &LogLine) {
-    let from =
+    let window_start =
         logs.partition_point(|log| log.at_us.saturating_add(DUPLICATE_WINDOW_US) < line.at_us);
     let is_near = |log: &&Log| log.at_us <= line.at_us + DUPLICATE_WINDOW_US;
     // Prefer the longest match: `INFO order paid` contains both `order` and `order paid`.
     let mut best: Option<(usize, usize)> = None;
-    for (index, log) in logs[from..].iter().take_while(is_near).enumerate() {
+    for (index, log) in logs[window_start..].iter().take_while(is_near).enumerate() {
         if best.is_none_or(|(_, len)| len < log.text.len()) && is_printed_as(log, line) {
             best = Some((index, log.text.len()));
         }
     }
     if let Some((index, _)) = best {
-        logs.remove(from + index);
+        logs.remove(window_start + index);
     }
 }
 
@@ -57,10 +57,10 @@ pub fn as_lines(log: &Log) -> Vec<LogLine> {
     let exception =
         details::exception_summary(&log.attributes).map(|exception| format!(": {exception}"));
     let fields = details::fields(&log.attributes);
-    let first = split(&log.text).next().unwrap_or_default();
+    let first = split_lines(&log.text).next().unwrap_or_default();
     // An exception's message may have several lines too.
     let message = format!("{first}{}", exception.unwrap_or_default());
-    let mut message = split(&message);
+    let mut message = split_lines(&message);
     let head = as_line(log, format!("{}{fields}", message.next().unwrap_or_default()));
     let stack = log.attributes.get("exception.stacktrace").and_then(Value::as_str);
     let continuation = |text: &str| LogLine {
@@ -68,13 +68,14 @@ pub fn as_lines(log: &Log) -> Vec<LogLine> {
         fields: Default::default(),
         ..as_line(log, text.to_owned())
     };
-    let rest = message.chain(split(&log.text).skip(1)).chain(split(stack.unwrap_or_default()));
+    let rest =
+        message.chain(split_lines(&log.text).skip(1)).chain(split_lines(stack.unwrap_or_default()));
     std::iter::once(head).chain(rest.map(continuation)).collect()
 }
 
 /// Splits `text` into lines. A carriage return also ends a line, or it would hide the preceding
 /// text.
-fn split(text: &str) -> impl Iterator<Item = &str> {
+fn split_lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'))
 }
 

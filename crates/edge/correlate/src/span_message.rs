@@ -35,16 +35,16 @@ pub fn messages_by_span(
 
 impl SpanMessage {
     /// `known` holds the exceptions that span events already report.
-    fn from_record(log: Log, known: &HashSet<String>) -> Self {
+    fn from_record(log: Log, reported_exceptions: &HashSet<String>) -> Self {
         let (prefix, level) = match log.severity {
             17.. => ("ERROR ", Some(LogLevel::Error)),
             13..17 => ("WARN ", Some(LogLevel::Warn)),
             _ => ("", None),
         };
-        let is_known =
-            details::exception_key(&log.attributes).is_some_and(|it| known.contains(&it));
+        let is_known = details::exception_key(&log.attributes)
+            .is_some_and(|it| reported_exceptions.contains(&it));
         let exception = details::exception_summary(&log.attributes).filter(|_| !is_known);
-        let frame = exception.as_ref().and_then(|_| details::frame(&log.attributes));
+        let frame = exception.as_ref().and_then(|_| details::stack_frame(&log.attributes));
         let exception = exception.map_or_else(String::new, |exception| format!(": {exception}"));
         let text = format!("{prefix}{}{exception}{}", log.text, details::fields(&log.attributes));
         Self { at_us: log.at_us, span: log.span_id, service: log.service, text, level, frame }
@@ -73,7 +73,7 @@ impl SpanMessage {
         let is_exception = event.name == "exception";
         let text = details::exception_summary(&event.attributes)
             .unwrap_or_else(|| format!("{}{}", event.name, details::fields(&event.attributes)));
-        let frame = details::frame(&event.attributes);
+        let frame = details::stack_frame(&event.attributes);
         let level = is_exception.then_some(LogLevel::Error);
         Self { at_us: event.at_us, span: None, service: service.to_owned(), text, level, frame }
     }
@@ -87,8 +87,9 @@ fn deduplicate(spans: &[Span], logs: Vec<Log>, mut printed: Vec<LogLine>) -> Vec
         }
     }
     let events = spans.iter().flat_map(|span| &span.events);
-    let known = events.filter_map(|event| details::exception_key(&event.attributes)).collect();
-    let logged = logs.into_iter().map(|log| SpanMessage::from_record(log, &known));
+    let reported_exceptions =
+        events.filter_map(|event| details::exception_key(&event.attributes)).collect();
+    let logged = logs.into_iter().map(|log| SpanMessage::from_record(log, &reported_exceptions));
     logged.chain(printed.into_iter().map(SpanMessage::from_line)).collect()
 }
 
@@ -99,10 +100,10 @@ fn assign_to_spans(spans: &[Span], messages: Vec<SpanMessage>) -> HashMap<usize,
         spans.iter().enumerate().map(|(index, span)| (span.span_id, index)).collect();
     let mut by_span: HashMap<usize, Vec<SpanMessage>> = HashMap::new();
     for message in messages {
-        let named = message.span.and_then(|span| by_id.get(&span).copied());
-        let is_during =
+        let explicit_span = message.span.and_then(|span| by_id.get(&span).copied());
+        let has_started =
             |span: &Span| span.service == message.service && span.start_us <= message.at_us;
-        let index = named.or_else(|| spans.iter().rposition(is_during)).unwrap_or(0);
+        let index = explicit_span.or_else(|| spans.iter().rposition(has_started)).unwrap_or(0);
         by_span.entry(index).or_default().push(message);
     }
     for (index, span) in spans.iter().enumerate().filter(|(_, span)| !span.events.is_empty()) {
