@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use crate::join::LineJoiner;
 use crate::line::LogLine;
-use crate::segment::{segment_path, segments};
+use crate::segment::{list_segments, segment_path};
 use crate::segment_reader::SegmentReader;
 
 /// The maximum number of finished segments kept open. The one that grew least recently is closed
@@ -29,7 +29,7 @@ pub(crate) struct SlotCursor {
     finished: Vec<SegmentReader>,
     /// The lowest segment still to read.
     next_sequence: u64,
-    last: Option<LastRecord>,
+    last_record: Option<LastRecord>,
     /// The position at which reading stops.
     end: Option<EndPosition>,
 }
@@ -62,16 +62,16 @@ struct EndPosition {
 impl SlotCursor {
     /// Creates a cursor at the slot's oldest record. With `whole`, a line that was returned in part
     /// is returned again in full once it is complete.
-    pub(crate) fn new(directory: PathBuf, service: String, slot: u32, whole: bool) -> Self {
+    pub(crate) fn new(directory: PathBuf, service: String, slot: u32, whole_lines: bool) -> Self {
         Self {
-            joiner: LineJoiner::new(service.clone(), slot, whole),
+            joiner: LineJoiner::new(service.clone(), slot, whole_lines),
             directory,
             service,
             slot,
             segment: None,
             finished: Vec::new(),
             next_sequence: 0,
-            last: None,
+            last_record: None,
             end: None,
         }
     }
@@ -79,7 +79,7 @@ impl SlotCursor {
     /// Seeks to the last `lines` lines, or slightly before them.
     pub(crate) fn seek_tail(&mut self, lines: usize) -> io::Result<()> {
         let mut remaining = lines;
-        for sequence in segments(&self.directory)?.into_iter().rev() {
+        for sequence in list_segments(&self.directory)?.into_iter().rev() {
             let Some(mut segment) = SegmentReader::open(&self.directory, sequence)? else { break };
             let (start, found) = segment.tail_start(remaining)?;
             remaining = remaining.saturating_sub(found);
@@ -96,7 +96,7 @@ impl SlotCursor {
 
     /// Skips the segments whose records are all older than `since_us`.
     pub(crate) fn seek_since(&mut self, since_us: u64) -> io::Result<()> {
-        for sequence in segments(&self.directory)?.into_iter().rev() {
+        for sequence in list_segments(&self.directory)?.into_iter().rev() {
             let Some(mut segment) = SegmentReader::open(&self.directory, sequence)? else { break };
             self.next_sequence = sequence;
             // If this segment starts before `since_us`, older segments are not needed.
@@ -112,8 +112,8 @@ impl SlotCursor {
     /// prints faster than it reads.
     pub(crate) fn set_end(&mut self) -> io::Result<()> {
         let mut end = EndPosition { sequence: 0, offset: 0 };
-        if let Some(&newest) = segments(&self.directory)?.last() {
-            end = EndPosition { sequence: newest, offset: self.length(newest)? };
+        if let Some(&newest) = list_segments(&self.directory)?.last() {
+            end = EndPosition { sequence: newest, offset: self.segment_length(newest)? };
         }
         self.end = Some(end);
         Ok(())
@@ -121,18 +121,18 @@ impl SlotCursor {
 
     /// Opens the skipped segments, so that records appended to them later are read too.
     pub(crate) fn watch_skipped(&mut self) -> io::Result<()> {
-        for sequence in segments(&self.directory)? {
+        for sequence in list_segments(&self.directory)? {
             if sequence < self.next_sequence
                 && let Some(mut skipped) = SegmentReader::open(&self.directory, sequence)?
             {
-                skipped.seek_end(self.length(sequence)?)?;
+                skipped.seek_end(self.segment_length(sequence)?)?;
                 self.keep_open(skipped);
             }
         }
         Ok(())
     }
 
-    fn length(&self, sequence: u64) -> io::Result<u64> {
+    fn segment_length(&self, sequence: u64) -> io::Result<u64> {
         match fs::metadata(segment_path(&self.directory, sequence)) {
             Ok(metadata) => Ok(metadata.len()),
             // The segment was rotated out.
@@ -150,9 +150,9 @@ impl SlotCursor {
     pub(crate) fn next(&mut self) -> io::Result<Option<LogLine>> {
         loop {
             let Some(segment) = &mut self.segment else {
-                let grown = self.next_from_finished()?;
-                if grown.is_some() {
-                    return Ok(grown);
+                let appended_line = self.next_from_finished()?;
+                if appended_line.is_some() {
+                    return Ok(appended_line);
                 }
                 match self.open_next_segment()? {
                     NextSegment::Gap(notice) => return Ok(Some(notice)),
@@ -166,25 +166,25 @@ impl SlotCursor {
             if self.end.is_some_and(|end| end.is_reached(sequence, segment.offset())) {
                 return Ok(self.joiner.next_partial(true));
             }
-            let line = next_line(segment, &mut self.joiner, &mut self.last)?;
+            let line = next_line(segment, &mut self.joiner, &mut self.last_record)?;
             if line.is_some() {
                 return Ok(line);
             }
-            if segments(&self.directory)?.last().is_none_or(|&newest| newest <= sequence) {
-                let grown = self.next_from_finished()?;
+            if list_segments(&self.directory)?.last().is_none_or(|&newest| newest <= sequence) {
+                let appended_line = self.next_from_finished()?;
                 let unfinished = || self.joiner.next_partial(self.end.is_some());
-                return Ok(grown.or_else(unfinished));
+                return Ok(appended_line.or_else(unfinished));
             }
             // A writer starts a new segment only after its last record in this one. So if a read
             // after seeing the new segment finds nothing, that writer has finished this one. Other
             // writers may still append to it.
-            let line = next_line(segment, &mut self.joiner, &mut self.last)?;
+            let line = next_line(segment, &mut self.joiner, &mut self.last_record)?;
             if line.is_some() {
                 return Ok(line);
             }
             self.next_sequence = sequence + 1;
-            let read = self.segment.take().expect("a segment is open");
-            self.keep_open(read);
+            let finished_segment = self.segment.take().expect("a segment is open");
+            self.keep_open(finished_segment);
         }
     }
 
@@ -194,7 +194,8 @@ impl SlotCursor {
             return Ok(None);
         }
         for index in (0..self.finished.len()).rev() {
-            let line = next_line(&mut self.finished[index], &mut self.joiner, &mut self.last)?;
+            let line =
+                next_line(&mut self.finished[index], &mut self.joiner, &mut self.last_record)?;
             if line.is_some() {
                 let grown = self.finished.remove(index);
                 self.finished.push(grown);
@@ -212,11 +213,12 @@ impl SlotCursor {
     }
 
     fn open_next_segment(&mut self) -> io::Result<NextSegment> {
-        let next =
-            segments(&self.directory)?.into_iter().find(|&sequence| sequence >= self.next_sequence);
+        let next = list_segments(&self.directory)?
+            .into_iter()
+            .find(|&sequence| sequence >= self.next_sequence);
         let Some(sequence) = next else { return Ok(NextSegment::Exhausted) };
         let removed = sequence - std::mem::replace(&mut self.next_sequence, sequence);
-        if let (Some(last), 1..) = (&self.last, removed) {
+        if let (Some(last), 1..) = (&self.last_record, removed) {
             let megabytes = (removed * last.segment_bytes).div_ceil(1 << 20);
             let text = format!(
                 "lines are missing here, about {megabytes} MiB: they were rotated out before \

@@ -29,7 +29,7 @@ pub fn trace_id(word: &str) -> Option<String> {
 /// Tracks the last level in each stream of a slot, which continuation lines inherit.
 #[derive(Debug, Default)]
 pub(crate) struct LevelTracker {
-    last: Vec<(String, LogStream, Option<LogLevel>)>,
+    last_levels: Vec<(String, LogStream, Option<LogLevel>)>,
 }
 
 impl LogFilter {
@@ -59,13 +59,13 @@ impl LevelTracker {
         let is_same = |(instance, stream, _): &(String, LogStream, _)| {
             *instance == line.instance && *stream == line.stream
         };
-        let index = self.last.iter().position(is_same).unwrap_or_else(|| {
+        let index = self.last_levels.iter().position(is_same).unwrap_or_else(|| {
             // A slot's instances run one after another, so the others have exited.
-            self.last.retain(|(instance, ..)| *instance == line.instance);
-            self.last.push((line.instance.clone(), line.stream, None));
-            self.last.len() - 1
+            self.last_levels.retain(|(instance, ..)| *instance == line.instance);
+            self.last_levels.push((line.instance.clone(), line.stream, None));
+            self.last_levels.len() - 1
         });
-        let last = &mut self.last[index].2;
+        let last = &mut self.last_levels[index].2;
         if line.level.is_some() || !is_continuation(&line.text) {
             *last = line.level.or_else(|| detect_level(&line.text));
         }

@@ -4,7 +4,7 @@
 //! means that the instance paused mid-line, so that part can be shown right away.
 
 use crate::line::LogLine;
-use crate::record::{LogStream, PIECE_BYTES_MIN, SegmentRecord};
+use crate::record::{LogStream, SPLIT_PART_BYTES_MIN, SegmentRecord};
 
 /// The maximum buffered length of a line. The rest is emitted as a separate line.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
@@ -15,9 +15,9 @@ pub(crate) struct LineJoiner {
     service: String,
     slot: u32,
     /// Whether to emit a completed line in full, even if its start was already emitted.
-    whole: bool,
+    whole_lines: bool,
     /// At most one per instance and stream, so the list is short.
-    open: Vec<OpenLine>,
+    open_lines: Vec<OpenLine>,
 }
 
 #[derive(Debug)]
@@ -36,26 +36,26 @@ struct OpenLine {
 }
 
 impl LineJoiner {
-    pub(crate) fn new(service: String, slot: u32, whole: bool) -> Self {
-        Self { service, slot, whole, open: Vec::new() }
+    pub(crate) fn new(service: String, slot: u32, whole_lines: bool) -> Self {
+        Self { service, slot, whole_lines, open_lines: Vec::new() }
     }
 
     /// Adds a record, and returns the line that it completes, if any.
     pub(crate) fn push(&mut self, record: &SegmentRecord<'_>) -> Option<LogLine> {
         let is_same =
             |line: &OpenLine| line.stream == record.stream && line.instance == record.instance;
-        let found = self.open.iter().position(is_same);
+        let found = self.open_lines.iter().position(is_same);
         if found.is_none() && !record.continues {
             return Some(LogLine::new(&self.service, self.slot, record, false));
         }
         let mut line = match found {
-            Some(index) => self.open.swap_remove(index),
+            Some(index) => self.open_lines.swap_remove(index),
             None => OpenLine::new(record),
         };
         line.text.extend_from_slice(record.line);
         line.at_us = record.at_us;
         line.emitted = false;
-        line.paused = record.line.len() < PIECE_BYTES_MIN;
+        line.paused = record.line.len() < SPLIT_PART_BYTES_MIN;
         if !record.continues {
             return Some(self.line(&line, false));
         }
@@ -64,7 +64,7 @@ impl LineJoiner {
             line.text.clear();
             line.continued = true;
         }
-        self.open.push(line);
+        self.open_lines.push(line);
         full
     }
 
@@ -73,11 +73,11 @@ impl LineJoiner {
     pub(crate) fn next_partial(&mut self, all: bool) -> Option<LogLine> {
         let is_due =
             |line: &OpenLine| !line.emitted && !line.text.is_empty() && (all || line.paused);
-        let index = self.open.iter().position(is_due)?;
-        let emitted = self.line(&self.open[index], true);
-        let line = &mut self.open[index];
+        let index = self.open_lines.iter().position(is_due)?;
+        let emitted = self.line(&self.open_lines[index], true);
+        let line = &mut self.open_lines[index];
         line.emitted = true;
-        if !self.whole {
+        if !self.whole_lines {
             line.text.clear();
             line.continued = true;
         }
@@ -114,8 +114,8 @@ impl OpenLine {
 mod tests {
     use super::*;
 
-    fn joiner(whole: bool) -> LineJoiner {
-        LineJoiner::new("web".into(), 0, whole)
+    fn joiner(whole_lines: bool) -> LineJoiner {
+        LineJoiner::new("web".into(), 0, whole_lines)
     }
 
     fn record<'a>(stream: LogStream, line: &'a [u8], continues: bool) -> SegmentRecord<'a> {
@@ -125,14 +125,17 @@ mod tests {
     #[test]
     fn joins_records_before_parsing_json() {
         let mut joiner = joiner(false);
-        let text = format!(r#"{{"msg":"ü{}","n":1}}"#, "x".repeat(PIECE_BYTES_MIN));
+        let text = format!(r#"{{"msg":"ü{}","n":1}}"#, "x".repeat(SPLIT_PART_BYTES_MIN));
         // Split inside a character, as the first release did.
         let (first, rest) = text.as_bytes().split_at(9);
         assert_eq!(joiner.push(&record(LogStream::Stdout, first, true)), None);
         let other = joiner.push(&record(LogStream::Stderr, b"between", false)).unwrap();
         assert_eq!(other.text, "between");
         let line = joiner.push(&record(LogStream::Stdout, rest, false)).unwrap();
-        assert_eq!((line.text.len(), line.fields["n"].as_u64()), (PIECE_BYTES_MIN + 2, Some(1)));
+        assert_eq!(
+            (line.text.len(), line.fields["n"].as_u64()),
+            (SPLIT_PART_BYTES_MIN + 2, Some(1))
+        );
         assert!(line.text.starts_with('ü') && !line.continues && !line.continued);
     }
 
@@ -161,7 +164,7 @@ mod tests {
     #[test]
     fn holds_back_line_split_for_length() {
         let mut joiner = joiner(false);
-        let piece = vec![b'x'; PIECE_BYTES_MIN];
+        let piece = vec![b'x'; SPLIT_PART_BYTES_MIN];
         joiner.push(&record(LogStream::Stdout, &piece, true));
         assert_eq!(joiner.next_partial(false), None);
         assert!(joiner.next_partial(true).is_some_and(|line| line.continues));
@@ -170,7 +173,7 @@ mod tests {
     #[test]
     fn bounds_memory_for_endless_line() {
         let mut joiner = joiner(false);
-        let piece = vec![b'x'; PIECE_BYTES_MIN];
+        let piece = vec![b'x'; SPLIT_PART_BYTES_MIN];
         let mut emitted = 0;
         for _ in 0..=BUFFERED_BYTES_MAX / piece.len() {
             let line = joiner.push(&record(LogStream::Stdout, &piece, true));

@@ -52,13 +52,13 @@ impl LogQuery {
 /// Reads the logs kept in a data directory. Needs no daemon.
 #[derive(Clone, Debug)]
 pub struct LogReader {
-    logs: PathBuf,
+    logs_dir: PathBuf,
 }
 
 impl LogReader {
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
-        Self { logs: data_dir.join("logs") }
+        Self { logs_dir: data_dir.join("logs") }
     }
 
     /// Returns the services that have logs, by app, whether or not they are running.
@@ -66,7 +66,7 @@ impl LogReader {
     /// # Errors
     /// Fails if the data directory cannot be read.
     pub fn services(&self) -> io::Result<BTreeMap<String, BTreeSet<String>>> {
-        let apps = directories(&self.logs)?.into_iter().map(|(app, directory)| {
+        let apps = directories(&self.logs_dir)?.into_iter().map(|(app, directory)| {
             let services = directories(&directory)?.into_iter().map(|(service, _)| service);
             Ok((app, services.collect()))
         });
@@ -80,10 +80,10 @@ impl LogReader {
     pub fn query(&self, query: LogQuery) -> io::Result<LogLines> {
         let (sender, lines) = mpsc::channel(CHANNEL_CAPACITY);
         let (cancelled, cancel) = synod_sys::spawn::pipe()?;
-        let mut merge = SlotMerger::new(self.logs.clone(), query)?;
+        let mut merger = SlotMerger::new(self.logs_dir.clone(), query)?;
         // Reading and watching files blocks, so use a thread. It exits when `LogLines` is dropped.
         std::thread::Builder::new().name("synod-logs".into()).spawn(move || {
-            if let Err(error) = merge.run(&sender, &cancelled) {
+            if let Err(error) = merger.run(&sender, &cancelled) {
                 let _ = sender.blocking_send(Err(error));
             }
         })?;
@@ -113,7 +113,7 @@ impl LogLines {
 
 /// Merges the slots of a query by time.
 struct SlotMerger {
-    logs: PathBuf,
+    logs_dir: PathBuf,
     query: LogQuery,
     slots: BTreeMap<PathBuf, SlotReader>,
     watch: Option<DirectoryWatch>,
@@ -130,9 +130,9 @@ struct SlotReader {
 struct ReceiverDropped;
 
 impl SlotMerger {
-    fn new(logs: PathBuf, query: LogQuery) -> io::Result<Self> {
+    fn new(logs_dir: PathBuf, query: LogQuery) -> io::Result<Self> {
         let watch = if query.follow { Some(DirectoryWatch::new()?) } else { None };
-        Ok(Self { logs, query, slots: BTreeMap::new(), watch })
+        Ok(Self { logs_dir, query, slots: BTreeMap::new(), watch })
     }
 
     fn run(
@@ -173,18 +173,19 @@ impl SlotMerger {
     ) -> io::Result<Result<(), ReceiverDropped>> {
         let Some(tail) = self.query.tail else { return self.send_all(sender) };
         let tail = tail.min(TAIL_LINES_MAX);
-        let mut last = VecDeque::new();
+        let mut tail_lines = VecDeque::new();
         // Synod's own notices do not count toward the tail.
         let is_printed = |line: &LogLine| line.stream != LogStream::Synod;
         let mut printed = 0;
         while let Some(line) = self.next(sender)? {
             printed += usize::from(is_printed(&line));
-            last.push_back(line);
+            tail_lines.push_back(line);
             while printed > tail {
-                printed -= usize::from(last.pop_front().is_some_and(|line| is_printed(&line)));
+                printed -=
+                    usize::from(tail_lines.pop_front().is_some_and(|line| is_printed(&line)));
             }
         }
-        for line in last {
+        for line in tail_lines {
             if sender.blocking_send(Ok(line)).is_err() {
                 return Ok(Err(ReceiverDropped));
             }
@@ -227,10 +228,10 @@ impl SlotMerger {
     fn find_slots(&mut self, start: StartPosition) -> io::Result<()> {
         // Watch each directory before listing it, so that no new entry is missed.
         if let Some(watch) = &self.watch {
-            fs::create_dir_all(&self.logs)?;
-            watch.add(&self.logs)?;
+            fs::create_dir_all(&self.logs_dir)?;
+            watch.add(&self.logs_dir)?;
         }
-        let app = self.logs.join(&self.query.app);
+        let app = self.logs_dir.join(&self.query.app);
         self.watch_if_exists(&app)?;
         for (service, directory) in directories(&app)? {
             let services = &self.query.services;

@@ -10,7 +10,7 @@
 //! Readers ignore a record until its line break is written.
 //!
 //! A line is split into several records if it is too long, or if the instance paused mid-line. Only
-//! the first kind of part reaches [`PIECE_BYTES_MIN`], which lets readers distinguish the two.
+//! the first kind of part reaches [`SPLIT_PART_BYTES_MIN`], which lets readers distinguish the two.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ pub enum LogStream {
 pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
 /// The minimum length of a part of a line that was split for length. Splits respect UTF-8
 /// characters, which have at most four bytes.
-pub(crate) const PIECE_BYTES_MIN: usize = LINE_BYTES_MAX - 3;
+pub(crate) const SPLIT_PART_BYTES_MIN: usize = LINE_BYTES_MAX - 3;
 
 /// Returns the length of the first `max` bytes of `text`, less any incomplete UTF-8 character at
 /// the end. Invalid UTF-8 is not trimmed.

@@ -33,7 +33,7 @@ pub(crate) fn segment_path(directory: &Path, sequence: u64) -> PathBuf {
 }
 
 /// Returns the segment numbers in a directory, oldest first, or none if it does not exist.
-pub(crate) fn segments(directory: &Path) -> io::Result<Vec<u64>> {
+pub(crate) fn list_segments(directory: &Path) -> io::Result<Vec<u64>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,

@@ -52,10 +52,10 @@ impl SegmentReader {
     pub(crate) fn seek_end(&mut self, length: u64) -> io::Result<()> {
         // This may land inside a record, but a line break follows.
         self.seek(length.saturating_sub(RECORD_BYTES_MAX as u64));
-        while let Some(line) = self.line_length()?
-            && self.offset + (line as u64) < length
+        while let Some(line_length) = self.line_length()?
+            && self.offset + (line_length as u64) < length
         {
-            self.skip_line(line);
+            self.skip_line(line_length);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::cursor::SlotCursor;
 use crate::record::LINE_BYTES_MAX;
-use crate::segment::segments;
+use crate::segment::list_segments;
 
 struct TestLogs {
     data: TempDir,
@@ -53,7 +53,7 @@ fn query_all() -> LogQuery {
 }
 
 fn append(directory: &Path, bytes: &[u8]) {
-    let newest = *segments(directory).unwrap().last().unwrap();
+    let newest = *list_segments(directory).unwrap().last().unwrap();
     let path = super::segment::segment_path(directory, newest);
     OpenOptions::new().append(true).open(path).unwrap().write_all(bytes).unwrap();
 }
@@ -84,15 +84,19 @@ async fn rotates_segments_and_reads_across_them() {
     for number in 0..100 {
         writer.print(number * 1000, LogStream::Stdout, format!("line {number}\n").as_bytes());
     }
-    assert_eq!(segments(&logs.slot("web", 0)).unwrap().len(), 3);
-    let kept = logs.read(query_all()).await;
-    assert!(kept.len() >= 10 && kept.len() < 40, "{}", kept.len());
-    let first = 100 - kept.len();
+    assert_eq!(list_segments(&logs.slot("web", 0)).unwrap().len(), 3);
+    let retained_lines = logs.read(query_all()).await;
+    assert!(retained_lines.len() >= 10 && retained_lines.len() < 40, "{}", retained_lines.len());
+    let first = 100 - retained_lines.len();
     let expected: Vec<_> = (first..100).map(|number| format!("line {number}")).collect();
-    assert_eq!(kept, expected);
-    for tail in [0, 1, 7, 12, kept.len(), 1000] {
+    assert_eq!(retained_lines, expected);
+    for tail in [0, 1, 7, 12, retained_lines.len(), 1000] {
         let lines = logs.read(LogQuery { tail: Some(tail), ..query_all() }).await;
-        assert_eq!(lines, kept[kept.len() - tail.min(kept.len())..], "tail {tail}");
+        assert_eq!(
+            lines,
+            retained_lines[retained_lines.len() - tail.min(retained_lines.len())..],
+            "tail {tail}"
+        );
     }
     for since in [0, 85, 93, 99, 100] {
         let lines = logs.read(LogQuery { since_ms: Some(since), ..query_all() }).await;
@@ -108,10 +112,10 @@ async fn splits_large_batch_across_segments() {
     let mut writer = logs.writer("web", 0, limits);
     let lines: Vec<_> = (0..500).map(|number| format!("line {number}")).collect();
     writer.print(1, LogStream::Stdout, format!("{}\n", lines.join("\n")).as_bytes());
-    let kept = logs.read(query_all()).await;
-    assert!(kept.len() > 50 && kept.len() < 150, "{}", kept.len());
-    assert_eq!(kept, lines[500 - kept.len()..]);
-    for sequence in segments(&logs.slot("web", 0)).unwrap() {
+    let retained_lines = logs.read(query_all()).await;
+    assert!(retained_lines.len() > 50 && retained_lines.len() < 150, "{}", retained_lines.len());
+    assert_eq!(retained_lines, lines[500 - retained_lines.len()..]);
+    for sequence in list_segments(&logs.slot("web", 0)).unwrap() {
         let path = super::segment::segment_path(&logs.slot("web", 0), sequence);
         assert!(fs::metadata(path).unwrap().len() < 1100);
     }
@@ -122,7 +126,7 @@ async fn new_writer_appends_to_last_segment() {
     let logs = TestLogs::new();
     logs.print("web", 0, &[(1, "before")]);
     logs.print("web", 0, &[(2, "after")]);
-    assert_eq!(segments(&logs.slot("web", 0)).unwrap(), [0]);
+    assert_eq!(list_segments(&logs.slot("web", 0)).unwrap(), [0]);
     assert_eq!(logs.read(query_all()).await, ["before", "after"]);
 }
 
@@ -191,7 +195,8 @@ async fn incomplete_line_is_read_in_parts_then_whole() {
     let logs = TestLogs::new();
     let mut writer = logs.writer("web", 0, SegmentLimits::default());
     let mut follower = logs.query(LogQuery { follow: true, ..query_all() });
-    let mut probe = logs.query(LogQuery { follow: true, whole_lines: true, ..query_all() });
+    let mut whole_line_follower =
+        logs.query(LogQuery { follow: true, whole_lines: true, ..query_all() });
     // An incomplete character is held back, and so is a carriage return that may start a CRLF.
     for (printed, expected) in [(&b"fetching \xc3"[..], "fetching "), (b"\xbc 10%\r", "ü 10%")] {
         writer.print(1, LogStream::Stdout, printed);
@@ -201,7 +206,7 @@ async fn incomplete_line_is_read_in_parts_then_whole() {
         assert_eq!(writer.next_flush(), None);
         let part = follower.next().await.unwrap().unwrap();
         assert_eq!((part.text.as_str(), part.continues), (expected, true));
-        assert!(probe.next().await.unwrap().unwrap().text.ends_with(expected));
+        assert!(whole_line_follower.next().await.unwrap().unwrap().text.ends_with(expected));
     }
     assert_eq!(logs.read(query_all()).await, ["fetching ü 10%"]);
     writer.print(3, LogStream::Stderr, b"between\n");
@@ -213,7 +218,7 @@ async fn incomplete_line_is_read_in_parts_then_whole() {
     }
     let whole = ["between", "fetching ü 10%\r\r100%"];
     for text in whole {
-        assert_eq!(probe.next().await.unwrap().unwrap().text, text);
+        assert_eq!(whole_line_follower.next().await.unwrap().unwrap().text, text);
     }
     assert_eq!(logs.read(query_all()).await, whole);
     assert_eq!(logs.read(LogQuery { tail: Some(1), ..query_all() }).await, whole[1..]);
@@ -243,7 +248,7 @@ async fn tail_starts_at_line_boundary_across_segments() {
         writer.flush_partial(1, due);
     }
     writer.print(2, LogStream::Stdout, b"four\nnext\n");
-    assert!(segments(&logs.slot("web", 0)).unwrap().len() > 1);
+    assert!(list_segments(&logs.slot("web", 0)).unwrap().len() > 1);
     let lines = ["one two three four", "next"];
     for tail in 0..3 {
         let read = logs.read(LogQuery { tail: Some(tail), ..query_all() }).await;
@@ -260,20 +265,20 @@ async fn follows_all_writers_of_slot() {
     let mut old = logs.writer("web", 0, limits);
     old.print(1, LogStream::Stdout, b"old 0\n");
     let first = super::segment::segment_path(&logs.slot("web", 0), 0);
-    let mut released = OpenOptions::new().append(true).open(first).unwrap();
+    let mut first_release_writer = OpenOptions::new().append(true).open(first).unwrap();
     let mut early = logs.query(LogQuery { follow: true, ..query_all() });
     assert_eq!(early.next().await.unwrap().unwrap().text, "old 0");
     let mut followers = vec![early];
     let mut new = logs.writer("web", 0, limits);
     for round in 0..40 {
-        if followers.len() == 1 && segments(&logs.slot("web", 0)).unwrap().len() == 2 {
+        if followers.len() == 1 && list_segments(&logs.slot("web", 0)).unwrap().len() == 2 {
             let mut late = logs.query(LogQuery { follow: true, tail: Some(1), ..query_all() });
             late.next().await.unwrap().unwrap();
             followers.push(late);
         }
         new.print(2, LogStream::Stdout, format!("new {round}\n").as_bytes());
         old.print(2, LogStream::Stdout, format!("old {round}\n").as_bytes());
-        writeln!(released, "2 o web-0-0 released {round}").unwrap();
+        writeln!(first_release_writer, "2 o web-0-0 released {round}").unwrap();
         for follower in &mut followers {
             let mut texts = Vec::new();
             while texts.len() < 3 {
@@ -285,8 +290,8 @@ async fn follows_all_writers_of_slot() {
     }
     assert_eq!(followers.len(), 2);
     // Both current writers have moved on to retained segments.
-    let kept = logs.read(query_all()).await;
-    assert!(kept.ends_with(&["new 39".into(), "old 39".into()]), "{kept:?}");
+    let retained_lines = logs.read(query_all()).await;
+    assert!(retained_lines.ends_with(&["new 39".into(), "old 39".into()]), "{retained_lines:?}");
 }
 
 #[tokio::test]
@@ -341,7 +346,10 @@ async fn query_stops_at_initial_end() {
     for text in ["c", "d"] {
         writer.print(3_000, LogStream::Stdout, format!("{text}\n").as_bytes());
     }
-    assert!(segments(&slot).unwrap().len() > 1, "the later lines are in segments of their own");
+    assert!(
+        list_segments(&slot).unwrap().len() > 1,
+        "the later lines are in segments of their own"
+    );
     let rest = |cursor: &mut SlotCursor| -> Vec<String> {
         std::iter::from_fn(|| cursor.next().unwrap()).map(|line| line.text).collect()
     };

@@ -12,8 +12,10 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::record::{LINE_BYTES_MAX, LogStream, PIECE_BYTES_MIN, SegmentRecord, utf8_prefix_len};
-use crate::segment::{SegmentLimits, segment_path, segments};
+use crate::record::{
+    LINE_BYTES_MAX, LogStream, SPLIT_PART_BYTES_MIN, SegmentRecord, utf8_prefix_len,
+};
+use crate::segment::{SegmentLimits, list_segments, segment_path};
 
 /// The delay after which an unterminated line is written as a partial record.
 const PARTIAL_FLUSH_DELAY: Duration = Duration::from_secs(1);
@@ -28,8 +30,8 @@ pub struct LogWriter {
     stdout: PartialLine,
     stderr: PartialLine,
     /// The number of lines dropped since the last successful write, and the error.
-    missing: Option<(u64, String)>,
-    dropped: u64,
+    unreported_drops: Option<(u64, String)>,
+    dropped_lines: u64,
 }
 
 /// The unwritten part of a stream's unterminated line.
@@ -60,19 +62,19 @@ impl LogWriter {
             segment: None,
             stdout: PartialLine::default(),
             stderr: PartialLine::default(),
-            missing: None,
-            dropped: 0,
+            unreported_drops: None,
+            dropped_lines: 0,
         }
     }
 
     /// Returns the total number of lines dropped because of write errors.
     pub fn dropped(&self) -> u64 {
-        self.dropped
+        self.dropped_lines
     }
 
     /// Returns the error of the last write, if it failed.
     pub fn last_error(&self) -> Option<&str> {
-        self.missing.as_ref().map(|(_, reason)| reason.as_str())
+        self.unreported_drops.as_ref().map(|(_, reason)| reason.as_str())
     }
 
     /// Buffers output and writes the lines that it completes.
@@ -113,8 +115,8 @@ impl LogWriter {
             let rest = partial.text.split_off(flushable_len(&partial.text));
             let mut text = std::mem::replace(&mut partial.text, rest);
             // Keep the last record short, so that readers do not think it was split for length.
-            if text.len() >= PIECE_BYTES_MIN {
-                let rest = text.split_off(utf8_prefix_len(&text, PIECE_BYTES_MIN / 2));
+            if text.len() >= SPLIT_PART_BYTES_MIN {
+                let rest = text.split_off(utf8_prefix_len(&text, SPLIT_PART_BYTES_MIN / 2));
                 batch.push(at_us, stream, true, &self.instance, &text);
                 text = rest;
             }
@@ -158,18 +160,18 @@ impl LogWriter {
             match self.append(rest) {
                 Ok(written) => {
                     // The notice is the first record, so it has been written.
-                    self.missing = None;
+                    self.unreported_drops = None;
                     rest = &rest[written..];
                 }
                 Err(error) => {
                     let lines = rest.iter().filter(|&&byte| byte == b'\n').count() as u64;
-                    let (before, lines) = match &self.missing {
+                    let (before, lines) = match &self.unreported_drops {
                         // Do not count the notice itself as a dropped line.
                         Some((before, _)) => (*before, lines - 1),
                         None => (0, lines),
                     };
-                    self.dropped += lines;
-                    self.missing = Some((before + lines, error.to_string()));
+                    self.dropped_lines += lines;
+                    self.unreported_drops = Some((before + lines, error.to_string()));
                     return;
                 }
             }
@@ -178,7 +180,7 @@ impl LogWriter {
 
     /// Prepends a notice about dropped lines, if there are any.
     fn with_notice(&self, at_us: u64, batch: RecordBatch) -> RecordBatch {
-        let Some((lines, reason)) = &self.missing else { return batch };
+        let Some((lines, reason)) = &self.unreported_drops else { return batch };
         let text = format!("{lines} lines are missing here: {reason}");
         let mut with_notice = RecordBatch::default();
         with_notice.push(at_us, LogStream::Synod, false, &self.instance, text.as_bytes());
@@ -190,7 +192,7 @@ impl LogWriter {
     /// written.
     fn append(&mut self, records: &[u8]) -> io::Result<usize> {
         let limit = self.limits.segment_bytes;
-        let segment = self.open()?;
+        let segment = self.active_segment()?;
         let capacity = usize::try_from(limit.saturating_sub(segment.bytes)).unwrap_or(usize::MAX);
         let last_fitting = capacity.saturating_sub(1).min(records.len());
         let end = records[last_fitting..].iter().position(|&byte| byte == b'\n');
@@ -209,25 +211,25 @@ impl LogWriter {
     }
 
     /// Returns the segment to write to, rotating if needed.
-    fn open(&mut self) -> io::Result<&mut ActiveSegment> {
+    fn active_segment(&mut self) -> io::Result<&mut ActiveSegment> {
         let is_current = match &mut self.segment {
             Some(segment) => segment.is_current(&self.directory, self.limits)?,
             None => false,
         };
         if !is_current {
             // Close the old segment first, so that a failure leaves none open.
-            let after = self.segment.take().map(|segment| segment.sequence + 1);
-            let segment = self.next_segment(after)?;
+            let min_sequence = self.segment.take().map(|segment| segment.sequence + 1);
+            let segment = self.next_segment(min_sequence)?;
             self.segment = Some(segment);
         }
         Ok(self.segment.as_mut().expect("set above"))
     }
 
-    fn next_segment(&self, at_least: Option<u64>) -> io::Result<ActiveSegment> {
+    fn next_segment(&self, min_sequence: Option<u64>) -> io::Result<ActiveSegment> {
         fs::create_dir_all(&self.directory)?;
-        let present = segments(&self.directory)?;
+        let present = list_segments(&self.directory)?;
         let newest = present.last().copied().unwrap_or(0);
-        let mut segment = self.open_segment(newest.max(at_least.unwrap_or(0)))?;
+        let mut segment = self.open_segment(newest.max(min_sequence.unwrap_or(0)))?;
         if segment.bytes >= self.limits.segment_bytes {
             segment = self.open_segment(segment.sequence + 1)?;
         }
