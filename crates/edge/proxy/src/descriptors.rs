@@ -50,7 +50,8 @@ pub(crate) async fn admit_client(
     cancelled: impl Future<Output = ()>,
 ) -> io::Result<TcpStream> {
     static WARN_ONCE: Once = Once::new();
-    let is_low = |descriptor: RawFd| number(descriptor) < DescriptorLimits::current().clients;
+    let is_low =
+        |descriptor: RawFd| descriptor_number(descriptor) < DescriptorLimits::current().clients;
     if is_low(client.as_raw_fd()) {
         return Ok(client);
     }
@@ -74,13 +75,13 @@ pub(crate) async fn admit_client(
 
 /// Fails if an upstream connection uses a reserved descriptor.
 pub(crate) fn check_unreserved(endpoint: &impl AsRawFd) -> io::Result<()> {
-    if number(endpoint.as_raw_fd()) < DescriptorLimits::current().endpoints {
+    if descriptor_number(endpoint.as_raw_fd()) < DescriptorLimits::current().endpoints {
         return Ok(());
     }
     Err(io::Error::other("the gateway has too many open files"))
 }
 
-fn number(descriptor: RawFd) -> u64 {
+fn descriptor_number(descriptor: RawFd) -> u64 {
     u64::try_from(descriptor).expect("an open descriptor is not negative")
 }
 

@@ -9,20 +9,20 @@ use synod_task::Tasks;
 
 use crate::ListenerCounters;
 use crate::link::ReaderLink;
+use crate::proxy_state::ProxyState;
 use crate::reusable_timer::ReusableTimer;
-use crate::shared::ProxyState;
 
 /// The name of the public listener.
 pub(crate) const GATEWAY: &str = "gateway";
 
 /// State shared by the requests of one client connection.
 pub(crate) struct Downstream {
-    pub(crate) shared: Arc<ProxyState>,
+    pub(crate) proxy: Arc<ProxyState>,
     pub(crate) listener: Arc<str>,
     pub(crate) counters: Arc<ListenerCounters>,
     pub(crate) peer: IpAddr,
     /// The client's address, formatted for `X-Forwarded-For`.
-    pub(crate) peer_name: HeaderValue,
+    pub(crate) peer_header: HeaderValue,
     /// Whether the peer is a trusted proxy.
     pub(crate) is_trusted: bool,
     /// Enforces request deadlines.
@@ -36,7 +36,7 @@ pub(crate) struct Downstream {
 /// The state that a listener passes to each accepted connection.
 #[derive(Clone)]
 pub(crate) struct ListenerContext {
-    pub(crate) shared: Arc<ProxyState>,
+    pub(crate) proxy: Arc<ProxyState>,
     pub(crate) listener: Arc<str>,
     pub(crate) counters: Arc<ListenerCounters>,
     /// Cancelled to close the connections.
@@ -48,7 +48,7 @@ pub(crate) struct ListenerContext {
 
 impl ListenerContext {
     pub(crate) fn is_tcp(&self) -> bool {
-        let snapshot = self.shared.snapshot.load();
+        let snapshot = self.proxy.snapshot.load();
         matches!(snapshot.config.listener(&self.listener), Some(ListenerConfig::Tcp(_)))
     }
 }

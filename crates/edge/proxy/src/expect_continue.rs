@@ -22,7 +22,7 @@ const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Forwards the interim responses to `request` to its client.
 pub(crate) fn forward_interim_responses(request: &mut Request<RequestBody>, state: &RequestState) {
     let continue_tx = state.expects_continue.then(|| delay_until_continue(request.body_mut()));
-    let (client, number) = (state.http11.clone(), state.number);
+    let (client, request_number) = (state.http11_link.clone(), state.number);
     if continue_tx.is_none() && client.is_none() {
         return;
     }
@@ -30,7 +30,9 @@ pub(crate) fn forward_interim_responses(request: &mut Request<RequestBody>, stat
         match (response.status(), &continue_tx, &client) {
             (StatusCode::CONTINUE, Some(continue_tx), _) => drop(continue_tx.send_replace(true)),
             (StatusCode::CONTINUE | StatusCode::SWITCHING_PROTOCOLS, ..) | (_, _, None) => {}
-            (status, _, Some(link)) => link.interim.push(number, status, response.headers()),
+            (status, _, Some(link)) => {
+                link.interim.push(request_number, status, response.headers())
+            }
         }
     });
 }

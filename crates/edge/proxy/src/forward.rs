@@ -54,7 +54,7 @@ pub(crate) async fn forward(
     };
     let (parts, body) = request.into_parts();
     let mut state = RequestState::new(&parts, body, &downstream);
-    let number = state.number;
+    let request_number = state.number;
     let info = request_info(&downstream, &parts);
     let mut route = None;
     let (has_span, result) = {
@@ -80,8 +80,8 @@ pub(crate) async fn forward(
     };
     // This is a no-op after an accepted upgrade.
     if let Some(link) = &downstream.link {
-        link.resolve_upgrade(number, UpgradeStatus::Declined);
-        link.interim.finish(number).await;
+        link.resolve_upgrade(request_number, UpgradeStatus::Declined);
+        link.interim.finish(request_number).await;
     }
     downstream.counters.record_response(status);
     if status >= 500 {
@@ -99,8 +99,8 @@ pub(crate) async fn forward(
 
 /// Captures the request details for its span.
 fn request_info(downstream: &Downstream, parts: &Parts) -> RequestInfo {
-    let (started_at, shared) = (Instant::now(), &downstream.shared);
-    let trace = shared.spans.trace(&parts.headers, started_at, || shared.random());
+    let (started_at, proxy) = (Instant::now(), &downstream.proxy);
+    let trace = proxy.spans.trace(&parts.headers, started_at, || proxy.random());
     RequestInfo { started_at, method: parts.method.clone(), uri: parts.uri.clone(), trace }
 }
 
@@ -126,13 +126,13 @@ impl RecordingGuard<'_> {
 
     /// Counts the request and creates its span if sampled. Returns whether a span was created.
     fn record(&self, status: u16, cause: Option<(&'static str, &dyn Display)>) -> bool {
-        let shared = &self.downstream.shared;
+        let proxy = &self.downstream.proxy;
         let elapsed = self.info.started_at.elapsed();
         let counters =
-            self.route.as_ref().map_or(&shared.traffic.unrouted, |route| &*route.counters);
+            self.route.as_ref().map_or(&proxy.traffic.unrouted, |route| &*route.counters);
         counters.record(status, elapsed);
         let (instance, attempts) = (self.instance(), self.state.attempts);
-        shared.spans.record(
+        proxy.spans.record(
             self.info,
             &SpanOutcome { counters, instance, status, elapsed, attempts, cause },
         )
@@ -171,15 +171,15 @@ async fn handle(
     info: &RequestInfo,
     last_route: &mut Option<RouteMatch>,
 ) -> Result<Response<ResponseContent>, ErrorCause> {
-    let number = state.number;
+    let request_number = state.number;
     let mut is_websocket = false;
     if let Some(link) = &downstream.link {
-        if let Some(rejection) = link.head_error(number) {
+        if let Some(rejection) = link.head_error(request_number) {
             return Err(rejection.into());
         }
-        is_websocket = link.is_upgrade_pending(number);
+        is_websocket = link.is_upgrade_pending(request_number);
     }
-    let limits = downstream.shared.options.limits;
+    let limits = downstream.proxy.options.limits;
     let SanitizedRequest { host, is_forwarded } =
         sanitize(&mut parts, limits, downstream.is_trusted)?;
     state.set_target(&host, is_forwarded);
@@ -226,11 +226,11 @@ async fn handle(
     let (response, lease) = result.map_err(|cause| {
         let cause = reported_cause(cause, outbound.interrupted.take());
         // An invalid request body may be the real cause of the upstream failure.
-        let rejection = downstream.link.as_ref().and_then(|link| link.body_error(number));
+        let rejection = downstream.link.as_ref().and_then(|link| link.body_error(request_number));
         rejection.map_or(cause, ErrorCause::BadRequest)
     })?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return switch_protocols(downstream, number, route, response, upgrade);
+        return switch_protocols(downstream, request_number, route, response, upgrade);
     }
     let (mut parts, body) = response.into_parts();
     parts.version = Version::HTTP_11;
@@ -247,7 +247,7 @@ async fn handle(
         downstream.link.is_none() && content_type.is_some_and(has_grpc_trailers);
     let is_chunked = !parts.headers.contains_key(header::CONTENT_LENGTH) && is_unsized(&body);
     let mut body = UpstreamBody::new(body, lease, progress, deadline, drain_timer);
-    if let Some(link) = state.http11.as_ref().filter(|_| accepts_trailers && is_chunked) {
+    if let Some(link) = state.http11_link.as_ref().filter(|_| accepts_trailers && is_chunked) {
         body.set_trailer_slot(link.trailers.clone());
     }
     if has_grpc_trailers {
@@ -288,7 +288,7 @@ struct RouteMatch {
 
 impl RouteMatch {
     fn find(downstream: &Downstream, uri: &Uri, host: &HeaderValue) -> Result<Self, ErrorCause> {
-        let snapshot = downstream.shared.snapshot.load_full();
+        let snapshot = downstream.proxy.snapshot.load_full();
         // `OPTIONS *` has no path to normalize.
         let normalized = if uri.path() == "*" { "*".into() } else { normalize(uri.path())? };
         let path = as_matched(&normalized);
@@ -303,7 +303,7 @@ impl RouteMatch {
         };
         let route = table.find(host.name(), &path).ok_or_else(no_route)?;
         table.check_slashes(host.name(), &normalized, route)?;
-        let cluster = route.pick(downstream.shared.random()).ok_or_else(no_route)?;
+        let cluster = route.pick(downstream.proxy.random()).ok_or_else(no_route)?;
         let timeout = route.timeout;
         let counters = snapshot.counters(cluster, &route.name).clone();
         Ok(Self { snapshot, cluster, timeout, counters })
@@ -364,7 +364,7 @@ impl<'a> OutboundRequest<'a> {
         // Any remaining forwarding headers come from a trusted proxy. Added `X-Forwarded-*` headers
         // would contradict its `Forwarded`.
         if !headers.contains_key(header::FORWARDED) {
-            headers.entry(X_FORWARDED_FOR).or_insert_with(|| downstream.peer_name.clone());
+            headers.entry(X_FORWARDED_FOR).or_insert_with(|| downstream.peer_header.clone());
             let http = HeaderValue::from_static("http");
             headers.entry(X_FORWARDED_PROTO).or_insert(http);
             headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
@@ -396,7 +396,7 @@ impl<'a> OutboundRequest<'a> {
         route: &mut RouteMatch,
         downstream: &Downstream,
     ) -> Result<(Response<Incoming>, ConnectionLease), ErrorCause> {
-        let mut waiter = downstream.shared.hold.waiter(&downstream.tunnels);
+        let mut waiter = downstream.proxy.hold_queue.waiter(&downstream.tunnels);
         if let Some(max) = take_hold_timeout(&mut self.headers) {
             waiter.limit_timeout(max);
         }
@@ -404,7 +404,7 @@ impl<'a> OutboundRequest<'a> {
             let AttemptError { cause, retry } =
                 match self.try_endpoints(route, downstream, &mut waiter).await {
                     Ok(result) => return Ok(result),
-                    Err(failed) => failed,
+                    Err(attempt_error) => attempt_error,
                 };
             self.state.hold_cause = Some(cause.clone());
             let since = Instant::now();
@@ -436,14 +436,16 @@ impl<'a> OutboundRequest<'a> {
             let endpoint = route.pick()?;
             self.state.attempts.endpoint = Some(endpoint.index);
             waiter.wait_for_turn().await;
-            let failed = match endpoint.pool.lease(self.reuse).await {
+            let attempt_error = match endpoint.pool.lease(self.reuse).await {
                 Ok(mut lease) => {
                     waiter.release_permit();
                     let may_retry = lease.is_reused() && self.reuse != ReusePolicy::New;
                     match self.send(&endpoint, &mut lease, may_retry).await {
                         Ok(response) => return Ok((response, lease)),
-                        Err(failed) if failed.retry == RetryWindow::None => return Err(failed),
-                        Err(failed) => {
+                        Err(attempt_error) if attempt_error.retry == RetryWindow::None => {
+                            return Err(attempt_error);
+                        }
+                        Err(attempt_error) => {
                             downstream.counters.record_retry();
                             self.state.attempts.retries += 1;
                             // Move on to the next endpoint: if this one is exiting, a new
@@ -452,17 +454,17 @@ impl<'a> OutboundRequest<'a> {
                             if may_retry {
                                 continue;
                             }
-                            failed
+                            attempt_error
                         }
                     }
                 }
                 Err(CheckoutError::Overloaded) => endpoint.overloaded(),
                 Err(unavailable) => endpoint.connect_failed(unavailable.to_string()),
             };
-            tracing::debug!(cause = %failed.cause, "skipping endpoint");
+            tracing::debug!(cause = %attempt_error.cause, "skipping endpoint");
             endpoints_left = endpoints_left.saturating_sub(1);
             if endpoints_left == 0 || endpoint.pool.in_flight().is_closed() {
-                return Err(failed);
+                return Err(attempt_error);
             }
         }
     }
@@ -612,7 +614,7 @@ fn is_connection_closed(error: &hyper::Error) -> bool {
 /// connections.
 fn switch_protocols(
     downstream: &Downstream,
-    number: u64,
+    request_number: u64,
     route: &RouteMatch,
     mut response: Response<Incoming>,
     upgrade: Option<OnUpgrade>,
@@ -624,7 +626,7 @@ fn switch_protocols(
     };
     let endpoint = hyper::upgrade::on(&mut response);
     tunnel::spawn(&downstream.tunnels, client, endpoint, downstream.counters.track_request());
-    link.resolve_upgrade(number, UpgradeStatus::Accepted);
+    link.resolve_upgrade(request_number, UpgradeStatus::Accepted);
     let (mut parts, _) = response.into_parts();
     strip_response(&mut parts).map_err(|error| route.invalid_response(error.to_string()))?;
     parts.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));

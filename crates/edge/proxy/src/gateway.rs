@@ -5,7 +5,7 @@
 //! applied once the withdrawn endpoints have finished their requests. The loop is level-triggered:
 //! after compaction or an error it rereads the state, and never depends on seeing every change.
 //!
-//! An invalid object is skipped and listed in [`Gateway::status`]. The other objects still apply.
+//! An invalid object is skipped and listed in [`Gateway::rejected_objects`]. The other objects still apply.
 
 mod address_book;
 mod compile;
@@ -37,7 +37,7 @@ pub use self::routes::GatewayRoutes;
 use crate::downstream::GATEWAY;
 use crate::{ListenerStats, Proxy, ProxyBindError, ProxyOptions, RequestSpan, RouteStats};
 
-const FOLLOW: TaskKind = TaskKind::long_running("gateway");
+const SYNC_TASK: TaskKind = TaskKind::long_running("gateway");
 
 /// Listening sockets taken over from a previous gateway, by name.
 pub type InheritedListeners = BTreeMap<String, TcpListener>;
@@ -118,9 +118,9 @@ impl Gateway {
         tasks: Tasks,
     ) -> Result<Self, GatewayStartError> {
         // Load the routes before accepting, so that early requests do not get a spurious 404.
-        let mut follow = RangeWatcher::new(store.clone(), SYNOD, [KeyRange::all()]);
+        let mut watcher = RangeWatcher::new(store.clone(), SYNOD, [KeyRange::all()]);
         let mut mirror = StoreMirror::new(&store, &options.node);
-        mirror.apply(&follow.try_next().await?);
+        mirror.apply(&watcher.try_next().await?);
         let proxy = Proxy::start([], compile(&mirror).config, options.proxy, &tasks)?;
         let address =
             match inherited.remove(GATEWAY) {
@@ -139,7 +139,7 @@ impl Gateway {
             mirror,
             proxy: proxy.clone(),
             inherited,
-            bound: BTreeMap::new(),
+            bound_addresses: BTreeMap::new(),
             revisions: RevisionPublisher::new(Arc::clone(&routed), Arc::clone(&applied)),
             rejected: Arc::clone(&rejected),
             listeners: Arc::clone(&listeners),
@@ -149,7 +149,7 @@ impl Gateway {
         // Close the inherited listeners that are no longer needed.
         sync.inherited.clear();
         let sync_tasks = tasks.child();
-        sync_tasks.spawn(FOLLOW, sync.run(follow));
+        sync_tasks.spawn(SYNC_TASK, sync.run(watcher));
         Ok(Self { proxy, address, routed, applied, rejected, listeners, is_retired, sync_tasks })
     }
 
@@ -175,7 +175,7 @@ impl Gateway {
 
     /// Returns the objects that could not be applied.
     #[must_use]
-    pub fn status(&self) -> Vec<RejectedObject> {
+    pub fn rejected_objects(&self) -> Vec<RejectedObject> {
         self.rejected.borrow().clone()
     }
 
@@ -238,7 +238,7 @@ struct GatewaySync {
     mirror: StoreMirror,
     /// The previous gateway's listeners that are not in use yet.
     inherited: InheritedListeners,
-    bound: BTreeMap<AddressKey, SocketAddr>,
+    bound_addresses: BTreeMap<AddressKey, SocketAddr>,
     revisions: RevisionPublisher,
     rejected: Arc<watch::Sender<Vec<RejectedObject>>>,
     listeners: Arc<watch::Sender<BTreeMap<String, SocketAddr>>>,
@@ -246,17 +246,17 @@ struct GatewaySync {
 }
 
 impl GatewaySync {
-    async fn run(mut self, mut follow: RangeWatcher) {
+    async fn run(mut self, mut watcher: RangeWatcher) {
         loop {
             let update = tokio::select! {
                 biased;
                 () = self.revisions.publish_next() => continue,
-                update = follow.next() => update,
+                update = watcher.next() => update,
             };
             if !self.mirror.apply(&update) {
                 self.revisions.set_routed(self.mirror.revision());
             } else if let Err(error) = self.apply().await {
-                follow.resync(&error);
+                watcher.resync(&error);
             }
         }
     }
@@ -292,10 +292,10 @@ impl GatewaySync {
         &mut self,
         desired: &BTreeSet<AddressKey>,
     ) -> Result<(), StoreError> {
-        let stale = self.bound.keys().filter(|key| !desired.contains(*key));
+        let stale = self.bound_addresses.keys().filter(|key| !desired.contains(*key));
         let stale: Vec<_> = stale.cloned().collect();
         for key in stale {
-            self.bound.remove(&key);
+            self.bound_addresses.remove(&key);
             self.proxy.close_listener(&key.to_string());
         }
         self.mirror.prune_addresses(desired).await
@@ -304,15 +304,15 @@ impl GatewaySync {
     /// Binds the listener for `key` if necessary, and records its address. The inner error is a
     /// bind failure.
     async fn ensure_bound(&mut self, key: &AddressKey) -> Result<Result<(), String>, StoreError> {
-        let bound = match self.bound.get(key) {
+        let bound = match self.bound_addresses.get(key) {
             Some(bound) => *bound,
             None => match self.bind(key) {
                 Ok(bound) => bound,
                 Err(error) => return Ok(Err(error.to_string())),
             },
         };
-        self.bound.insert(key.clone(), bound);
-        let was_first = self.mirror.was_first(key);
+        self.bound_addresses.insert(key.clone(), bound);
+        let was_first = self.mirror.is_or_was_first_port(key);
         self.mirror.addresses.record(key, StableAddress { was_first, ..bound.into() }).await?;
         Ok(Ok(()))
     }

@@ -144,16 +144,16 @@ impl HoldWaiter<'_> {
         let mut generation = self.queue.generation.subscribe();
         let now = Instant::now();
         let started_at = *self.started_at.get_or_insert(now);
-        let until = match retry {
+        let deadline = match retry {
             RetryWindow::None => return false,
-            RetryWindow::Until(until) => until,
+            RetryWindow::Until(deadline) => deadline,
             RetryWindow::Within(window) => started_at + window,
         };
         if *generation.borrow() > tried_generation {
             return true;
         }
-        let until = until.min(started_at + self.timeout);
-        if now >= until || self.tasks.is_cancelled() {
+        let deadline = deadline.min(started_at + self.timeout);
+        if now >= deadline || self.tasks.is_cancelled() {
             return false;
         }
         if self.permit.is_none() {
@@ -162,7 +162,7 @@ impl HoldWaiter<'_> {
                 return false;
             }
         }
-        let retry_at = until.min(now + self.backoff);
+        let retry_at = deadline.min(now + self.backoff);
         self.backoff = BACKOFF.after(self.backoff);
         tokio::select! {
             biased;

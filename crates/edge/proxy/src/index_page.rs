@@ -54,7 +54,7 @@ pub(crate) fn serve_as_fallback(
     let Some(host) = host.filter(|host| is_for_browser && is_gateway_host(host)) else {
         return Err(cause);
     };
-    let snapshot = downstream.shared.snapshot.load();
+    let snapshot = downstream.proxy.snapshot.load();
     let Ok(page) = IndexPage::new(&snapshot.config, host.port()).render() else {
         return Err(cause);
     };

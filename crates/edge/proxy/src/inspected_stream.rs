@@ -39,7 +39,7 @@ pub(crate) struct InspectedStream {
     socket: TcpStream,
     /// Bytes received but not yet passed to hyper. The first `released` of them are validated.
     pending: BytesMut,
-    released: usize,
+    released_len: usize,
     stage: ReadStage,
     inspector: Http1Inspector,
     link: Arc<ReaderLink>,
@@ -105,7 +105,7 @@ impl InspectedStream {
         let released = initial_bytes.len();
         let this =
             Self::new(socket, initial_bytes, Arc::default(), options, ReadStage::Passthrough);
-        let mut this = Self { released, window_check: Some(check), ..this };
+        let mut this = Self { released_len: released, window_check: Some(check), ..this };
         if rejected_at.is_some() {
             this.reject_window();
         }
@@ -123,7 +123,7 @@ impl InspectedStream {
         Self {
             socket,
             pending,
-            released: 0,
+            released_len: 0,
             stage,
             inspector: Http1Inspector::new(options.limits),
             link,
@@ -141,7 +141,7 @@ impl InspectedStream {
 
     fn inspect_pending(&mut self) {
         let (released, status) = self.inspector.inspect(&self.pending);
-        self.released = released;
+        self.released_len = released;
         self.handle_status(status);
     }
 
@@ -168,24 +168,24 @@ impl InspectedStream {
     /// Appends the placeholder request to the bytes already released.
     fn reject_head(&mut self, error: BadRequestError) {
         self.link.reject_head(self.inspector.head_count(), error);
-        self.pending.truncate(self.released);
+        self.pending.truncate(self.released_len);
         self.pending.extend_from_slice(PLACEHOLDER_REQUEST);
-        self.released = self.pending.len();
+        self.released_len = self.pending.len();
         self.stage = ReadStage::Ended;
     }
 
     /// Makes hyper close the connection with `FLOW_CONTROL_ERROR`.
     fn reject_window(&mut self) {
         self.pending.extend_from_slice(WindowCheck::OVERFLOW.as_flattened());
-        self.released = self.pending.len();
+        self.released_len = self.pending.len();
         self.stage = ReadStage::Ended;
     }
 
     fn copy_released(&mut self, buf: &mut ReadBuf<'_>) {
-        let count = self.released.min(buf.remaining());
+        let count = self.released_len.min(buf.remaining());
         buf.put_slice(&self.pending[..count]);
         self.pending.advance(count);
-        self.released -= count;
+        self.released_len -= count;
     }
 
     /// Inspects the bytes in `buf` from `start` on, and leaves only the released ones there.
@@ -295,7 +295,7 @@ impl AsyncRead for InspectedStream {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         loop {
-            if this.released > 0 {
+            if this.released_len > 0 {
                 this.copy_released(buf);
                 return Poll::Ready(Ok(()));
             }
@@ -309,7 +309,7 @@ impl AsyncRead for InspectedStream {
                     Some(UpgradeStatus::Accepted) => {
                         this.inspector.accept_upgrade();
                         this.stage = ReadStage::Passthrough;
-                        this.released = this.pending.len();
+                        this.released_len = this.pending.len();
                         continue;
                     }
                     Some(_) => {

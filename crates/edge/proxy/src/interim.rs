@@ -24,7 +24,7 @@ pub(crate) struct InterimQueue(Mutex<InterimQueueState>);
 struct InterimQueueState {
     queued: Vec<u8>,
     /// The number of requests that have their final response.
-    finished: u64,
+    finished_requests: u64,
     /// Wakes the connection's task, which runs both the writer and the handler.
     waker: Option<Waker>,
 }
@@ -39,7 +39,8 @@ impl InterimQueue {
         let mut head = format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).into_bytes();
         write_fields(&headers, &mut head);
         let mut state = self.0.lock();
-        if number >= state.finished && state.queued.len() + head.len() <= QUEUED_BYTES_MAX {
+        if number >= state.finished_requests && state.queued.len() + head.len() <= QUEUED_BYTES_MAX
+        {
             state.queued.append(&mut head);
             state.wake();
         }
@@ -61,7 +62,7 @@ impl InterimQueue {
     pub(crate) async fn finish(&self, number: u64) {
         poll_fn(|cx| {
             let mut state = self.0.lock();
-            state.finished = number + 1;
+            state.finished_requests = number + 1;
             state.register(cx.waker());
             if state.queued.is_empty() { Poll::Ready(()) } else { Poll::Pending }
         })

@@ -19,8 +19,8 @@ use crate::trailer_writer::TrailerSlot;
 pub(crate) struct ReaderLink {
     /// Whether `signals` was ever written. Lets most connections skip the lock.
     has_signals: AtomicBool,
-    started: AtomicU64,
-    finished: AtomicU64,
+    started_requests: AtomicU64,
+    finished_requests: AtomicU64,
     signals: Mutex<ReaderSignals>,
     pub(crate) interim: InterimQueue,
     pub(crate) trailers: TrailerSlot,
@@ -31,8 +31,8 @@ struct ReaderSignals {
     head_error: Option<(u64, BadRequestError)>,
     body_error: Option<(u64, BadRequestError)>,
     upgrade: Option<(u64, UpgradeStatus)>,
-    reader: Option<Waker>,
-    half_closed: Option<Instant>,
+    reader_waker: Option<Waker>,
+    half_closed_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,14 +46,14 @@ pub(crate) enum UpgradeStatus {
 impl ReaderLink {
     /// Assigns the next sequence number to the request that the handler has just received.
     pub(crate) fn next_request(&self) -> u64 {
-        self.started.fetch_add(1, Ordering::Relaxed)
+        self.started_requests.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Records that a request and its response are complete.
     pub(crate) fn finish_request(&self) {
-        self.finished.fetch_add(1, Ordering::SeqCst);
+        self.finished_requests.fetch_add(1, Ordering::SeqCst);
         if let Some(signals) = self.signals()
-            && let Some(reader) = signals.lock().reader.take()
+            && let Some(reader) = signals.lock().reader_waker.take()
         {
             reader.wake();
         }
@@ -61,25 +61,25 @@ impl ReaderLink {
 
     /// Returns whether all `head_count` requests are complete.
     pub(crate) fn is_idle(&self, head_count: u64) -> bool {
-        self.finished.load(Ordering::SeqCst) >= head_count
+        self.finished_requests.load(Ordering::SeqCst) >= head_count
     }
 
     /// Like [`ReaderLink::is_idle`], but also registers `reader` to be woken when a request
     /// completes.
     pub(crate) fn register_and_check_idle(&self, head_count: u64, reader: &Waker) -> bool {
         // Register before checking, so that no wakeup is lost.
-        self.update_signals(|signals| signals.reader = Some(reader.clone()));
+        self.update_signals(|signals| signals.reader_waker = Some(reader.clone()));
         self.is_idle(head_count)
     }
 
     /// Records that the client has closed its write side.
     pub(crate) fn half_close(&self, now: Instant) {
-        self.update_signals(|signals| signals.half_closed = Some(now));
+        self.update_signals(|signals| signals.half_closed_at = Some(now));
     }
 
     /// Returns the time at which the client closed its write side, if it has.
     pub(crate) fn half_closed_at(&self) -> Option<Instant> {
-        self.signals()?.lock().half_closed
+        self.signals()?.lock().half_closed_at
     }
 
     /// Records that the reader replaced the invalid request `number` with a placeholder.
@@ -119,7 +119,7 @@ impl ReaderLink {
         let mut signals = signals.lock();
         if signals.upgrade == Some((number, UpgradeStatus::Pending)) {
             signals.upgrade = Some((number, status));
-            if let Some(reader) = signals.reader.take() {
+            if let Some(reader) = signals.reader_waker.take() {
                 reader.wake();
             }
         }
@@ -131,7 +131,7 @@ impl ReaderLink {
         let mut signals = self.signals.lock();
         match signals.upgrade {
             Some((_, UpgradeStatus::Pending)) => {
-                signals.reader = Some(reader.clone());
+                signals.reader_waker = Some(reader.clone());
                 None
             }
             resolved => {

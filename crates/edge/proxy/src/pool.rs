@@ -79,8 +79,8 @@ impl UpstreamPool {
         let pool = Arc::new(EndpointPool {
             address,
             protocol,
-            idle: Mutex::default(),
-            shared: tokio::sync::Mutex::default(),
+            idle_http1: Mutex::default(),
+            http2_connections: tokio::sync::Mutex::default(),
             permits: Arc::new(Semaphore::new(self.options.upstream_requests_max)),
             in_flight: InFlightCounter::default(),
             draining: watch::Sender::default(),
@@ -110,7 +110,7 @@ impl UpstreamPool {
         let pools: Vec<_> = self.endpoints.lock().values().filter_map(Weak::upgrade).collect();
         let now = Instant::now();
         for pool in pools {
-            pool.idle.lock().retain(|idle| pool.is_fresh(idle, now));
+            pool.idle_http1.lock().retain(|idle| pool.is_fresh(idle, now));
         }
     }
 }
@@ -119,8 +119,8 @@ impl UpstreamPool {
 pub(crate) struct EndpointPool {
     address: SocketAddr,
     protocol: UpstreamProtocol,
-    idle: Mutex<Vec<IdleHttp1Connection>>,
-    shared: tokio::sync::Mutex<Vec<Http2Connection>>,
+    idle_http1: Mutex<Vec<IdleHttp1Connection>>,
+    http2_connections: tokio::sync::Mutex<Vec<Http2Connection>>,
     permits: Arc<Semaphore>,
     /// Counts each request from before it waits for a permit until the last byte of its response.
     in_flight: InFlightCounter,
@@ -248,7 +248,7 @@ impl EndpointPool {
     pub(crate) fn withdraw(&self) {
         self.in_flight.close();
         self.permits.close();
-        self.idle.lock().clear();
+        self.idle_http1.lock().clear();
     }
 
     pub(crate) fn in_flight(&self) -> &InFlightCounter {
@@ -266,7 +266,7 @@ impl EndpointPool {
             return None;
         }
         let now = Instant::now();
-        let mut idle = self.idle.lock();
+        let mut idle = self.idle_http1.lock();
         while let Some(candidate) = idle.pop() {
             if self.is_fresh(&candidate, now)
                 && (reuse == ReusePolicy::Any || candidate.connection.is_reusable())
@@ -307,20 +307,20 @@ impl EndpointPool {
     /// Reserves a stream on an HTTP/2 connection. Holds the lock while connecting, so that a burst
     /// of first requests opens only one connection.
     async fn reserve_http2_stream(&self) -> Result<LeasedTransport, CheckoutError> {
-        let mut connections = self.shared.lock().await;
+        let mut connections = self.http2_connections.lock().await;
         let now = Instant::now();
-        connections.retain(|shared| {
-            let is_used = shared.load.streams.load(Ordering::Relaxed) > 0;
-            let is_open =
-                !shared.sender.is_closed() && !shared.load.is_retired.load(Ordering::Relaxed);
-            is_open && (is_used || self.is_below_max_age(shared.created_at, now))
+        connections.retain(|http2_connection| {
+            let is_used = http2_connection.load.streams.load(Ordering::Relaxed) > 0;
+            let is_open = !http2_connection.sender.is_closed()
+                && !http2_connection.load.is_retired.load(Ordering::Relaxed);
+            is_open && (is_used || self.is_below_max_age(http2_connection.created_at, now))
         });
-        let free = connections.iter().find(|shared| {
-            let streams = shared.load.streams.load(Ordering::Relaxed);
-            streams < STREAMS_MAX && self.is_below_max_age(shared.created_at, now)
+        let free = connections.iter().find(|http2_connection| {
+            let streams = http2_connection.load.streams.load(Ordering::Relaxed);
+            streams < STREAMS_MAX && self.is_below_max_age(http2_connection.created_at, now)
         });
-        if let Some(shared) = free {
-            return Ok(shared.reserve_stream());
+        if let Some(http2_connection) = free {
+            return Ok(http2_connection.reserve_stream());
         }
         let socket = self.connect().await?;
         let handshake = http2::Builder::new(Http2Spawner::new(self.tasks.clone()))
@@ -334,9 +334,10 @@ impl EndpointPool {
             .await;
         let (sender, connection) = handshake.map_err(CheckoutError::Handshake)?;
         self.tasks.spawn(CONNECTION_TASK, async { drop(connection.await) });
-        let shared = Http2Connection { sender, load: Arc::default(), created_at: Instant::now() };
-        let transport = shared.reserve_stream();
-        connections.push(shared);
+        let http2_connection =
+            Http2Connection { sender, load: Arc::default(), created_at: Instant::now() };
+        let transport = http2_connection.reserve_stream();
+        connections.push(http2_connection);
         Ok(transport)
     }
 }
@@ -455,7 +456,7 @@ impl ConnectionLease {
         if connection.sender.is_closed() || !pool.is_below_max_age(connection.created_at, now) {
             return;
         }
-        let mut idle = pool.idle.lock();
+        let mut idle = pool.idle_http1.lock();
         // Check under the lock, which `withdraw` also takes to close idle connections.
         if !pool.in_flight.is_closed() && idle.len() < pool.options.upstream_idle_max {
             idle.push(IdleHttp1Connection { connection, since: now });

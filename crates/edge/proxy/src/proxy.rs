@@ -19,16 +19,16 @@ use crate::descriptors;
 use crate::downstream::ListenerContext;
 use crate::hold::HoldQueue;
 use crate::pool::UpstreamPool;
+use crate::proxy_state::ProxyState;
 use crate::serve::serve;
-use crate::shared::ProxyState;
 use crate::snapshot::ConfigSnapshot;
 use crate::spans::SpanRecorder;
 use crate::traffic::TrafficCounters;
 use crate::{ListenerCounters, ListenerStats, ProxyOptions, RequestSpan, RouteStats, Withdrawal};
 
-const ACCEPT: TaskKind = TaskKind::long_running("proxy-accept").graceful();
-const CONNECTION: TaskKind = TaskKind::transient("proxy-connection").graceful();
-const SWEEP: TaskKind = TaskKind::long_running("proxy-sweep");
+const ACCEPT_TASK: TaskKind = TaskKind::long_running("proxy-accept").graceful();
+const CONNECTION_TASK: TaskKind = TaskKind::transient("proxy-connection").graceful();
+const SWEEP_TASK: TaskKind = TaskKind::long_running("proxy-sweep");
 /// The time allowed for closing unused upstream connections at shutdown.
 const UPSTREAM_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between sweeps for expired upstream connections.
@@ -43,7 +43,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// Listeners are bound by name, and the configuration refers to them by the same name. A listener
 /// that is missing from the configuration responds with 404.
 pub struct Proxy {
-    shared: Arc<ProxyState>,
+    state: Arc<ProxyState>,
     listeners: Mutex<BTreeMap<String, BoundListener>>,
     apply_lock: Mutex<()>,
     /// The parent of each listener's connection tasks.
@@ -91,10 +91,17 @@ impl Proxy {
         let (spans, traffic) = (SpanRecorder::default(), TrafficCounters::default());
         let snapshot = ArcSwap::from_pointee(ConfigSnapshot::new(config, None, &pool, &traffic, 0));
         let hold = HoldQueue::new(&options);
-        let shared =
-            Arc::new(ProxyState { snapshot, options, hold, spans, traffic, pool, rng_state });
+        let state = Arc::new(ProxyState {
+            snapshot,
+            options,
+            hold_queue: hold,
+            spans,
+            traffic,
+            pool,
+            rng_state,
+        });
         let this = Self {
-            shared,
+            state,
             listeners: Mutex::default(),
             apply_lock: Mutex::default(),
             tasks: tasks.child(),
@@ -116,27 +123,27 @@ impl Proxy {
     pub fn apply(&self, config: RoutingConfig) -> Withdrawal {
         // Serialize updates, because each withdraws endpoints of the previous one.
         let _guard = self.apply_lock.lock();
-        let initial_cursor = usize::try_from(self.shared.random() >> 33).unwrap_or_default();
-        let previous = self.shared.snapshot.load_full();
-        let ProxyState { pool, traffic, .. } = &*self.shared;
+        let initial_cursor = usize::try_from(self.state.random() >> 33).unwrap_or_default();
+        let previous = self.state.snapshot.load_full();
+        let ProxyState { pool, traffic, .. } = &*self.state;
         let snapshot = ConfigSnapshot::new(config, Some(&previous), pool, traffic, initial_cursor);
         let snapshot = Arc::new(snapshot);
         // Swap before withdrawing, so that a rejected request finds the new configuration when it
         // retries.
-        self.shared.snapshot.store(snapshot.clone());
-        self.shared.hold.notify_config_change(snapshot.generation);
+        self.state.snapshot.store(snapshot.clone());
+        self.state.hold_queue.notify_config_change(snapshot.generation);
         for cluster in snapshot.config.clusters() {
             for &address in &cluster.draining {
-                self.shared.pool.mark_draining(address, cluster.protocol);
+                self.state.pool.mark_draining(address, cluster.protocol);
             }
         }
-        Withdrawal::new(previous.removed_in(&snapshot), self.shared.options.drain_timeout)
+        Withdrawal::new(previous.removed_in(&snapshot), self.state.options.drain_timeout)
     }
 
     /// Returns the store revision of the current configuration.
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.shared.snapshot.load().config.revision()
+        self.state.snapshot.load().config.revision()
     }
 
     /// Binds a listener and returns its actual address. First closes any listener of the same name.
@@ -171,13 +178,13 @@ impl Proxy {
         let counters = Arc::new(ListenerCounters::default());
         let (tasks, accept_tasks) = (self.tasks.child(), self.accept_tasks.child());
         let context = ListenerContext {
-            shared: self.shared.clone(),
+            proxy: self.state.clone(),
             listener: name.into(),
             counters: counters.clone(),
             tasks: tasks.clone(),
             accept_tasks: accept_tasks.clone(),
         };
-        accept_tasks.spawn(ACCEPT, accept(socket.clone(), context));
+        accept_tasks.spawn(ACCEPT_TASK, accept(socket.clone(), context));
         let bound = BoundListener { socket, address, counters, tasks, accept_tasks };
         self.listeners.lock().insert(name.to_owned(), bound);
         Ok(address)
@@ -196,7 +203,7 @@ impl Proxy {
     pub async fn retire(&self) {
         self.listeners.lock().clear();
         self.accept_tasks.cancel();
-        while self.tasks.running().iter().any(|task| *task != SWEEP.name) {
+        while self.tasks.running().iter().any(|task| *task != SWEEP_TASK.name) {
             tokio::time::sleep(RETIRE_POLL_INTERVAL).await;
         }
     }
@@ -204,7 +211,7 @@ impl Proxy {
     /// Returns whether the listener is currently configured for HTTP.
     #[must_use]
     pub fn is_http(&self, name: &str) -> bool {
-        matches!(self.shared.snapshot.load().config.listener(name), Some(ListenerConfig::Http(_)))
+        matches!(self.state.snapshot.load().config.listener(name), Some(ListenerConfig::Http(_)))
     }
 
     /// Duplicates a listener's socket, for passing to another process.
@@ -238,13 +245,13 @@ impl Proxy {
     /// Returns and resets the request statistics of each service and route.
     #[must_use]
     pub fn take_route_stats(&self) -> Vec<RouteStats> {
-        self.shared.traffic.take()
+        self.state.traffic.take()
     }
 
     /// Takes the buffered request spans. A full buffer keeps only the newest.
     #[must_use]
     pub fn take_spans(&self) -> Vec<RequestSpan> {
-        self.shared.spans.take()
+        self.state.spans.take()
     }
 
     /// Stops accepting, gives in-flight requests `deadline` to finish, and closes the remaining
@@ -263,7 +270,7 @@ impl Proxy {
     }
 
     fn spawn_sweep(&self) {
-        self.tasks.spawn(SWEEP, sweep(self.shared.clone()));
+        self.tasks.spawn(SWEEP_TASK, sweep(self.state.clone()));
     }
 }
 
@@ -279,11 +286,11 @@ fn random_seed() -> u64 {
     RandomState::new().hash_one(0)
 }
 
-async fn sweep(shared: Arc<ProxyState>) {
+async fn sweep(state: Arc<ProxyState>) {
     let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
     loop {
         ticks.tick().await;
-        shared.pool.sweep();
+        state.pool.sweep();
     }
 }
 
@@ -302,7 +309,7 @@ async fn accept(socket: Arc<TcpListener>, context: ListenerContext) {
         };
         match accepted {
             Ok(client) => {
-                context.tasks.spawn(CONNECTION, serve(context.clone(), client));
+                context.tasks.spawn(CONNECTION_TASK, serve(context.clone(), client));
             }
             Err(error) => {
                 tracing::warn!(listener = &*context.listener, %error, "failed to accept a connection");

@@ -169,8 +169,8 @@ impl Body for RequestBody {
         });
         // hyper stops polling after trailers, or after the declared length.
         let is_last = |frame: &Frame<Bytes>| {
-            let has_length = this.trailers.is_none() && this.size_hint().exact() == Some(0);
-            frame.is_trailers() || this.is_end_stream() || has_length
+            let is_length_reached = this.trailers.is_none() && this.size_hint().exact() == Some(0);
+            frame.is_trailers() || this.is_end_stream() || is_length_reached
         };
         let is_end = frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(is_last));
         *this.state.lock() =

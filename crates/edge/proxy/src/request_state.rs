@@ -33,7 +33,7 @@ pub(crate) struct RequestState {
     pub(crate) is_http1: bool,
     /// The client's connection, if it uses HTTP/1.1. HTTP/1.0 has neither interim responses nor
     /// chunks.
-    pub(crate) http11: Option<Arc<ReaderLink>>,
+    pub(crate) http11_link: Option<Arc<ReaderLink>>,
     /// Whether the client waits for `100 Continue`, and so may never send the body.
     pub(crate) expects_continue: bool,
     /// The requested host, and whether the request has forwarding headers. `None` until the request
@@ -55,7 +55,7 @@ impl RequestState {
                 .filter(|media_type| is_grpc(media_type.as_bytes()))
                 .cloned(),
             is_http1: downstream.link.is_some(),
-            http11: downstream.link.clone().filter(|_| parts.version == Version::HTTP_11),
+            http11_link: downstream.link.clone().filter(|_| parts.version == Version::HTTP_11),
             expects_continue: !progress.is_empty() && parts.headers.contains_key(header::EXPECT),
             progress,
             target: None,

@@ -29,7 +29,7 @@ struct RewindState<B> {
     rest: Option<B>,
     /// The chunks read so far, or `None` once buffering has stopped.
     buffer: Option<Vec<Bytes>>,
-    cost: usize,
+    buffered_bytes: usize,
     /// The current reader's index in `buffer`.
     position: usize,
     /// The generation of the current reader.
@@ -41,7 +41,7 @@ impl<B> RewindHandle<B> {
         let source = RewindState {
             rest: Some(body),
             buffer: Some(Vec::new()),
-            cost: 0,
+            buffered_bytes: 0,
             position: 0,
             generation: 0,
         };
@@ -68,9 +68,9 @@ impl<B> RewindState<B> {
     fn buffer_frame<E>(&mut self, frame: &Result<Frame<Bytes>, E>) {
         let Some(buffer) = &mut self.buffer else { return };
         let data = frame.as_ref().ok().and_then(Frame::data_ref);
-        self.cost += data.map_or(0, |data| data.len() + CHUNK_OVERHEAD);
+        self.buffered_bytes += data.map_or(0, |data| data.len() + CHUNK_OVERHEAD);
         match data {
-            Some(data) if self.cost <= BUFFER_MAX => {
+            Some(data) if self.buffered_bytes <= BUFFER_MAX => {
                 buffer.push(data.clone());
                 self.position = buffer.len();
             }

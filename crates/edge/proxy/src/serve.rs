@@ -46,23 +46,23 @@ pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
     }
     let Ok(peer) = socket.peer_addr() else { return };
     let peer = peer.ip().to_canonical();
-    let Ok(peer_name) = HeaderValue::try_from(peer.to_string()) else { return };
+    let Ok(peer_header) = HeaderValue::try_from(peer.to_string()) else { return };
     let mut initial_bytes = BytesMut::new();
     let is_http2 = tokio::select! {
         biased;
         () = context.tasks.cancelled() => return,
         is_http2 = tokio::time::timeout(
-            context.shared.options.head_timeout,
+            context.proxy.options.head_timeout,
             detect_http2(&mut socket, &mut initial_bytes),
         ) => is_http2,
     };
     let mut downstream = Downstream {
-        is_trusted: context.shared.options.trusted_proxies.contains(peer),
-        shared: context.shared,
+        is_trusted: context.proxy.options.trusted_proxies.contains(peer),
+        proxy: context.proxy,
         listener: context.listener,
         counters: context.counters,
         peer,
-        peer_name,
+        peer_header,
         timer: ReusableTimer::default(),
         link: None,
         tunnels: context.tasks.clone(),
@@ -106,7 +106,7 @@ async fn serve_http1(
     initial_bytes: BytesMut,
 ) {
     let link = downstream.link.clone().unwrap_or_default();
-    let options = downstream.shared.options.clone();
+    let options = downstream.proxy.options.clone();
     let trailers = link.trailers.clone();
     let io =
         TrailerWriter::new(InspectedStream::http1(socket, initial_bytes, link, &options), trailers);
@@ -146,16 +146,16 @@ async fn serve_http2(
     socket: TcpStream,
     initial_bytes: BytesMut,
 ) {
-    let options = downstream.shared.options.clone();
+    let options = downstream.proxy.options.clone();
     let io = InspectedStream::http2(socket, initial_bytes, &options);
-    let streams = Http2Spawner::new(downstream.tunnels.clone());
+    let executor = Http2Spawner::new(downstream.tunnels.clone());
     let downstream = Arc::new(downstream);
     let service = service_fn(move |request| {
         let downstream = downstream.clone();
         async move { Ok::<_, Infallible>(forward(downstream, request).await) }
     });
     let head_size = u32::try_from(options.limits.head_size_max).unwrap_or(u32::MAX);
-    let connection = http2::Builder::new(streams)
+    let connection = http2::Builder::new(executor)
         .timer(TokioTimer::new())
         .max_header_list_size(head_size)
         .max_concurrent_streams(STREAMS_MAX)

@@ -26,7 +26,7 @@ const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 const X_SYNOD_TRACE: HeaderName = HeaderName::from_static("x-synod-trace");
 
 /// The error code of a truncated response.
-pub(crate) const CUT_OFF: &str = "cut_off";
+pub(crate) const TRUNCATED_CODE: &str = "cut_off";
 /// The latency at which a response counts as slow.
 pub(crate) const SLOW_THRESHOLD: Duration = Duration::from_secs(1);
 /// The rate limit for each kind of span.
@@ -83,16 +83,17 @@ impl RequestSpan {
     /// Returns whether the request counts as a failure of the service.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        is_failure(self.status) || self.cause.as_ref().is_some_and(|(code, _)| code == CUT_OFF)
+        is_failure(self.status)
+            || self.cause.as_ref().is_some_and(|(code, _)| code == TRUNCATED_CODE)
     }
 }
 
 /// Samples request spans, and buffers them until they are collected.
 pub(crate) struct SpanRecorder {
     epoch: Instant,
-    sampled: PerSecondLimit,
-    failed: PerSecondLimit,
-    slow: PerSecondLimit,
+    sampled_limit: PerSecondLimit,
+    failed_limit: PerSecondLimit,
+    slow_limit: PerSecondLimit,
     buffer: Mutex<VecDeque<RequestSpan>>,
 }
 
@@ -126,8 +127,14 @@ pub(crate) struct SpanOutcome<'a> {
 
 impl Default for SpanRecorder {
     fn default() -> Self {
-        let (sampled, failed, slow) = Default::default();
-        Self { epoch: Instant::now(), sampled, failed, slow, buffer: Mutex::default() }
+        let (sampled_limit, failed_limit, slow_limit) = Default::default();
+        Self {
+            epoch: Instant::now(),
+            sampled_limit,
+            failed_limit,
+            slow_limit,
+            buffer: Mutex::default(),
+        }
     }
 }
 
@@ -154,19 +161,19 @@ impl SpanRecorder {
             context: TraceContext { trace, span, is_sampled },
             parent: incoming.map(|incoming| incoming.span),
             is_in_sample: is_sampled
-                && self.sampled.try_acquire(self.second(now), SPANS_PER_SECOND),
+                && self.sampled_limit.try_acquire(self.seconds_since_start(now), SPANS_PER_SECOND),
         }
     }
 
     /// Records a span if the request is sampled, failed or slow, within the rate limits. Returns
     /// whether it did.
     pub(crate) fn record(&self, request: &RequestInfo, outcome: &SpanOutcome<'_>) -> bool {
-        let second = || self.second(request.started_at + outcome.elapsed);
+        let second = || self.seconds_since_start(request.started_at + outcome.elapsed);
         let has_failed = is_failure(outcome.status) || outcome.cause.is_some();
         let is_slow = outcome.elapsed >= SLOW_THRESHOLD;
         let should_record = request.trace.is_in_sample
-            || has_failed && self.failed.try_acquire(second(), SPANS_PER_SECOND)
-            || is_slow && self.slow.try_acquire(second(), SPANS_PER_SECOND)
+            || has_failed && self.failed_limit.try_acquire(second(), SPANS_PER_SECOND)
+            || is_slow && self.slow_limit.try_acquire(second(), SPANS_PER_SECOND)
             || (has_failed || is_slow)
                 && outcome.counters.span_reserve.try_acquire(second(), RESERVE_PER_SECOND);
         if !should_record {
@@ -186,7 +193,7 @@ impl SpanRecorder {
         std::mem::take(&mut *self.buffer.lock()).into()
     }
 
-    fn second(&self, now: Instant) -> u32 {
+    fn seconds_since_start(&self, now: Instant) -> u32 {
         u32::try_from(now.saturating_duration_since(self.epoch).as_secs()).unwrap_or(u32::MAX)
     }
 }

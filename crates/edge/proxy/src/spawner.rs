@@ -5,7 +5,7 @@ use std::future::Future;
 use hyper::rt::Executor;
 use synod_task::{TaskKind, TaskOutput, Tasks};
 
-const STREAM: TaskKind = TaskKind::transient("proxy-stream").graceful();
+const STREAM_TASK: TaskKind = TaskKind::transient("proxy-stream").graceful();
 
 #[derive(Clone)]
 pub(crate) struct Http2Spawner {
@@ -24,6 +24,6 @@ where
     F::Output: TaskOutput,
 {
     fn execute(&self, future: F) {
-        self.tasks.spawn(STREAM, future);
+        self.tasks.spawn(STREAM_TASK, future);
     }
 }

@@ -23,8 +23,8 @@ impl TruncationReporter {
     /// the client received.
     #[cold]
     pub(crate) fn report(mut self, reason: &dyn Display) {
-        let shared = &self.downstream.shared;
-        self.request.trace.prepare_follow_up(self.has_span.then(|| shared.random()));
+        let proxy = &self.downstream.proxy;
+        self.request.trace.prepare_follow_up(self.has_span.then(|| proxy.random()));
         let message =
             format!("the response from {} was cut off: {reason}", self.counters.service());
         let outcome = SpanOutcome {
@@ -33,8 +33,8 @@ impl TruncationReporter {
             status: self.status,
             elapsed: self.request.started_at.elapsed(),
             attempts: AttemptSummary::default(),
-            cause: Some((crate::spans::CUT_OFF, &message)),
+            cause: Some((crate::spans::TRUNCATED_CODE, &message)),
         };
-        shared.spans.record(&self.request, &outcome);
+        proxy.spans.record(&self.request, &outcome);
     }
 }

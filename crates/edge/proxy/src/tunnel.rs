@@ -14,11 +14,11 @@ use crate::hold::{AttemptError, HoldWaiter};
 use crate::pool::connect;
 use crate::snapshot::ConfigSnapshot;
 
-const TUNNEL: TaskKind = TaskKind::transient("proxy-tunnel");
+const TUNNEL_TASK: TaskKind = TaskKind::transient("proxy-tunnel");
 
 /// Spawns a task that relays between two connections once both have switched protocols.
 pub(crate) fn spawn(tasks: &Tasks, client: OnUpgrade, endpoint: OnUpgrade, gauge: GaugeGuard) {
-    tasks.spawn(TUNNEL, async move {
+    tasks.spawn(TUNNEL_TASK, async move {
         let _gauge = gauge;
         // Either side may vanish before the switch is complete; the other is then closed.
         let (Ok(client), Ok(endpoint)) = tokio::join!(client, endpoint) else { return };
@@ -37,16 +37,16 @@ pub(crate) async fn relay(context: &ListenerContext, mut client: TcpStream) {
 }
 
 async fn connect_any(context: &ListenerContext, client: &TcpStream) -> Option<TcpStream> {
-    let shared = &context.shared;
-    let mut waiter = shared.hold.waiter(&context.tasks);
+    let proxy = &context.proxy;
+    let mut waiter = proxy.hold_queue.waiter(&context.tasks);
     loop {
-        let snapshot = shared.snapshot.load_full();
+        let snapshot = proxy.snapshot.load_full();
         let Some(&ListenerConfig::Tcp(cluster)) = snapshot.config.listener(&context.listener)
         else {
             return None;
         };
         let AttemptError { cause, retry } =
-            match try_endpoints(&snapshot, cluster, &shared.options, &waiter).await {
+            match try_endpoints(&snapshot, cluster, &proxy.options, &waiter).await {
                 Ok(endpoint) => return Some(endpoint),
                 Err(error) => error,
             };

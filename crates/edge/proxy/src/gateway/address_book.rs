@@ -21,10 +21,10 @@ use synod_store::{
 /// The records of stable addresses, at one revision.
 pub(super) struct GatewayAddressBook {
     store: Arc<dyn Store>,
-    own: AddressRecords,
-    shared: AddressRecords,
+    own_records: AddressRecords,
+    shared_records: AddressRecords,
     /// Other nodes' records, by store key. Those nodes may be on this machine and temporarily down.
-    others: BTreeMap<String, StableAddress>,
+    other_nodes: BTreeMap<String, StableAddress>,
 }
 
 /// One set of address records, with a cached copy.
@@ -39,17 +39,17 @@ impl GatewayAddressBook {
         let records = |store| AddressRecords { store, cached: BTreeMap::new() };
         Self {
             store: store.clone(),
-            own: records(AddressStore::for_node(store.clone(), node)),
-            shared: records(AddressStore::legacy_shared(store.clone())),
-            others: BTreeMap::new(),
+            own_records: records(AddressStore::for_node(store.clone(), node)),
+            shared_records: records(AddressStore::legacy_shared(store.clone())),
+            other_nodes: BTreeMap::new(),
         }
     }
 
     /// Clears the cache before a full reload.
     pub(super) fn clear(&mut self) {
-        self.own.cached.clear();
-        self.shared.cached.clear();
-        self.others.clear();
+        self.own_records.cached.clear();
+        self.shared_records.cached.clear();
+        self.other_nodes.clear();
     }
 
     /// Applies a change to a key, where no `value` means deletion. Returns whether the gateway must
@@ -62,15 +62,15 @@ impl GatewayAddressBook {
         let key = StableAddress::parse_key(store_key)?;
         let decoded = value.map(|value| StableAddress::decode(&key, value)).transpose();
         let address = *decoded.as_ref().unwrap_or(&None);
-        let is_changed = if self.own.store.parse_key(store_key).is_some() {
+        let is_changed = if self.own_records.store.parse_key(store_key).is_some() {
             // An unchanged value is the watch event for this gateway's own write.
-            self.own.set(key, address) != address
-        } else if self.shared.store.parse_key(store_key).is_some() {
-            self.shared.set(key, address).is_some() && address.is_none()
+            self.own_records.set(key, address) != address
+        } else if self.shared_records.store.parse_key(store_key).is_some() {
+            self.shared_records.set(key, address).is_some() && address.is_none()
         } else {
             match address {
-                Some(address) => drop(self.others.insert(store_key.to_owned(), address)),
-                None => drop(self.others.remove(store_key)),
+                Some(address) => drop(self.other_nodes.insert(store_key.to_owned(), address)),
+                None => drop(self.other_nodes.remove(store_key)),
             }
             false
         };
@@ -78,13 +78,13 @@ impl GatewayAddressBook {
     }
 
     /// Returns this gateway's recorded address for `key`.
-    pub(super) fn own(&self, key: &AddressKey) -> Option<StableAddress> {
-        self.own.cached.get(key).copied()
+    pub(super) fn own_address(&self, key: &AddressKey) -> Option<StableAddress> {
+        self.own_records.cached.get(key).copied()
     }
 
     /// Returns the address in the first release's shared record.
-    pub(super) fn shared(&self, key: &AddressKey) -> Option<StableAddress> {
-        self.shared.cached.get(key).copied()
+    pub(super) fn shared_address(&self, key: &AddressKey) -> Option<StableAddress> {
+        self.shared_records.cached.get(key).copied()
     }
 
     /// Returns this gateway's recorded port names and addresses for a service.
@@ -93,7 +93,7 @@ impl GatewayAddressBook {
         app: &'a str,
         service: &'a str,
     ) -> impl Iterator<Item = (&'a str, StableAddress)> {
-        self.own.cached.iter().filter_map(move |(key, address)| match key {
+        self.own_records.cached.iter().filter_map(move |(key, address)| match key {
             AddressKey::Service { app: key_app, service: name, port } => {
                 (key_app == app && name == service).then_some((&**port, *address))
             }
@@ -103,13 +103,13 @@ impl GatewayAddressBook {
 
     /// Returns the port numbers that any node has recorded.
     pub(super) fn reserved_ports(&self) -> BTreeSet<u16> {
-        let addresses = self.own.cached.values().chain(self.shared.cached.values());
-        addresses.chain(self.others.values()).map(|address| address.port).collect()
+        let addresses = self.own_records.cached.values().chain(self.shared_records.cached.values());
+        addresses.chain(self.other_nodes.values()).map(|address| address.port).collect()
     }
 
     /// Returns the keys of the records that this gateway may delete.
     pub(super) fn keys(&self) -> BTreeSet<AddressKey> {
-        self.own.cached.keys().chain(self.shared.cached.keys()).cloned().collect()
+        self.own_records.cached.keys().chain(self.shared_records.cached.keys()).cloned().collect()
     }
 
     /// Stores the address at which this gateway listens for `key`.
@@ -118,20 +118,20 @@ impl GatewayAddressBook {
         key: &AddressKey,
         address: StableAddress,
     ) -> Result<(), StoreError> {
-        let previous = self.own(key);
-        if should_write_shared(self.shared(key), previous, address) {
-            self.shared.put(key, address).await?;
+        let previous = self.own_address(key);
+        if should_write_shared(self.shared_address(key), previous, address) {
+            self.shared_records.put(key, address).await?;
         }
         if previous != Some(address) {
-            self.own.put(key, address).await?;
+            self.own_records.put(key, address).await?;
         }
         Ok(())
     }
 
     /// Deletes this gateway's record and the shared record for `key`.
     pub(super) async fn remove(&mut self, key: &AddressKey) -> Result<(), StoreError> {
-        self.shared.remove(key).await?;
-        self.own.remove(key).await
+        self.shared_records.remove(key).await?;
+        self.own_records.remove(key).await
     }
 
     /// Deletes other nodes' records of removed apps.
@@ -142,7 +142,7 @@ impl GatewayAddressBook {
         let app_of =
             |store_key: &str| StableAddress::parse_key(store_key).map(|key| key.app().to_owned());
         let gone = self
-            .others
+            .other_nodes
             .keys()
             .filter_map(|store_key| Some((store_key.clone(), app_of(store_key)?)));
         let gone: Vec<_> = gone.filter(|(_, app)| is_gone(app)).collect();
@@ -152,7 +152,7 @@ impl GatewayAddressBook {
             let is_gone = Compare { keyspace: SYNOD, range: app, check: KeyCheck::Absent };
             let delete = Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(&*store_key)));
             self.store.txn(Txn::new(vec![delete]).when(is_gone)).await?;
-            self.others.remove(&store_key);
+            self.other_nodes.remove(&store_key);
         }
         Ok(())
     }

@@ -128,9 +128,9 @@ impl<'a> ConfigCompiler<'a> {
                 targets,
                 timeout: timeout(route.timeout),
             };
-            let private = HttpRoute { host: HostPattern::Any, ..compiled.clone() };
+            let any_host_route = HttpRoute { host: HostPattern::Any, ..compiled.clone() };
             let key = AddressKey::route(&app.name, &route.name);
-            self.add_listener(key, ListenerConfig::Http(RouteTable::new([private])));
+            self.add_listener(key, ListenerConfig::Http(RouteTable::new([any_host_route])));
             self.add_public_route(compiled, &route.host, object);
         }
     }
@@ -225,7 +225,7 @@ fn build_cluster(
     let mut serving = BTreeSet::new();
     let mut unreachable = Vec::new();
     for registration in mirror.registrations(&app.name, &service.name) {
-        let Some(address) = address(registration, service, port) else { continue };
+        let Some(address) = instance_address(registration, service, port) else { continue };
         if !mirror.can_reach(registration) {
             let Registration { instance, node, .. } = registration;
             serving.insert(instance.as_str());
@@ -264,7 +264,7 @@ fn build_cluster(
 
 /// Returns the instance's address for `port`. An instance that started before a rename has the port
 /// under its old name.
-fn address(instance: &Registration, service: &Service, port: &Port) -> Option<SocketAddr> {
+fn instance_address(instance: &Registration, service: &Service, port: &Port) -> Option<SocketAddr> {
     if instance.ports.contains_key(&port.name) {
         return instance.socket_addr(&port.name);
     }
@@ -277,9 +277,9 @@ fn address(instance: &Registration, service: &Service, port: &Port) -> Option<So
         .iter()
         .filter(|(name, registered)| registered.protocol == port.protocol && is_removed(name));
     // Pair old and new names by position, since added ports usually come last.
-    let nth =
+    let position =
         service.ports.iter().filter(is_new).position(|declared| declared.name == port.name)?;
-    instance.socket_addr(removed.nth(nth)?.0)
+    instance.socket_addr(removed.nth(position)?.0)
 }
 
 /// Returns whether a service without ready instances is replacing one.
@@ -289,8 +289,8 @@ fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool
         return false;
     }
     let mut statuses = mirror.instances(&app.name, &service.name).filter_map(|instance| {
-        let is_next = Some(instance.directory) == job.directories.next;
-        mirror.status(&app.name, &instance.id).filter(|_| !is_next)
+        let is_rebuilding = Some(instance.directory) == job.directories.next;
+        mirror.status(&app.name, &instance.id).filter(|_| !is_rebuilding)
     });
     // An instance on standby is about to serve again.
     if statuses.any(|status| status.standby_address.is_some()) {
@@ -335,12 +335,12 @@ fn unready_reasons(
         Some(JobState::Remove) => return vec!["it is being removed".into()],
         Some(JobState::Run) | None => {}
     }
-    let others = mirror.instances(&app.name, &service.name);
+    let instances = mirror.instances(&app.name, &service.name);
     // An instance that is rebuilding a read model is not meant to receive requests.
-    let next = job.and_then(|job| job.directories.next);
-    let others = others.filter(|instance| Some(instance.directory) != next);
-    let others = others.filter(|instance| !serving.contains(&*instance.id));
-    others
+    let rebuild_directory = job.and_then(|job| job.directories.next);
+    let instances = instances.filter(|instance| Some(instance.directory) != rebuild_directory);
+    let instances = instances.filter(|instance| !serving.contains(&*instance.id));
+    instances
         .map(|instance| unready_reason(instance, mirror.status(&app.name, &instance.id)))
         .collect()
 }

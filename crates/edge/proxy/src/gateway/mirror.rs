@@ -149,12 +149,12 @@ impl StoreMirror {
 
     /// Returns whether `key` is or was its service's first port, whose address clients receive as
     /// the service's.
-    pub(super) fn was_first(&self, key: &AddressKey) -> bool {
+    pub(super) fn is_or_was_first_port(&self, key: &AddressKey) -> bool {
         let AddressKey::Service { app, service, port } = key else { return false };
         let service = self.apps.get(app).and_then(|record| record.app.services.get(service));
         let first = service.and_then(|service| service.ports.first());
         first.is_some_and(|first| first.name == *port)
-            || self.addresses.own(key).is_some_and(|known| known.was_first)
+            || self.addresses.own_address(key).is_some_and(|known| known.was_first)
     }
 
     pub(super) fn unreadable(&self) -> impl Iterator<Item = RejectedObject> {

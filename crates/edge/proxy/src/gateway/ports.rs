@@ -24,7 +24,7 @@ pub(super) fn bind(
     recorded: &GatewayAddressBook,
 ) -> Result<SocketAddr, ProxyBindError> {
     let name = key.to_string();
-    if let Some(own) = recorded.own(key) {
+    if let Some(own) = recorded.own_address(key) {
         match proxy.listen(&name, own.socket_addr()) {
             Ok(bound) => return Ok(bound),
             Err(error) => tracing::warn!(
@@ -33,7 +33,7 @@ pub(super) fn bind(
                  use the old address"
             ),
         }
-    } else if let Some(shared) = recorded.shared(key)
+    } else if let Some(shared) = recorded.shared_address(key)
         && let Ok(bound) = proxy.listen(&name, shared.socket_addr())
     {
         // If binding fails, the address belongs to another node on this machine.

@@ -57,7 +57,7 @@ pub struct DataPlaneView {
     routed: watch::Sender<Revision>,
     applied: watch::Sender<Revision>,
     /// The applied revision of each data plane that may still have requests, by its number.
-    progress: Mutex<BTreeMap<u32, Revision>>,
+    applied_by_plane: Mutex<BTreeMap<u32, Revision>>,
     rejected: Mutex<Vec<RejectedObject>>,
     /// Copies of the listeners, so that connections wait in the backlog while no data plane
     /// accepts.
@@ -75,7 +75,7 @@ pub struct DataPlaneView {
 
 /// A connection to a data plane.
 pub struct ControlConnection {
-    number: u32,
+    plane_number: u32,
     sender: ControlSender,
     receiver: ControlReceiver,
     setup: Option<DataPlaneSetup>,
@@ -88,7 +88,7 @@ impl DataPlaneView {
         Self {
             routed: watch::Sender::new(Revision::ZERO),
             applied: watch::Sender::new(Revision::ZERO),
-            progress: Mutex::default(),
+            applied_by_plane: Mutex::default(),
             rejected: Mutex::default(),
             listeners: Mutex::default(),
             tcp_listeners: Mutex::default(),
@@ -215,14 +215,14 @@ impl DataPlaneView {
     pub fn retire(
         self: &Arc<Self>,
         socket: PathBuf,
-        number: u32,
+        plane_number: u32,
     ) -> impl Future<Output = ()> + use<> {
-        self.set_applied(number, Some(Revision::ZERO));
+        self.set_applied(plane_number, Some(Revision::ZERO));
         let view = Arc::clone(self);
         async move {
-            match ControlConnection::connect(&socket, number).await {
+            match ControlConnection::connect(&socket, plane_number).await {
                 Ok(control) => control.retire(&view).await,
-                Err(_) => view.set_applied(number, None),
+                Err(_) => view.set_applied(plane_number, None),
             }
         }
     }
@@ -235,11 +235,11 @@ impl DataPlaneView {
 
     /// Records a data plane's applied revision, or `None` once it has exited. Publishes the
     /// minimum, because an endpoint is drained only when no data plane has requests for it.
-    fn set_applied(&self, number: u32, applied: Option<Revision>) {
-        let mut progress = self.progress.lock();
+    fn set_applied(&self, plane_number: u32, applied: Option<Revision>) {
+        let mut progress = self.applied_by_plane.lock();
         match applied {
-            Some(applied) => drop(progress.insert(number, applied)),
-            None => drop(progress.remove(&number)),
+            Some(applied) => drop(progress.insert(plane_number, applied)),
+            None => drop(progress.remove(&plane_number)),
         }
         if let Some(oldest) = progress.values().min() {
             self.applied.send_replace(*oldest);
@@ -248,7 +248,7 @@ impl DataPlaneView {
 
     fn handle_message(
         &self,
-        number: u32,
+        plane_number: u32,
         message: ToDaemon,
         receiver: &mut ControlReceiver,
     ) -> io::Result<()> {
@@ -273,7 +273,7 @@ impl DataPlaneView {
             }
             ToDaemon::Progress { routed, applied } => {
                 self.routed.send_replace(Revision::new(routed));
-                self.set_applied(number, Some(Revision::new(applied)));
+                self.set_applied(plane_number, Some(Revision::new(applied)));
             }
             ToDaemon::Rejected(rejected) => *self.rejected.lock() = rejected,
             ToDaemon::Traffic { services, spans } => {
@@ -293,7 +293,7 @@ impl ControlConnection {
     ///
     /// # Errors
     /// Fails if no data plane responds.
-    pub async fn connect(socket: &Path, number: u32) -> io::Result<Self> {
+    pub async fn connect(socket: &Path, plane_number: u32) -> io::Result<Self> {
         let (sender, mut receiver) = connect(socket).await?;
         let detector = HangDetector::new(sender.peer_pid());
         let hello = tokio::select! {
@@ -309,7 +309,7 @@ impl ControlConnection {
                 if can_observe {
                     sender.send(&ToPlane::Observe, None).await?;
                 }
-                Ok(Self { number, sender, receiver, setup, is_retired })
+                Ok(Self { plane_number, sender, receiver, setup, is_retired })
             }
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
         }
@@ -351,7 +351,7 @@ impl ControlConnection {
         self.setup = Some(setup);
         tokio::select! {
             biased;
-            result = receive_until_started(self.number, &mut self.receiver, view) => result,
+            result = receive_until_started(self.plane_number, &mut self.receiver, view) => result,
             () = detector.wait_for_hang(HANG_POLLS) => Err(kill_hung(&detector).await),
             result = ping_forever(&self.sender) => result,
         }
@@ -377,7 +377,7 @@ impl ControlConnection {
     /// # Errors
     /// Fails if the data plane exits first.
     pub async fn adopt(&mut self, view: &DataPlaneView) -> io::Result<()> {
-        receive_until_started(self.number, &mut self.receiver, view).await
+        receive_until_started(self.plane_number, &mut self.receiver, view).await
     }
 
     /// Updates `view` from the data plane's messages, and kills the data plane if it hangs. It must
@@ -418,10 +418,12 @@ impl ControlConnection {
     /// Cancel safety: no message is lost.
     async fn handle_next(&mut self, view: &DataPlaneView) -> io::Result<()> {
         match self.receiver.receive().await {
-            Ok(Some(message)) => view.handle_message(self.number, message, &mut self.receiver),
+            Ok(Some(message)) => {
+                view.handle_message(self.plane_number, message, &mut self.receiver)
+            }
             result => {
                 view.is_serving.send_replace(false);
-                view.set_applied(self.number, None);
+                view.set_applied(self.plane_number, None);
                 Err(result.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into()))
             }
         }
@@ -435,27 +437,28 @@ impl ControlConnection {
                 while let Ok(Some(message)) = self.receiver.receive().await {
                     match message {
                         ToDaemon::Progress { applied, .. } => {
-                            view.set_applied(self.number, Some(Revision::new(applied)));
+                            view.set_applied(self.plane_number, Some(Revision::new(applied)));
                         }
                         // The successor owns the listeners now.
                         ToDaemon::DaemonListener | ToDaemon::Listener { .. } => {
                             drop(self.receiver.take_descriptor());
                         }
                         traffic @ ToDaemon::Traffic { .. } => {
-                            let _ = view.handle_message(self.number, traffic, &mut self.receiver);
+                            let _ =
+                                view.handle_message(self.plane_number, traffic, &mut self.receiver);
                         }
                         _ => {}
                     }
                 }
             }
-            view.set_applied(self.number, None);
+            view.set_applied(self.plane_number, None);
         })
     }
 }
 
 /// Applies a data plane's messages up to `Started`.
 async fn receive_until_started(
-    number: u32,
+    plane_number: u32,
     receiver: &mut ControlReceiver,
     view: &DataPlaneView,
 ) -> io::Result<()> {
@@ -467,7 +470,7 @@ async fn receive_until_started(
                 if let ToDaemon::Listener { name, .. } = &message {
                     listeners.insert(name.clone());
                 }
-                view.handle_message(number, message, receiver)?;
+                view.handle_message(plane_number, message, receiver)?;
             }
             None => return Err(io::ErrorKind::UnexpectedEof.into()),
         }
@@ -511,7 +514,7 @@ mod tests {
         plane.send(&ToDaemon::Started, None).await.expect("send message");
         let (sender, receiver) = split(ours);
         let mut control =
-            ControlConnection { number: 1, sender, receiver, setup: None, is_retired: false };
+            ControlConnection { plane_number: 1, sender, receiver, setup: None, is_retired: false };
         control.adopt(&view).await.expect("adopt data plane");
         assert!(view.listeners().expect("duplicate listeners").is_empty());
     }

@@ -99,7 +99,7 @@ pub struct DataPlane {
     is_retired: bool,
     /// The daemon's own listener, kept for the next daemon.
     daemon_listener: Mutex<Option<TcpListener>>,
-    failures: (mpsc::Sender<ToDaemon>, mpsc::Receiver<ToDaemon>),
+    failure_channel: (mpsc::Sender<ToDaemon>, mpsc::Receiver<ToDaemon>),
 }
 
 struct RunningGateway {
@@ -128,7 +128,7 @@ impl DataPlane {
             serving: None,
             is_retired: false,
             daemon_listener: Mutex::default(),
-            failures,
+            failure_channel: failures,
         })
     }
 
@@ -181,7 +181,7 @@ impl DataPlane {
             if !self.is_socket_valid() {
                 return None;
             }
-            let is_first = delay_max == DAEMON_POLL_MAX;
+            let is_first_restart = delay_max == DAEMON_POLL_MAX;
             delay = match restarter.liveness() {
                 _ if self.is_retired => IDLE_POLL_INTERVAL,
                 DaemonLiveness::Running
@@ -189,7 +189,7 @@ impl DataPlane {
                 {
                     Backoff::new(DAEMON_POLL_MIN, delay_max).after(delay)
                 }
-                DaemonLiveness::Died if is_first || restarter.is_needed() => {
+                DaemonLiveness::Died if is_first_restart || restarter.is_needed() => {
                     restarter.restart();
                     delay_max = RESTART_BACKOFF.max;
                     RESTART_BACKOFF.after(delay)
@@ -265,7 +265,7 @@ impl DataPlane {
                     continue;
                 }
                 () = wait_for_change(&mut reporter) => continue,
-                Some(failed) = self.failures.1.recv() => {
+                Some(failed) = self.failure_channel.1.recv() => {
                     is_connected = sender.send(&failed, None).await.is_ok();
                     continue;
                 }
@@ -319,10 +319,10 @@ impl DataPlane {
         let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let mut options = GatewayOptions::new(&*setup.node, any_port);
         options.proxy.trusted_proxies = setup.trusted_proxies.parse().unwrap_or_default();
-        let failed = self.failures.0.clone();
+        let failure_tx = self.failure_channel.0.clone();
         let on_failure = move |failure: FailedConnection<'_>| {
             // A dropped report is harmless, because a failing instance is reported again.
-            let _ = failed.try_send(ToDaemon::Failed {
+            let _ = failure_tx.try_send(ToDaemon::Failed {
                 service: failure.service.to_owned(),
                 instance: failure.instance.to_owned(),
                 address: failure.address,

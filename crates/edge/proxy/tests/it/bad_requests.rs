@@ -47,11 +47,11 @@ fn get(lines: &str) -> String {
     format!("GET /x HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{lines}\r\n")
 }
 
-fn path(target: &str) -> String {
+fn get_with_target(target: &str) -> String {
     format!("GET {target} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
 }
 
-fn host(lines: &str) -> String {
+fn get_with_host_lines(lines: &str) -> String {
     format!("GET /x HTTP/1.1\r\nConnection: close\r\n{lines}\r\n")
 }
 
@@ -59,13 +59,13 @@ fn host(lines: &str) -> String {
 async fn rejects_ambiguous_framing() {
     let chunked = "Transfer-Encoding: chunked\r\n";
     let smuggled = "GET /smuggled HTTP/1.1\r\nHost: a\r\n\r\n";
-    let zero = "0\r\n\r\n";
+    let last_chunk = "0\r\n\r\n";
     check(&[
         (
             "CL then TE",
             post(
                 "Content-Length: 5\r\nTransfer-Encoding: chunked\r\n",
-                &(zero.to_owned() + smuggled),
+                &(last_chunk.to_owned() + smuggled),
             ),
             Rejected(400),
         ),
@@ -73,27 +73,35 @@ async fn rejects_ambiguous_framing() {
             "TE then CL",
             post(
                 "Transfer-Encoding: chunked\r\nContent-Length: 5\r\n",
-                &(zero.to_owned() + smuggled),
+                &(last_chunk.to_owned() + smuggled),
             ),
             Rejected(400),
         ),
         (
             "TE identity, chunked",
-            post("Transfer-Encoding: identity, chunked\r\n", zero),
+            post("Transfer-Encoding: identity, chunked\r\n", last_chunk),
             Rejected(400),
         ),
-        ("TE twice", post(&chunked.repeat(2), zero), Rejected(400)),
-        ("TE xchunked", post("Transfer-Encoding: xchunked\r\n", zero), Rejected(400)),
+        ("TE twice", post(&chunked.repeat(2), last_chunk), Rejected(400)),
+        ("TE xchunked", post("Transfer-Encoding: xchunked\r\n", last_chunk), Rejected(400)),
         (
             "TE chunked, identity",
-            post("Transfer-Encoding: chunked, identity\r\n", zero),
+            post("Transfer-Encoding: chunked, identity\r\n", last_chunk),
             Rejected(400),
         ),
-        ("TE with a vertical tab", post("Transfer-Encoding: \x0bchunked\r\n", zero), Rejected(400)),
-        ("space before the colon", post("Transfer-Encoding : chunked\r\n", zero), Rejected(400)),
+        (
+            "TE with a vertical tab",
+            post("Transfer-Encoding: \x0bchunked\r\n", last_chunk),
+            Rejected(400),
+        ),
+        (
+            "space before the colon",
+            post("Transfer-Encoding : chunked\r\n", last_chunk),
+            Rejected(400),
+        ),
         (
             "HTTP/1.0 with TE",
-            format!("POST / HTTP/1.0\r\nHost: a\r\n{chunked}\r\n{zero}"),
+            format!("POST / HTTP/1.0\r\nHost: a\r\n{chunked}\r\n{last_chunk}"),
             Rejected(400),
         ),
         ("CL twice", post("Content-Length: 2\r\nContent-Length: 2\r\n", "ab"), Rejected(400)),
@@ -149,13 +157,13 @@ async fn rejects_ambiguous_framing() {
 #[tokio::test]
 async fn requires_single_valid_host() {
     check(&[
-        ("no Host", host(""), Rejected(400)),
+        ("no Host", get_with_host_lines(""), Rejected(400)),
         ("no Host in HTTP/1.0", "GET / HTTP/1.0\r\n\r\n".into(), Rejected(400)),
-        ("two Hosts", host("Host: a\r\nHost: b\r\n"), Rejected(400)),
-        ("two equal Hosts", host("Host: a\r\nHost: a\r\n"), Rejected(400)),
-        ("Host a@b", host("Host: a@b\r\n"), Rejected(400)),
-        ("Host a:8x", host("Host: a:8x\r\n"), Rejected(400)),
-        ("Host a/b", host("Host: a/b\r\n"), Rejected(400)),
+        ("two Hosts", get_with_host_lines("Host: a\r\nHost: b\r\n"), Rejected(400)),
+        ("two equal Hosts", get_with_host_lines("Host: a\r\nHost: a\r\n"), Rejected(400)),
+        ("Host a@b", get_with_host_lines("Host: a@b\r\n"), Rejected(400)),
+        ("Host a:8x", get_with_host_lines("Host: a:8x\r\n"), Rejected(400)),
+        ("Host a/b", get_with_host_lines("Host: a/b\r\n"), Rejected(400)),
         (
             "absolute target of another host",
             "GET http://b/x HTTP/1.1\r\nHost: a\r\n\r\n".into(),
@@ -166,7 +174,7 @@ async fn requires_single_valid_host() {
             "GET http://a/x?y HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".into(),
             Forwarded("GET /x?y\n"),
         ),
-        ("Host is passed on", host("Host: a:81\r\n"), Forwarded("\nhost: a:81\n")),
+        ("Host is passed on", get_with_host_lines("Host: a:81\r\n"), Forwarded("\nhost: a:81\n")),
     ])
     .await;
 }
@@ -174,21 +182,29 @@ async fn requires_single_valid_host() {
 #[tokio::test]
 async fn normalizes_paths() {
     check(&[
-        ("dot segments", path("/a/../admin"), Forwarded("GET /admin\n")),
-        ("encoded dot segments", path("/a/%2e%2e/admin"), Forwarded("GET /admin\n")),
-        ("double slash", path("//admin"), Forwarded("GET /admin\n")),
-        ("an address in a path", path("/x/https://a.b/c"), Forwarded("GET /x/https://a.b/c\n")),
-        ("backslash", path("/a\\..\\admin"), Forwarded("GET /admin\n")),
-        ("encoded slash to elsewhere", path("/a%2f..%2fadmin"), Rejected(400)),
-        ("encoded slash in a name", path("/@a%2fb"), Forwarded("GET /@a%2fb\n")),
-        ("encoded backslash", path("/a%5c..%5cadmin"), Rejected(400)),
-        ("encoded NUL", path("/a%00"), Rejected(400)),
-        ("dots with a parameter", path("/a/..;/admin"), Forwarded("GET /admin\n")),
-        ("parameter", path("/admin;x=1"), Forwarded("GET /admin;x=1\n")),
-        ("fragment", path("/admin#f"), Rejected(400)),
-        ("encoded letter", path("/%61dmin"), Forwarded("GET /%61dmin\n")),
-        ("broken escape", path("/a%zz"), Rejected(400)),
-        ("the query stays as it is", path("/a/../b?c=/../%zz"), Forwarded("GET /b?c=/../%zz\n")),
+        ("dot segments", get_with_target("/a/../admin"), Forwarded("GET /admin\n")),
+        ("encoded dot segments", get_with_target("/a/%2e%2e/admin"), Forwarded("GET /admin\n")),
+        ("double slash", get_with_target("//admin"), Forwarded("GET /admin\n")),
+        (
+            "an address in a path",
+            get_with_target("/x/https://a.b/c"),
+            Forwarded("GET /x/https://a.b/c\n"),
+        ),
+        ("backslash", get_with_target("/a\\..\\admin"), Forwarded("GET /admin\n")),
+        ("encoded slash to elsewhere", get_with_target("/a%2f..%2fadmin"), Rejected(400)),
+        ("encoded slash in a name", get_with_target("/@a%2fb"), Forwarded("GET /@a%2fb\n")),
+        ("encoded backslash", get_with_target("/a%5c..%5cadmin"), Rejected(400)),
+        ("encoded NUL", get_with_target("/a%00"), Rejected(400)),
+        ("dots with a parameter", get_with_target("/a/..;/admin"), Forwarded("GET /admin\n")),
+        ("parameter", get_with_target("/admin;x=1"), Forwarded("GET /admin;x=1\n")),
+        ("fragment", get_with_target("/admin#f"), Rejected(400)),
+        ("encoded letter", get_with_target("/%61dmin"), Forwarded("GET /%61dmin\n")),
+        ("broken escape", get_with_target("/a%zz"), Rejected(400)),
+        (
+            "the query stays as it is",
+            get_with_target("/a/../b?c=/../%zz"),
+            Forwarded("GET /b?c=/../%zz\n"),
+        ),
     ])
     .await;
 }

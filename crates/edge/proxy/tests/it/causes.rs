@@ -10,7 +10,7 @@ use crate::support::{
     OK_RESPONSE, TestProxy, config, read_to_end, read_until, serve, with_timeout,
 };
 
-const LAST_GET: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+const GET_AND_CLOSE: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn strips_cause_header_from_upstream_response() {
@@ -22,7 +22,7 @@ async fn strips_cause_header_from_upstream_response() {
     for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::Http2] {
         let fixture =
             TestProxy::with_config(config(&[relay], protocol, None), ProxyOptions::default());
-        let response = fixture.send_raw(LAST_GET).await;
+        let response = fixture.send_raw(GET_AND_CLOSE).await;
         assert!(response.starts_with("HTTP/1.1 503"), "{response}");
         assert!(response.contains("retry-after: 7") && response.contains("relayed"), "{response}");
         assert!(!response.contains("x-synod-cause"), "{response}");
@@ -43,7 +43,7 @@ async fn failed_retry_reports_interrupted_attempt() {
     read_until(&mut client, "ok").await;
 
     // The instance receives the second request on the pooled connection, and crashes.
-    client.write_all(LAST_GET).await.unwrap();
+    client.write_all(GET_AND_CLOSE).await.unwrap();
     read_until(&mut instance, "\r\n\r\n").await;
     drop((listener, instance));
     let response = read_to_end(&mut client).await;

@@ -176,8 +176,8 @@ async fn strips_hop_by_hop_response_headers() {
     let fixture = TestProxy::new(&[upstream]);
     let response =
         fixture.send_raw(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await;
-    for gone in ["x-id", "keep-alive", "proxy-authenticate"] {
-        assert!(!response.contains(gone), "{response}");
+    for stripped_header in ["x-id", "keep-alive", "proxy-authenticate"] {
+        assert!(!response.contains(stripped_header), "{response}");
     }
     assert!(response.contains("x-kept: 1") && response.ends_with("ok"), "{response}");
 }

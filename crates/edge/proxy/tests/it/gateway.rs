@@ -175,7 +175,7 @@ async fn routes_by_host_name_and_stable_address() {
         assert_eq!(fixture.get(host, path).await, (200, expected.to_owned()), "{host}{path}");
     }
     assert_eq!(fixture.get("localhost", "/").await.0, 404);
-    assert_eq!(fixture.gateway.status(), vec![]);
+    assert_eq!(fixture.gateway.rejected_objects(), vec![]);
 
     let address = fixture.address(&stock_key()).await.unwrap();
     assert!((20_000..30_000).contains(&address.port), "{address}");
@@ -238,15 +238,18 @@ async fn explicit_timeout_limits_whole_request() {
 #[tokio::test]
 async fn removing_app_deletes_addresses_of_lost_node() {
     let fixture = TestGateway::new().await;
-    let lost = AddressStore::for_node(fixture.store.clone(), "lost");
+    let lost_node_addresses = AddressStore::for_node(fixture.store.clone(), "lost");
     fixture.put("apps/shop", &shop(&[])).await;
-    lost.put(&stock_key(), SocketAddr::from(([127, 0, 0, 1], 20_000)).into()).await.unwrap();
+    lost_node_addresses
+        .put(&stock_key(), SocketAddr::from(([127, 0, 0, 1], 20_000)).into())
+        .await
+        .unwrap();
     // The node's records stay while the app exists, even if the app's record fails to decode.
     fixture.put("apps/shop", &json!("from a later release")).await;
     fixture.put("apps/shop", &shop(&[route("all", "/", &[("web", 1)])])).await;
-    assert!(lost.get(&stock_key()).await.unwrap().is_some());
+    assert!(lost_node_addresses.get(&stock_key()).await.unwrap().is_some());
     fixture.delete("apps/shop").await;
-    assert_eq!(lost.get(&stock_key()).await.unwrap(), None);
+    assert_eq!(lost_node_addresses.get(&stock_key()).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -462,18 +465,19 @@ async fn gateways_sharing_store_get_distinct_addresses() {
     let stock = AddressKey::service(&name, "stock", "http");
     // Write the record as the first release did.
     let shared = AddressStore::legacy_shared(store.clone());
-    let before = reserved_address();
-    shared.put(&stock, before.into()).await.unwrap();
+    let legacy_address = reserved_address();
+    shared.put(&stock, legacy_address.into()).await.unwrap();
     let app = Put::new(SYNOD, format!("apps/{name}"), record.to_string());
     store.txn(Txn::new(vec![Op::Put(app)])).await.unwrap();
 
     let first = TestGateway::with_store(store.clone()).await;
-    let own = first.address(&stock).await.unwrap().socket_addr();
-    assert_eq!(own, before, "links stay valid");
+    let first_address = first.address(&stock).await.unwrap().socket_addr();
+    assert_eq!(first_address, legacy_address, "links stay valid");
     let second = TestGateway::on_node("n2", store.clone(), Duration::from_secs(3600)).await;
-    let theirs = AddressStore::for_node(store.clone(), "n2").get(&stock).await.unwrap().unwrap();
-    assert_ne!(theirs, before.into());
-    for address in [before, theirs.socket_addr()] {
+    let second_address =
+        AddressStore::for_node(store.clone(), "n2").get(&stock).await.unwrap().unwrap();
+    assert_ne!(second_address, legacy_address.into());
+    for address in [legacy_address, second_address.socket_addr()] {
         assert_eq!(get(address, "a", "/").await.0, 503);
     }
 
@@ -489,7 +493,7 @@ async fn gateways_sharing_store_get_distinct_addresses() {
             if read().await.unwrap().revision == revision { stable_rounds + 1 } else { 0 };
     }
     assert!(stable_rounds > 50, "the gateways keep writing");
-    assert_eq!(shared.get(&stock).await.unwrap(), Some(before.into()));
+    assert_eq!(shared.get(&stock).await.unwrap(), Some(legacy_address.into()));
     let web = AddressKey::service(&name, "web", "http");
     assert_eq!(
         shared.get(&web).await.unwrap(),
@@ -567,19 +571,19 @@ async fn skips_and_reports_invalid_objects() {
     fixture.put("apps/torn", &json!({"app": 7})).await;
     fixture.register("stock", text_endpoint("stock").await, InstanceHealth::Passing).await;
     assert_eq!(fixture.get("shop.localhost", "/").await, (200, "stock".to_owned()));
-    let status = fixture.gateway.status();
+    let rejected_objects = fixture.gateway.rejected_objects();
     let reason = |object: &str| {
-        let found = status.iter().find(|rejected| rejected.object == object);
-        found.unwrap_or_else(|| panic!("{object} not found in {status:?}")).reason.clone()
+        let found = rejected_objects.iter().find(|rejected| rejected.object == object);
+        found.unwrap_or_else(|| panic!("{object} not found in {rejected_objects:?}")).reason.clone()
     };
-    assert_eq!(status.len(), 4, "{status:?}");
+    assert_eq!(rejected_objects.len(), 4, "{rejected_objects:?}");
     assert_eq!(reason("route shop/bad"), "service nowhere has no port http");
     assert_eq!(reason("route shop/late"), "route shop/good already matches shop.localhost/");
     assert_eq!(reason("route shop/zero"), "no target has a weight above 0");
     assert!(reason("apps/torn").contains("invalid type"));
 
     fixture.delete("apps/torn").await;
-    assert_eq!(fixture.gateway.status().len(), 3);
+    assert_eq!(fixture.gateway.rejected_objects().len(), 3);
 }
 
 #[tokio::test]
@@ -657,8 +661,8 @@ async fn reloads_state_after_compaction() {
     fixture.put("apps/shop", &shop(&[])).await;
     fixture.register("stock", text_endpoint("stock").await, InstanceHealth::Passing).await;
     // Nothing here yields to the watch, so these changes are compacted before it sees them.
-    let gone = DeleteRange::new(SYNOD, KeyRange::prefix("registry/"));
-    fixture.write_without_waiting(Op::Delete(gone)).await;
+    let delete_registrations = DeleteRange::new(SYNOD, KeyRange::prefix("registry/"));
+    fixture.write_without_waiting(Op::Delete(delete_registrations)).await;
     let newest = fixture.write_without_waiting(Op::Put(Put::new(SYNOD, "other", "value"))).await;
     fixture.store.compact(SYNOD, newest).await.unwrap();
     fixture.wait_until_applied(newest).await;
@@ -671,13 +675,13 @@ async fn uses_other_nodes_loopback_only_in_same_network() {
         TestGateway::on_node("n2", Arc::new(MemoryStore::default()), Duration::ZERO).await;
     fixture.put("apps/shop", &shop(&[])).await;
     fixture.register("web", text_endpoint("web").await, InstanceHealth::Passing).await;
-    for (own, other, expected) in [
+    for (own_attributes, other_attributes, expected) in [
         (json!({}), json!({}), (503, "web-0-1 runs on node n1")),
         (json!({"network": "a"}), json!({}), (503, "web-0-1 runs on node n1")),
         (json!({"network": "a"}), json!({"network": "a"}), (200, "web")),
         (json!({"network": "a"}), json!({"network": "b"}), (503, "web-0-1 runs on node n1")),
     ] {
-        for (name, attributes) in [("n2", own), (NODE, other)] {
+        for (name, attributes) in [("n2", own_attributes), (NODE, other_attributes)] {
             let node =
                 json!({"name": name, "eligible": true, "capacity": 1, "attributes": attributes});
             fixture.put(&keys::node(name), &node).await;

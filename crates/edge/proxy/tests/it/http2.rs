@@ -45,9 +45,9 @@ pub(crate) async fn body_text(response: Response<Incoming>) -> String {
 #[tokio::test]
 async fn http2_clients_reach_http1_endpoints() {
     let fixture = TestProxy::new(&[echo_endpoint().await]);
-    let sent = request("/a/../b?c").header("x_id", "7").header("te", "trailers");
+    let outgoing = request("/a/../b?c").header("x_id", "7").header("te", "trailers");
     let response =
-        send(fixture.address, sent.body(Full::<Bytes>::default()).unwrap()).await.unwrap();
+        send(fixture.address, outgoing.body(Full::<Bytes>::default()).unwrap()).await.unwrap();
     assert_eq!(response.status(), 200);
     let echoed = body_text(response).await;
     assert!(echoed.starts_with("GET /b?c\n"), "{echoed}");
@@ -80,8 +80,9 @@ async fn forwards_grpc_body_and_trailers() {
     let frames = [Frame::data(Bytes::from_static(b"ab")), Frame::trailers(trailers)];
     let frames = frames.map(Ok::<_, std::convert::Infallible>);
     let body = StreamBody::new(futures_util::stream::iter(frames));
-    let sent = request("/pkg.Service/Call").method("POST").header("te", "trailers");
-    let echoed = body_text(send(fixture.address, sent.body(body).unwrap()).await.unwrap()).await;
+    let outgoing = request("/pkg.Service/Call").method("POST").header("te", "trailers");
+    let echoed =
+        body_text(send(fixture.address, outgoing.body(body).unwrap()).await.unwrap()).await;
     assert!(echoed.contains("te: trailers\n"), "{echoed}");
     assert!(echoed.ends_with("\n\nab\ntrailer grpc-status: 0"), "{echoed}");
 }
@@ -92,8 +93,8 @@ async fn reports_error_as_grpc_status() {
         TestProxy::with_config(config(&[], UpstreamProtocol::Http2, None), Default::default());
     let call = Request::post("http://localhost/pkg.Service/Call");
     let call = call.header("content-type", "application/grpc+proto");
-    let sent = call.body(Full::new(Bytes::from_static(b"\0\0\0\0\0"))).unwrap();
-    let response = send(fixture.address, sent).await.unwrap();
+    let outgoing = call.body(Full::new(Bytes::from_static(b"\0\0\0\0\0"))).unwrap();
+    let response = send(fixture.address, outgoing).await.unwrap();
     assert_eq!(response.status(), 200);
     for (name, expected) in [
         ("content-type", "application/grpc+proto"),
@@ -145,9 +146,10 @@ async fn rejects_conflicting_hosts() {
         (&["shop.localhost", "shop.localhost"][..], 400),
         (&["SHOP.localhost"][..], 200),
     ] {
-        let sent = lines.iter().fold(request("/"), |sent, host| sent.header("host", *host));
-        let sent = sent.body(Full::<Bytes>::default()).unwrap();
-        assert_eq!(send(fixture.address, sent).await.unwrap().status(), expected, "{lines:?}");
+        let outgoing =
+            lines.iter().fold(request("/"), |outgoing, host| outgoing.header("host", *host));
+        let outgoing = outgoing.body(Full::<Bytes>::default()).unwrap();
+        assert_eq!(send(fixture.address, outgoing).await.unwrap().status(), expected, "{lines:?}");
     }
 }
 
@@ -155,19 +157,19 @@ async fn rejects_conflicting_hosts() {
 async fn enforces_path_rules_and_header_limit() {
     let fixture = TestProxy::new(&[echo_endpoint().await]);
     for (path, expected) in [("/a%5cb", 400), ("/a%zz", 400), ("/%61", 200)] {
-        let sent = request(path).body(Full::<Bytes>::default()).unwrap();
-        assert_eq!(send(fixture.address, sent).await.unwrap().status(), expected, "{path}");
+        let outgoing = request(path).body(Full::<Bytes>::default()).unwrap();
+        assert_eq!(send(fixture.address, outgoing).await.unwrap().status(), expected, "{path}");
     }
-    let many = (0..200).fold(request("/"), |sent, n| sent.header(format!("x-{n}"), "y"));
-    let sent = many.body(Full::<Bytes>::default()).unwrap();
-    assert_eq!(send(fixture.address, sent).await.unwrap().status(), 431);
+    let many = (0..200).fold(request("/"), |outgoing, n| outgoing.header(format!("x-{n}"), "y"));
+    let outgoing = many.body(Full::<Bytes>::default()).unwrap();
+    assert_eq!(send(fixture.address, outgoing).await.unwrap().status(), 431);
 }
 
 #[tokio::test]
 async fn rejects_connect() {
     let fixture = TestProxy::new(&[echo_endpoint().await]);
-    let sent = Request::connect("shop.localhost:80").body(Full::<Bytes>::default()).unwrap();
-    assert_eq!(send(fixture.address, sent).await.unwrap().status(), 405);
+    let outgoing = Request::connect("shop.localhost:80").body(Full::<Bytes>::default()).unwrap();
+    assert_eq!(send(fixture.address, outgoing).await.unwrap().status(), 405);
 }
 
 /// Encodes an HTTP/2 frame.
@@ -219,8 +221,8 @@ async fn drops_content_length_of_chunked_response() {
         socket.write_all(response).await.unwrap();
     });
     let fixture = TestProxy::new(&[upstream.await]);
-    let sent = request("/").body(Full::<Bytes>::default()).unwrap();
-    assert_eq!(body_text(send(fixture.address, sent).await.unwrap()).await, "hello");
+    let outgoing = request("/").body(Full::<Bytes>::default()).unwrap();
+    assert_eq!(body_text(send(fixture.address, outgoing).await.unwrap()).await, "hello");
 }
 
 #[tokio::test]
@@ -232,9 +234,10 @@ async fn forwards_path_and_trusted_headers_to_both_versions() {
             let options = synod_proxy::ProxyOptions { trusted_proxies, ..Default::default() };
             let fixture =
                 TestProxy::with_config(config(&[echo_endpoint().await], protocol, None), options);
-            let sent = request(path).header("x-forwarded-proto", "https");
-            let sent = sent.header("forwarded", "proto=https").body(Full::<Bytes>::default());
-            let echoed = body_text(send(fixture.address, sent.unwrap()).await.unwrap()).await;
+            let outgoing = request(path).header("x-forwarded-proto", "https");
+            let outgoing =
+                outgoing.header("forwarded", "proto=https").body(Full::<Bytes>::default());
+            let echoed = body_text(send(fixture.address, outgoing.unwrap()).await.unwrap()).await;
             assert!(echoed.contains(&format!("{path}\n")), "{echoed}");
             for line in ["\nx-forwarded-proto: https\n", "\nforwarded: proto=https\n"] {
                 assert_eq!(echoed.contains(line), is_kept, "{trusted:?}: {echoed}");

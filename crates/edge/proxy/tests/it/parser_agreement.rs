@@ -39,9 +39,9 @@ const PIECES: &[&str] = &[
 /// one.
 async fn parse_with_hyper(bytes: &[u8]) -> (Vec<usize>, bool) {
     let lengths = Arc::new(Mutex::new(Vec::new()));
-    let shared = lengths.clone();
+    let service_lengths = lengths.clone();
     let service = service_fn(move |request: Request<Incoming>| {
-        let lengths = shared.clone();
+        let lengths = service_lengths.clone();
         async move {
             let body = request.into_body().collect().await;
             let length = body.map_or(usize::MAX, |body| body.to_bytes().len());

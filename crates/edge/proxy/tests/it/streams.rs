@@ -178,7 +178,8 @@ async fn upload_timeout_does_not_limit_response() {
 async fn streams_never_time_out() {
     let headers = ["Accept: text/event-stream", "Content-Type: application/grpc", "X: y"];
     let timeouts = [RouteTimeout::Idle(TIMEOUT), RouteTimeout::Total(TIMEOUT)];
-    for (header, timeout) in headers.into_iter().flat_map(|one| timeouts.map(|other| (one, other)))
+    for (header, timeout) in
+        headers.into_iter().flat_map(|header| timeouts.map(|timeout| (header, timeout)))
     {
         let clock = FrozenClock::new();
         let mut endpoint = ManualEndpoint::new().await;

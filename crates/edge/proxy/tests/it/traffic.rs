@@ -65,9 +65,12 @@ async fn starts_trace_if_missing() {
 #[tokio::test]
 async fn joins_sampled_trace_and_forwards_unsampled_one() {
     let fixture = TestProxy::new(&[echo_endpoint().await]);
-    let send = async |traces: &str| {
+    let send = async |trace_headers: &str| {
         let request = format!(
-            "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{traces}tracestate: some=thing\r\n\r\n"
+            "GET / HTTP/1.1\r\n\
+             Host: a\r\n\
+             Connection: close\r\n\
+             {trace_headers}tracestate: some=thing\r\n\r\n"
         );
         fixture.send_raw(request.as_bytes()).await
     };
@@ -231,10 +234,13 @@ async fn truncated_response_has_failed_span() {
     });
     let fixture = TestProxy::new(&[endpoint.await]);
     fixture.send_raw(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    let [head, rest] = take_spans(&fixture);
-    assert_eq!((head.has_failed(), rest.has_failed(), rest.parent), (false, true, Some(head.span)));
-    assert_ne!(head.span, rest.span);
-    let (_, message) = rest.cause.expect("the span has a cause");
+    let [head_span, truncation_span] = take_spans(&fixture);
+    assert_eq!(
+        (head_span.has_failed(), truncation_span.has_failed(), truncation_span.parent),
+        (false, true, Some(head_span.span))
+    );
+    assert_ne!(head_span.span, truncation_span.span);
+    let (_, message) = truncation_span.cause.expect("the span has a cause");
     assert!(message.starts_with("the response from shop/stock was cut off: "), "{message}");
     assert_eq!(statuses(&fixture.proxy.take_route_stats()[0]), [(200, 1)]);
 

@@ -68,6 +68,7 @@ async fn forwards_response_trailers_if_client_accepts_them() {
     let responses = fixture.send_raw(requests.as_bytes()).await;
     assert!(responses.contains("ab\r\n0\r\nx-sum: 8\r\n\r\nHTTP/1.1 200"), "{responses}");
     assert!(responses.ends_with("ab\r\n0\r\n\r\n"), "{responses}");
-    let old = fixture.send_raw(b"GET / HTTP/1.0\r\nHost: a\r\nTE: trailers\r\n\r\n").await;
-    assert!(old.ends_with("\r\n\r\nab"), "{old}");
+    let http10_response =
+        fixture.send_raw(b"GET / HTTP/1.0\r\nHost: a\r\nTE: trailers\r\n\r\n").await;
+    assert!(http10_response.ends_with("\r\n\r\nab"), "{http10_response}");
 }

@@ -15,7 +15,7 @@ use crate::traffic::TrafficCounters;
 pub(crate) struct ProxyState {
     pub(crate) snapshot: ArcSwap<ConfigSnapshot>,
     pub(crate) options: Arc<ProxyOptions>,
-    pub(crate) hold: HoldQueue,
+    pub(crate) hold_queue: HoldQueue,
     pub(crate) spans: SpanRecorder,
     pub(crate) traffic: TrafficCounters,
     pub(crate) pool: UpstreamPool,
