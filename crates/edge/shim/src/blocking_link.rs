@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use synod_sys::socket::ShortPath;
 
 use crate::instance_directory::InstanceDirectory;
-use crate::protocol::{ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatus};
+use crate::protocol::{ClientRole, PROTOCOL_VERSION, ShimRequest, ShimResponse, ShimStatus};
 
 /// A blocking connection to a shim.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl BlockingLink {
         request: Option<ShimRequest>,
     ) -> io::Result<Self> {
         let mut stream = UnixStream::connect(ShortPath::new(&directory.socket())?.path())?;
-        let hello = ShimRequest::Hello { protocol: PROTOCOL, role: ClientRole::Daemon };
+        let hello = ShimRequest::Hello { protocol: PROTOCOL_VERSION, role: ClientRole::Daemon };
         for request in iter::once(hello).chain(request) {
             let mut line = serde_json::to_vec(&request)?;
             line.push(b'\n');

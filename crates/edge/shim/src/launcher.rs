@@ -36,13 +36,13 @@ const IDENTITY_VARIABLES: [&str; 2] = ["SYNOD_APP", "SYNOD_SERVICE"];
 /// Starts shims.
 #[derive(Clone, Debug)]
 pub struct ShimLauncher {
-    shim: Vec<OsString>,
+    shim_command: Vec<OsString>,
 }
 
 impl ShimLauncher {
     /// `shim` is the program and first arguments that run a shim.
-    pub fn new(shim: Vec<OsString>) -> Self {
-        Self { shim }
+    pub fn new(shim_command: Vec<OsString>) -> Self {
+        Self { shim_command }
     }
 
     /// Starts a shim marked with `mark`, and passes it the spec and the locked data directory. The
@@ -51,9 +51,9 @@ impl ShimLauncher {
         &self,
         spec: &ShimSpec,
         mark: &str,
-        data: Option<DirectoryLock>,
+        data_lock: Option<DirectoryLock>,
     ) -> io::Result<(ShimLink, ShimStatus)> {
-        let mut link = self.spawn(spec, mark, data).await?;
+        let mut link = self.spawn(spec, mark, data_lock).await?;
         match timeout(START_TIMEOUT, link.next()).await {
             Ok(Some(status)) => Ok((link, status)),
             Ok(None) => {
@@ -69,16 +69,16 @@ impl ShimLauncher {
         &self,
         spec: &ShimSpec,
         mark: &str,
-        data: Option<DirectoryLock>,
+        data_lock: Option<DirectoryLock>,
     ) -> io::Result<ShimLink> {
-        let (program, args) = self.shim.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+        let (program, args) = self.shim_command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let (mut ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let mut line = serde_json::to_vec(spec)?;
         line.push(b'\n');
         // Fill the socket buffer before spawning, which usually covers the whole spec. Otherwise
         // the shim would wait until this task is polled again.
-        let sent = ours.write(&line)?;
+        let sent_bytes = ours.write(&line)?;
         let log = InstanceDirectory::from_path(spec.directory.clone()).shim_log();
         let log = OpenOptions::new().append(true).create(true).mode(0o600).open(log)?;
         let child = Command::new(program)
@@ -91,11 +91,11 @@ impl ShimLauncher {
                     .filter(|(name, _)| IDENTITY_VARIABLES.contains(&name.as_str())),
             )
             .stdin(Stdio::from(OwnedFd::from(theirs)))
-            .stdout(data.map_or_else(Stdio::null, |owned| OwnedFd::from(owned).into()))
+            .stdout(data_lock.map_or_else(Stdio::null, |lock| OwnedFd::from(lock).into()))
             .stderr(log)
             .spawn()?;
         let mut stream = UnixStream::from_std(ours)?;
-        stream.write_all(&line[sent..]).await?;
+        stream.write_all(&line[sent_bytes..]).await?;
         Ok(ShimLink::new(stream, Some(child)))
     }
 }

@@ -69,11 +69,11 @@ fn run() -> io::Result<()> {
     synod_sys::signal::ignore_write_signals();
     let mut daemon = File::from(synod_sys::spawn::take_stdin()?);
     // A shim prints nothing, so stdout is used to pass the locked data directory, if any.
-    let data = DirectoryLock::inherited(synod_sys::spawn::take_stdout()?)?;
+    let data_lock = DirectoryLock::inherited(synod_sys::spawn::take_stdout()?)?;
     let spec = read_spec(&mut daemon)?;
     // This avoids keeping other directories busy, and keeps the socket path short.
     std::env::set_current_dir(&spec.directory)?;
-    let restart = ShimSupervisor::start(spec, daemon, data)?.run()?;
+    let restart = ShimSupervisor::start(spec, daemon, data_lock)?.run()?;
     restart.map_or(Ok(()), |spec| Err(exec_program(spec)))
 }
 

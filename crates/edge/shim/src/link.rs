@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::instance_directory::{ExitRecord, InstanceDirectory};
 use crate::protocol::{
-    ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatus, StopReason, is_supported,
+    ClientRole, PROTOCOL_VERSION, ShimRequest, ShimResponse, ShimStatus, StopReason, is_supported,
 };
 
 /// The longest wait for a running shim whose socket does not exist yet or was removed.
@@ -62,12 +62,12 @@ impl ShimLink {
                 Err(_) => {}
             }
             // Check the shim before reading the exit record, which it writes before it exits.
-            let started = directory.start_record().ok().flatten();
-            let shim = started.map(|started| Process::from(started.shim));
-            let gone = !shim.is_some_and(|shim| shim.is_running());
+            let start_record = directory.start_record().ok().flatten();
+            let shim = start_record.map(|start_record| Process::from(start_record.shim));
+            let shim_is_gone = !shim.is_some_and(|shim| shim.is_running());
             match directory.exit_record().ok().flatten() {
-                Some(exit) if gone => return Adoption::Exited(exit),
-                None if gone => return Adoption::Lost,
+                Some(exit) if shim_is_gone => return Adoption::Exited(exit),
+                None if shim_is_gone => return Adoption::Lost,
                 _ if Instant::now() > deadline => return Adoption::Lost,
                 _ => sleep(CONNECT_RETRY_DELAY).await,
             }
@@ -77,7 +77,8 @@ impl ShimLink {
     async fn connect(directory: &InstanceDirectory) -> io::Result<(Self, ShimStatus)> {
         let path = ShortPath::new(&directory.socket())?;
         let mut link = Self::new(UnixStream::connect(path.path()).await?, None);
-        link.send(&ShimRequest::Hello { protocol: PROTOCOL, role: ClientRole::Daemon }).await?;
+        link.send(&ShimRequest::Hello { protocol: PROTOCOL_VERSION, role: ClientRole::Daemon })
+            .await?;
         match link.read_response().await? {
             Some(ShimResponse::Hello { protocol, status }) if is_supported(protocol) => {
                 Ok((link, status))
@@ -85,7 +86,8 @@ impl ShimLink {
             Some(ShimResponse::Hello { protocol, .. }) => Err(io::Error::new(
                 io::ErrorKind::Unsupported,
                 format!(
-                    "unsupported shim protocol {protocol}; this daemon supports up to {PROTOCOL}"
+                    "unsupported shim protocol {protocol}; this daemon supports up to \
+                     {PROTOCOL_VERSION}"
                 ),
             )),
             Some(ShimResponse::Refused { reason }) => {

@@ -38,7 +38,7 @@ impl OutputPipes {
     /// Copies available output to the log, up to [`READ_BUDGET_BYTES`] per pipe. Returns whether
     /// there was any.
     pub(crate) fn drain(&mut self, log: &mut LogWriter) -> bool {
-        let mut moved = false;
+        let mut had_output = false;
         let chunk = &mut self.chunk;
         self.open.retain_mut(|(stream, file)| {
             let mut total = 0;
@@ -48,7 +48,7 @@ impl OutputPipes {
                     Ok(count) => {
                         log.print(now_us(), *stream, &chunk[..count]);
                         total += count;
-                        moved = true;
+                        had_output = true;
                     }
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                     Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
@@ -56,6 +56,6 @@ impl OutputPipes {
             }
             true
         });
-        moved
+        had_output
     }
 }

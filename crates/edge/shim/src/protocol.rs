@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 use crate::instance_directory::{ExitRecord, ProcessRecord};
 
 /// The protocol of the first release.
-const MIN_PROTOCOL: u32 = 1;
+const MIN_PROTOCOL_VERSION: u32 = 1;
 /// The newest protocol version that this release supports.
-pub const PROTOCOL: u32 = 1;
+pub const PROTOCOL_VERSION: u32 = 1;
 
 /// Returns whether this daemon supports a shim's protocol version.
 pub(crate) fn is_supported(protocol: u32) -> bool {
-    (MIN_PROTOCOL..=PROTOCOL).contains(&protocol)
+    (MIN_PROTOCOL_VERSION..=PROTOCOL_VERSION).contains(&protocol)
 }
 
 /// A message to a shim.
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn supports_all_versions_since_first() {
-        assert!(is_supported(1) && is_supported(PROTOCOL));
-        assert!(!is_supported(0) && !is_supported(PROTOCOL + 1));
+        assert!(is_supported(1) && is_supported(PROTOCOL_VERSION));
+        assert!(!is_supported(0) && !is_supported(PROTOCOL_VERSION + 1));
     }
 }

@@ -26,7 +26,9 @@ use crate::client::ShimClient;
 use crate::exec_error::describe_exec_error;
 use crate::instance_directory::{ExitRecord, InstanceDirectory, StartRecord};
 use crate::outputs::OutputPipes;
-use crate::protocol::{ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatus, StopReason};
+use crate::protocol::{
+    ClientRole, PROTOCOL_VERSION, ShimRequest, ShimResponse, ShimStatus, StopReason,
+};
 use crate::spec::ShimSpec;
 use crate::stop_signal::{StopStage, forwards_signal, signal_targets};
 
@@ -70,7 +72,7 @@ pub(crate) struct ShimSupervisor {
     log: LogWriter,
     cgroup: Option<Cgroup>,
     /// The lock on the data directory, held until all processes are gone.
-    data: Option<DirectoryLock>,
+    data_lock: Option<DirectoryLock>,
     shim: Process,
     started_ms: u64,
     /// The instance's main process, until it is reaped.
@@ -79,9 +81,9 @@ pub(crate) struct ShimSupervisor {
     main_group: u32,
     /// The write end of the instance's stdin, held to keep that open.
     _input: Option<OwnedFd>,
-    stop: Option<StopReason>,
+    stop_reason: Option<StopReason>,
     /// Whether we sent KILL while `main` ran.
-    killed: bool,
+    sent_kill: bool,
     /// Whether the kill notice has been logged.
     kill_logged: bool,
     /// The time to kill all remaining processes.
@@ -98,7 +100,7 @@ pub(crate) struct ShimSupervisor {
     disconnected_since: Option<Instant>,
     exit: Option<ExitRecord>,
     /// The time of the next attempt to write `exit`; `None` if there is nothing to write.
-    record_at: Option<Instant>,
+    write_exit_at: Option<Instant>,
     /// Whether no child is left.
     childless: bool,
     /// Whether cleanup is complete and the exit has been reported.
@@ -123,7 +125,7 @@ impl ShimSupervisor {
     pub(crate) fn start(
         spec: ShimSpec,
         daemon: File,
-        data: Option<DirectoryLock>,
+        data_lock: Option<DirectoryLock>,
     ) -> io::Result<Self> {
         let directory = InstanceDirectory::from_path(spec.directory.clone());
         let signals = SignalPipe::install(&[Signal::CHLD, Signal::INT, Signal::TERM])?;
@@ -165,14 +167,14 @@ impl ShimSupervisor {
             log,
             oom_kills: OomKillCounter::new(cgroup.clone()),
             cgroup,
-            data,
+            data_lock,
             shim: Process::current()?,
             started_ms: now_ms(),
             main: None,
             main_group: 0,
             _input: input,
-            stop: None,
-            killed: false,
+            stop_reason: None,
+            sent_kill: false,
             kill_logged: false,
             kill_at: None,
             grace_shortened: false,
@@ -181,14 +183,14 @@ impl ShimSupervisor {
             forwarding_until: None,
             disconnected_since: None,
             exit: None,
-            record_at: None,
+            write_exit_at: None,
             childless: false,
             finished: false,
             acknowledged: false,
             reported_log_error: None,
             spec,
         };
-        match spawn.start(ChildStdio { stdin, stdout, stderr }, this.data.as_ref()) {
+        match spawn.start(ChildStdio { stdin, stdout, stderr }, this.data_lock.as_ref()) {
             Ok(pid) => this.on_started(pid),
             Err(error) => {
                 let reason = describe_exec_error(&this.spec.program, &error);
@@ -209,7 +211,7 @@ impl ShimSupervisor {
             self.finish_if_exited();
             let needs_restart = self.needs_restart();
             let awaits_daemon = needs_restart && self.clients.iter().any(ShimClient::is_daemon);
-            if self.finished && self.record_at.is_none() && !awaits_daemon {
+            if self.finished && self.write_exit_at.is_none() && !awaits_daemon {
                 let _ = fs::remove_file("shim.sock");
                 if !needs_restart {
                     return Ok(None);
@@ -228,7 +230,10 @@ impl ShimSupervisor {
     fn needs_restart(&self) -> bool {
         let has_failed =
             self.exit.as_ref().is_some_and(|exit| !matches!(exit.cause, ExitCause::Code(0)));
-        self.spec.main_process_only && has_failed && self.stop.is_none() && !self.acknowledged
+        self.spec.main_process_only
+            && has_failed
+            && self.stop_reason.is_none()
+            && !self.acknowledged
     }
 
     fn wait(&mut self) -> io::Result<()> {
@@ -289,13 +294,15 @@ impl ShimSupervisor {
 
     fn on_request(&mut self, client: usize, request: ShimRequest) {
         match request {
-            ShimRequest::Hello { protocol, role } if protocol >= PROTOCOL => {
+            ShimRequest::Hello { protocol, role } if protocol >= PROTOCOL_VERSION => {
                 self.clients[client].role = Some(role);
                 let status = self.status();
-                self.clients[client].send(&ShimResponse::Hello { protocol: PROTOCOL, status });
+                self.clients[client]
+                    .send(&ShimResponse::Hello { protocol: PROTOCOL_VERSION, status });
             }
             ShimRequest::Hello { protocol, .. } => {
-                let reason = format!("protocol {protocol} is older than this shim's, {PROTOCOL}");
+                let reason =
+                    format!("protocol {protocol} is older than this shim's, {PROTOCOL_VERSION}");
                 self.clients[client].send(&ShimResponse::Refused { reason });
                 self.clients[client].close();
             }
@@ -305,7 +312,7 @@ impl ShimSupervisor {
             }
             ShimRequest::Forget => {
                 if self.finished {
-                    (self.record_at, self.acknowledged) = (None, true);
+                    (self.write_exit_at, self.acknowledged) = (None, true);
                 }
             }
             ShimRequest::Signal { signal } => {
@@ -331,7 +338,7 @@ impl ShimSupervisor {
         let main = Process::find(pid).unwrap_or(Process { pid, start: 0 });
         (self.main, self.main_group) = (Some(main), pid);
         let record = StartRecord {
-            protocol: PROTOCOL,
+            protocol: PROTOCOL_VERSION,
             shim: self.shim.into(),
             instance: main.into(),
             started_ms: self.started_ms,
@@ -352,10 +359,10 @@ impl ShimSupervisor {
             self.kill_at = Some(kill_at);
             self.grace_shortened = grace < default_grace;
         }
-        if self.stop.is_some() {
+        if self.stop_reason.is_some() {
             return;
         }
-        self.stop = Some(reason);
+        self.stop_reason = Some(reason);
         if !grace.is_zero() {
             self.send_stop_signal(Instant::now());
         }
@@ -429,7 +436,7 @@ impl ShimSupervisor {
                     if self.main.is_some_and(|main| main.pid == pid) =>
                 {
                     self.main = None;
-                    let cause = self.cause(status);
+                    let cause = self.exit_cause(status);
                     self.on_exit(cause);
                     self.childless = self.spec.main_process_only;
                     main_exit = Some(status);
@@ -448,7 +455,7 @@ impl ShimSupervisor {
 
     /// Schedules stopping the processes that outlived the main process.
     fn on_leftovers(&mut self, status: ChildExit, now: Instant) {
-        if self.stop.is_some() {
+        if self.stop_reason.is_some() {
             self.forwarding_until =
                 matches!(status, ChildExit::Code(_)).then(|| now + FORWARDING_DELAY);
             self.signal_at = Some(now);
@@ -463,12 +470,12 @@ impl ShimSupervisor {
         }
     }
 
-    fn cause(&self, status: ChildExit) -> ExitCause {
-        match (&self.stop, status) {
+    fn exit_cause(&self, status: ChildExit) -> ExitCause {
+        match (&self.stop_reason, status) {
             (Some(StopReason::Probe(reason)), _) => ExitCause::Probe(reason.clone()),
             (_, ChildExit::Code(code)) => ExitCause::Code(code),
             (_, ChildExit::Signal(signal)) => {
-                let by_kernel = signal == Signal::KILL.get() && !self.killed;
+                let by_kernel = signal == Signal::KILL.get() && !self.sent_kill;
                 if by_kernel && self.oom_kills.has_increased() {
                     ExitCause::OutOfMemory
                 } else {
@@ -479,16 +486,16 @@ impl ShimSupervisor {
     }
 
     fn on_exit(&mut self, cause: ExitCause) {
-        let stop_requested = matches!(self.stop, Some(StopReason::Requested));
+        let stop_requested = matches!(self.stop_reason, Some(StopReason::Requested));
         self.exit = Some(ExitRecord { cause, stop_requested, at_ms: now_ms() });
-        self.record_at = Some(Instant::now());
+        self.write_exit_at = Some(Instant::now());
     }
 
     fn next_deadline(&self) -> Option<Instant> {
         let orphan_at = self.orphan_at();
         let reset_at = self.main.and(self.oom_kills.next_reset());
         let flush_at = self.log.next_flush();
-        [self.kill_at, self.signal_at, orphan_at, self.record_at, reset_at, flush_at]
+        [self.kill_at, self.signal_at, orphan_at, self.write_exit_at, reset_at, flush_at]
             .into_iter()
             .flatten()
             .min()
@@ -496,7 +503,7 @@ impl ShimSupervisor {
 
     fn orphan_at(&self) -> Option<Instant> {
         let after = Duration::from_millis(self.spec.orphan_after_ms?);
-        if self.stop.is_some() || self.finished {
+        if self.stop_reason.is_some() || self.finished {
             None
         } else {
             Some(self.disconnected_since? + after)
@@ -512,15 +519,19 @@ impl ShimSupervisor {
             self.kill_at = (!self.childless).then(|| now + KILL_INTERVAL);
         }
         if self.signal_at.is_some_and(|deadline| deadline <= now) && !self.childless {
-            if self.stop.is_some() { self.send_stop_signal(now) } else { self.stop_leftovers(now) }
+            if self.stop_reason.is_some() {
+                self.send_stop_signal(now)
+            } else {
+                self.stop_leftovers(now)
+            }
         }
-        if let (Some(deadline), Some(exit)) = (self.record_at, &self.exit)
+        if let (Some(deadline), Some(exit)) = (self.write_exit_at, &self.exit)
             && deadline <= now
         {
             let written = self.directory.write_exit(exit);
             // Do not retry if the directory is gone, because the record would never be read.
             let should_retry = written.is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
-            self.record_at = should_retry.then(|| now + RECORD_RETRY_DELAY);
+            self.write_exit_at = should_retry.then(|| now + RECORD_RETRY_DELAY);
         }
         self.oom_kills.reset_if_due(now);
         self.log.flush_partial(now_us(), now);
@@ -530,7 +541,7 @@ impl ShimSupervisor {
         if self.childless {
             return;
         }
-        let stop_requested = matches!(self.stop, Some(StopReason::Requested));
+        let stop_requested = matches!(self.stop_reason, Some(StopReason::Requested));
         if stop_requested && !std::mem::replace(&mut self.kill_logged, true) {
             // Log the kill even if the main process has exited. It explains why a database,
             // possibly a child process, later recovers as if from a crash.
@@ -540,7 +551,7 @@ impl ShimSupervisor {
             );
         }
         if let Some(main) = self.main {
-            self.killed = true;
+            self.sent_kill = true;
             let _ = process::signal_group(main.pid, Signal::KILL);
         }
         if let Some(cgroup) = &self.cgroup {
@@ -570,7 +581,7 @@ impl ShimSupervisor {
         }
         (self.kill_at, self.signal_at) = (None, None);
         // Release the lock first, because the daemon may start the next instance at once.
-        self.data = None;
+        self.data_lock = None;
         self.finished = true;
         self.notify_daemons();
     }
@@ -595,7 +606,7 @@ impl ShimSupervisor {
             shim: self.shim.into(),
             process: self.main.map(Into::into),
             started_ms: self.started_ms,
-            stopping: self.stop.is_some(),
+            stopping: self.stop_reason.is_some(),
             exit: if self.finished { self.exit.clone() } else { None },
             dropped_lines: self.log.dropped(),
             log_error: self.log.last_error().map(str::to_owned),
