@@ -71,20 +71,21 @@ fn main() {
     telemetry.traces(&TraceQuery::default()).expect("readable");
     println!("opened in {:.0} ms", opened.elapsed().as_secs_f64() * 1e3);
 
-    let mut state = 1;
+    let mut rng_state = 1;
     let traces = count / SPANS_PER_TRACE;
     report("trace by id", || {
-        let found = telemetry.trace(id(random(&mut state) % traces)).expect("readable");
+        let found = telemetry.trace(trace_id(random(&mut rng_state) % traces)).expect("readable");
         assert_eq!(found.expect("trace exists").spans.len() as u64, SPANS_PER_TRACE);
     });
     let service = |number: u64| Some(format!("service-{}", number % SERVICES));
-    let mut state = 2;
+    let mut rng_state = 2;
     report("newest of a service", || {
-        let query = TraceQuery { service: service(random(&mut state)), ..TraceQuery::default() };
+        let query =
+            TraceQuery { service: service(random(&mut rng_state)), ..TraceQuery::default() };
         assert_eq!(telemetry.traces(&query).expect("readable").traces.len(), 20);
     });
     report("errors of an operation", || {
-        let number = random(&mut state);
+        let number = random(&mut rng_state);
         let operation = Some(format!("GET /things/{}", number / 7 % OPERATIONS));
         let status = Some(synod_telemetry::SpanStatus::Error);
         let query =
@@ -92,9 +93,9 @@ fn main() {
         telemetry.traces(&query).expect("readable");
     });
     report("slow spans in a range", || {
-        let since_us = base_us + random(&mut state) % count * STEP_US;
+        let since_us = base_us + random(&mut rng_state) % count * STEP_US;
         let query = TraceQuery {
-            service: service(random(&mut state)),
+            service: service(random(&mut rng_state)),
             duration_us_min: Some(990_000),
             since_us: Some(since_us),
             until_us: Some(since_us + count * STEP_US / 10),
@@ -137,7 +138,7 @@ fn batch(first: u64, base_us: u64) -> OtlpBatch {
         ("telemetry.sdk.name", "opentelemetry"),
         ("telemetry.sdk.version", "1.39.1"),
     ];
-    let attributes = attributes.iter().map(|(name, value)| text(name, value)).collect();
+    let attributes = attributes.iter().map(|(name, value)| string_attribute(name, value)).collect();
     let resource = Some(Resource { attributes, ..Resource::default() });
     let spans = (first..first + BATCH).map(|number| span(number, base_us)).collect();
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
@@ -145,13 +146,13 @@ fn batch(first: u64, base_us: u64) -> OtlpBatch {
 }
 
 fn span(number: u64, base_us: u64) -> Span {
-    let mut state = number;
-    let operation = random(&mut state) % OPERATIONS;
-    let is_error = random(&mut state).is_multiple_of(100);
+    let mut rng_state = number;
+    let operation = random(&mut rng_state) % OPERATIONS;
+    let is_error = random(&mut rng_state).is_multiple_of(100);
     let start_us = base_us + number * STEP_US;
     let parent = number / SPANS_PER_TRACE * SPANS_PER_TRACE;
     Span {
-        trace_id: id(number / SPANS_PER_TRACE).0.to_vec(),
+        trace_id: trace_id(number / SPANS_PER_TRACE).0.to_vec(),
         span_id: scramble(number + 1).to_be_bytes().to_vec(),
         parent_span_id: if number == parent {
             Vec::new()
@@ -161,26 +162,29 @@ fn span(number: u64, base_us: u64) -> Span {
         name: format!("GET /things/{operation}"),
         kind: 2,
         start_time_unix_nano: start_us * 1000,
-        end_time_unix_nano: (start_us + random(&mut state) % 1_000_000) * 1000,
+        end_time_unix_nano: (start_us + random(&mut rng_state) % 1_000_000) * 1000,
         attributes: vec![
-            text("http.request.method", "GET"),
-            text("url.path", &format!("/things/{operation}/{}", random(&mut state))),
-            text("http.route", &format!("/things/{operation}/{{id}}")),
-            text("server.address", "shop.localhost"),
-            text("http.response.status_code", if is_error { "500" } else { "200" }),
-            text("user_agent.original", "python-requests/2.32.5"),
+            string_attribute("http.request.method", "GET"),
+            string_attribute(
+                "url.path",
+                &format!("/things/{operation}/{}", random(&mut rng_state)),
+            ),
+            string_attribute("http.route", &format!("/things/{operation}/{{id}}")),
+            string_attribute("server.address", "shop.localhost"),
+            string_attribute("http.response.status_code", if is_error { "500" } else { "200" }),
+            string_attribute("user_agent.original", "python-requests/2.32.5"),
         ],
         status: is_error.then(|| Status { message: "it failed".into(), code: 2 }),
         ..Span::default()
     }
 }
 
-fn text(name: &str, value: &str) -> KeyValue {
+fn string_attribute(name: &str, value: &str) -> KeyValue {
     let value = Some(AnyValue { value: Some(Value::StringValue(value.to_owned())) });
     KeyValue { key: name.to_owned(), value, ..KeyValue::default() }
 }
 
-fn id(trace: u64) -> TraceId {
+fn trace_id(trace: u64) -> TraceId {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&scramble(trace).to_be_bytes());
     bytes[8..].copy_from_slice(&(trace + 1).to_be_bytes());
@@ -189,13 +193,14 @@ fn id(trace: u64) -> TraceId {
 
 /// Scrambles `number`, so that ids look random.
 fn scramble(number: u64) -> u64 {
-    let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    (random(&mut state) << 32 | random(&mut state)) | 1
+    let mut rng_state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (random(&mut rng_state) << 32 | random(&mut rng_state)) | 1
 }
 
-fn random(state: &mut u64) -> u64 {
-    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    *state >> 33
+fn random(rng_state: &mut u64) -> u64 {
+    *rng_state =
+        rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    *rng_state >> 33
 }
 
 /// CPU time of all threads, in steps of 10 ms.

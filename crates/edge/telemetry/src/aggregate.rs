@@ -22,18 +22,18 @@ pub(crate) fn operations(
     sources: &[RowSource],
     filter: &RowFilter<'_>,
 ) -> Result<(Vec<OperationStats>, Option<u64>), QueryError> {
-    let mut found: HashMap<(String, String), OperationStats> = HashMap::new();
+    let mut stats: HashMap<(String, String), OperationStats> = HashMap::new();
     let mut spans = 0;
     let since_us = scan_blocks(sources, filter, |_, columns, rows| {
         let mut durations = vec![Vec::new(); columns.keys.len()];
         for row in rows {
-            durations[usize::from(columns.key[*row])].push(columns.duration_us[*row]);
+            durations[usize::from(columns.key_index[*row])].push(columns.duration_us[*row]);
         }
         for (key, durations) in
             columns.keys.iter().zip(durations).filter(|(_, values)| !values.is_empty())
         {
             let (service, name) = (key.service.clone(), key.name.clone());
-            let entry = found.entry((service.clone(), name.clone()));
+            let entry = stats.entry((service.clone(), name.clone()));
             let operation = entry.or_insert(OperationStats {
                 service,
                 name,
@@ -46,10 +46,10 @@ pub(crate) fn operations(
         spans += rows.len();
         spans < SPANS_MAX
     })?;
-    let mut found: Vec<_> = found.into_values().collect();
-    found.iter_mut().for_each(|operation| operation.durations_us.sort_unstable());
-    found.sort_unstable_by(|a, b| (&a.service, &a.name).cmp(&(&b.service, &b.name)));
-    Ok((found, since_us))
+    let mut stats: Vec<_> = stats.into_values().collect();
+    stats.iter_mut().for_each(|operation| operation.durations_us.sort_unstable());
+    stats.sort_unstable_by(|a, b| (&a.service, &a.name).cmp(&(&b.service, &b.name)));
+    Ok((stats, since_us))
 }
 
 /// Returns the earliest span for each combination of time step, power-of-two duration bucket and
@@ -61,7 +61,7 @@ pub(crate) fn scatter(
 ) -> Result<Vec<ScatterPoint>, QueryError> {
     let mut cells: HashMap<_, ScatterPoint> = HashMap::new();
     scan_blocks(sources, filter, |_, columns, rows| {
-        let key = |row: usize| &columns.keys[usize::from(columns.key[row])];
+        let key = |row: usize| &columns.keys[usize::from(columns.key_index[row])];
         let mut longest: HashMap<[u8; 16], (usize, bool)> = HashMap::with_capacity(rows.len());
         for &row in rows {
             let (current, is_error) = longest.entry(columns.trace[row]).or_insert((row, false));
@@ -98,7 +98,7 @@ pub(crate) fn downsample(
         let names: Vec<_> = columns.keys.iter().map(|key| hash(&key.name)).collect();
         let senders: Vec<_> = columns.resources.iter().map(|bytes| xxh3_64(bytes)).collect();
         for &row in rows {
-            let (name, sender) = (columns.key[row], columns.resource[row]);
+            let (name, sender) = (columns.key_index[row], columns.resource_index[row]);
             let at_us = columns.at_us[row];
             let bucket = (
                 names[usize::from(name)],
@@ -135,9 +135,9 @@ fn scan_blocks(
         }
         let Some(columns) = source.columns()? else { continue };
         let columns = columns.get();
-        let keys: Vec<bool> = columns.keys.iter().map(|key| filter.matches(key)).collect();
+        let key_matches: Vec<bool> = columns.keys.iter().map(|key| filter.matches(key)).collect();
         let matches = |row: &usize| {
-            keys[usize::from(columns.key[*row])]
+            key_matches[usize::from(columns.key_index[*row])]
                 && filter.at_us.contains(&columns.at_us[*row])
                 && filter.duration_us.contains(&columns.duration_us[*row])
         };

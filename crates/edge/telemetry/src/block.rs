@@ -55,7 +55,7 @@ pub(crate) struct BlockHeader {
     pub(crate) at_us_min: u64,
     pub(crate) at_us_max: u64,
     pub(crate) groups: Vec<RowGroup>,
-    pub(crate) filter: BloomFilter,
+    pub(crate) trace_filter: BloomFilter,
     columns: BlockPart,
     chunks: Vec<MessageChunk>,
     /// Total size of the block in bytes.
@@ -77,7 +77,7 @@ pub(crate) fn encode(rows: &RowBuffer, number: u64, written_us: u64) -> Vec<u8> 
     let columns_part = add_part(&mut parts, &encode_columns(columns));
     let mut chunks = Vec::new();
     let mut start = 0;
-    for (row, end) in columns.end.iter().enumerate() {
+    for (row, end) in columns.body_end.iter().enumerate() {
         let end = *end as usize;
         if end - start >= CHUNK_BYTES || row + 1 == columns.len() {
             let part = add_part(&mut parts, &rows.bodies[start..end]);
@@ -170,7 +170,7 @@ impl Block {
             let Some(bytes) = self.read_chunk(chunk)? else { return Ok(None) };
             bodies.extend(bytes);
         }
-        let is_complete = columns.end.last().copied().unwrap_or(0) as usize == bodies.len();
+        let is_complete = columns.body_end.last().copied().unwrap_or(0) as usize == bodies.len();
         Ok(is_complete.then(|| RowBuffer::from_parts(columns, bodies)))
     }
 
@@ -250,7 +250,7 @@ fn decode_header(bytes: &[u8]) -> Option<BlockHeader> {
         at_us_min,
         at_us_max,
         groups,
-        filter,
+        trace_filter: filter,
         columns,
         chunks,
         length,
@@ -262,9 +262,9 @@ fn encode_columns(columns: &Columns) -> Vec<u8> {
     columns.at_us.iter().for_each(|at| bytes.extend(at.to_le_bytes()));
     columns.duration_us.iter().for_each(|duration| bytes.extend(duration.to_le_bytes()));
     columns.trace.iter().for_each(|trace| bytes.extend(trace));
-    columns.key.iter().for_each(|key| bytes.extend(key.to_le_bytes()));
-    columns.resource.iter().for_each(|resource| bytes.extend(resource.to_le_bytes()));
-    columns.end.iter().for_each(|end| bytes.extend(end.to_le_bytes()));
+    columns.key_index.iter().for_each(|key| bytes.extend(key.to_le_bytes()));
+    columns.resource_index.iter().for_each(|resource| bytes.extend(resource.to_le_bytes()));
+    columns.body_end.iter().for_each(|end| bytes.extend(end.to_le_bytes()));
     bytes.extend(to_u32(columns.keys.len()).to_le_bytes());
     for key in &columns.keys {
         for text in [&key.app, &key.service, &key.name] {
@@ -289,9 +289,9 @@ fn decode_columns(bytes: &[u8], rows: usize) -> Option<Columns> {
         at_us: reader.array_of(rows, u64::from_le_bytes)?,
         duration_us: reader.array_of(rows, u64::from_le_bytes)?,
         trace: reader.array_of(rows, |trace: [u8; 16]| trace)?,
-        key: reader.array_of(rows, u16::from_le_bytes)?,
-        resource: reader.array_of(rows, u16::from_le_bytes)?,
-        end: reader.array_of(rows, u32::from_le_bytes)?,
+        key_index: reader.array_of(rows, u16::from_le_bytes)?,
+        resource_index: reader.array_of(rows, u16::from_le_bytes)?,
+        body_end: reader.array_of(rows, u32::from_le_bytes)?,
         keys: reader.list(14, |reader| {
             Some(RowKey {
                 app: reader.text()?,
@@ -305,9 +305,9 @@ fn decode_columns(bytes: &[u8], rows: usize) -> Option<Columns> {
     };
     let in_bounds =
         |numbers: &[u16], len: usize| numbers.iter().all(|number| usize::from(*number) < len);
-    let is_valid = in_bounds(&columns.key, columns.keys.len())
-        && in_bounds(&columns.resource, columns.resources.len())
-        && columns.end.is_sorted();
+    let is_valid = in_bounds(&columns.key_index, columns.keys.len())
+        && in_bounds(&columns.resource_index, columns.resources.len())
+        && columns.body_end.is_sorted();
     is_valid.then_some(columns)
 }
 

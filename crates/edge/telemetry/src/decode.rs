@@ -24,7 +24,7 @@ use crate::{SpanId, TelemetrySource, TraceId};
 const SPAN_KINDS: [&str; 6] = ["unknown", "internal", "server", "client", "producer", "consumer"];
 
 fn source(columns: &Columns, hit: &SearchHit) -> TelemetrySource {
-    let resource = &columns.resources[usize::from(columns.resource[hit.row])];
+    let resource = &columns.resources[usize::from(columns.resource_index[hit.row])];
     source_of(&Resource::decode(&**resource).unwrap_or_default())
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn log(columns: &Columns, hit: &SearchHit, message: &[u8]) -> Option<
         app,
         service,
         instance,
-        severity: columns.keys[usize::from(columns.key[hit.row])].level,
+        severity: columns.keys[usize::from(columns.key_index[hit.row])].level,
         text: log.body.as_ref().map(|body| to_text(Some(body))).unwrap_or_default(),
         trace_id: TraceId::from_bytes(&hit.trace),
         span_id: SpanId::from_bytes(&log.span_id),
@@ -123,7 +123,7 @@ impl TraceSummaryBuilder {
     }
 
     pub(crate) fn add(&mut self, columns: &Columns, row: usize) {
-        let key = &columns.keys[usize::from(columns.key[row])];
+        let key = &columns.keys[usize::from(columns.key_index[row])];
         let at_us = columns.at_us[row];
         let (has_root, first_us) = self.naming_span;
         if (key.is_root && !has_root) || (key.is_root == has_root && at_us < first_us) {
@@ -143,7 +143,7 @@ impl TraceSummaryBuilder {
     /// Subtracts an added row that turned out to be a duplicate.
     pub(crate) fn remove_duplicate(&mut self, columns: &Columns, row: usize) {
         self.spans -= 1;
-        self.errors -= usize::from(columns.keys[usize::from(columns.key[row])].level > 0);
+        self.errors -= usize::from(columns.keys[usize::from(columns.key_index[row])].level > 0);
     }
 
     pub(crate) fn finish(mut self, trace: [u8; 16]) -> TraceSummary {

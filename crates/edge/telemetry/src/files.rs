@@ -30,14 +30,14 @@ struct SliceFile {
     bytes: u64,
     blocks: usize,
     /// Write times of the first and the last block.
-    first_us: u64,
-    last_us: u64,
+    first_write_us: u64,
+    last_write_us: u64,
 }
 
 pub(crate) struct SignalFiles {
     directory: PathBuf,
     slices: VecDeque<SliceFile>,
-    open: File,
+    open_file: File,
     open_bytes: u64,
     next_block_number: u64,
     retention: RetentionLimits,
@@ -76,7 +76,7 @@ impl SignalFiles {
         let mut files = Self {
             directory: directory.to_owned(),
             slices: VecDeque::new(),
-            open,
+            open_file: open,
             open_bytes: 0,
             next_block_number: 0,
             retention,
@@ -96,7 +96,8 @@ impl SignalFiles {
 
     fn load_slice(&mut self, path: PathBuf, blocks: &mut Vec<Arc<Block>>) -> io::Result<()> {
         let file = Arc::new(File::options().read(true).append(true).open(&path)?);
-        let mut slice = SliceFile { path, file, bytes: 0, blocks: 0, first_us: 0, last_us: 0 };
+        let mut slice =
+            SliceFile { path, file, bytes: 0, blocks: 0, first_write_us: 0, last_write_us: 0 };
         while let Some(block) = block::open(&slice.file, slice.bytes)? {
             slice.add(&block);
             self.next_block_number = self.next_block_number.max(block.header.number + 1);
@@ -115,7 +116,7 @@ impl SignalFiles {
 
     /// Returns the rows in `open` that are not yet in a slice.
     fn load_open(&mut self) -> io::Result<Vec<RowBuffer>> {
-        let file = Arc::new(self.open.try_clone()?);
+        let file = Arc::new(self.open_file.try_clone()?);
         let mut offset = 0;
         let mut batches = Vec::new();
         let mut rows = RowBuffer::default();
@@ -152,7 +153,7 @@ impl SignalFiles {
     }
 
     /// Appends a finished block to a slice and clears `open`.
-    pub(crate) fn write(&mut self, rows: &RowBuffer, now_us: u64) -> io::Result<Block> {
+    pub(crate) fn write_block(&mut self, rows: &RowBuffer, now_us: u64) -> io::Result<Block> {
         let bytes = block::encode(rows, self.next_block_number, now_us);
         let slice = self.current_slice(now_us)?;
         if let Err(error) = (&*slice.file).write_all(&bytes) {
@@ -170,10 +171,10 @@ impl SignalFiles {
     }
 
     /// Appends rows of the unfinished block to `open`.
-    pub(crate) fn save(&mut self, rows: &RowBuffer, now_us: u64) -> io::Result<()> {
+    pub(crate) fn save_open_rows(&mut self, rows: &RowBuffer, now_us: u64) -> io::Result<()> {
         let bytes = block::encode(rows, self.next_block_number, now_us);
-        if let Err(error) = self.open.write_all(&bytes) {
-            self.open.set_len(self.open_bytes)?;
+        if let Err(error) = self.open_file.write_all(&bytes) {
+            self.open_file.set_len(self.open_bytes)?;
             return Err(error);
         }
         self.open_bytes += bytes.len() as u64;
@@ -183,7 +184,7 @@ impl SignalFiles {
     /// Truncates the `open` file.
     pub(crate) fn clear_open(&mut self) -> io::Result<()> {
         if self.open_bytes > 0 {
-            self.open.set_len(0)?;
+            self.open_file.set_len(0)?;
             self.open_bytes = 0;
         }
         Ok(())
@@ -194,7 +195,7 @@ impl SignalFiles {
     pub(crate) fn enforce_retention(&mut self, now_us: u64) -> usize {
         let mut blocks = 0;
         while let Some(oldest) = self.slices.front() {
-            let is_old = oldest.last_us.saturating_add(self.retention.age_us_max) < now_us;
+            let is_old = oldest.last_write_us.saturating_add(self.retention.age_us_max) < now_us;
             let is_over_limit = self.bytes() > self.retention.bytes_max && self.slices.len() > 1;
             let is_disk_low = self.slices.len() > 1 && !self.has_space(0);
             if !is_old && !is_over_limit && !is_disk_low {
@@ -219,7 +220,7 @@ impl SignalFiles {
         let (bytes_max, age_us_max) =
             (self.retention.bytes_max / SLICES, self.retention.age_us_max / SLICES);
         let can_append = self.slices.back().is_some_and(|slice| {
-            slice.bytes < bytes_max && slice.first_us.saturating_add(age_us_max) > now_us
+            slice.bytes < bytes_max && slice.first_write_us.saturating_add(age_us_max) > now_us
         });
         if !can_append {
             let path = self.slice_path(self.next_block_number);
@@ -230,8 +231,8 @@ impl SignalFiles {
                 file: Arc::new(file),
                 bytes,
                 blocks: 0,
-                first_us,
-                last_us: now_us,
+                first_write_us: first_us,
+                last_write_us: now_us,
             };
             self.slices.push_back(slice);
         }
@@ -242,9 +243,9 @@ impl SignalFiles {
 impl SliceFile {
     fn add(&mut self, block: &Block) {
         if self.blocks == 0 {
-            self.first_us = block.header.written_us;
+            self.first_write_us = block.header.written_us;
         }
-        self.last_us = block.header.written_us;
+        self.last_write_us = block.header.written_us;
         self.bytes += block.header.length;
         self.blocks += 1;
     }

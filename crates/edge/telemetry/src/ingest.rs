@@ -31,28 +31,32 @@ pub(crate) struct Ingester<F: FnMut(&RowBuffer)> {
     rows: RowBuffer,
     sink: F,
     /// Number of invalid messages.
-    pub(crate) invalid: u64,
+    pub(crate) invalid_count: u64,
 }
 
 impl<F: FnMut(&RowBuffer)> Ingester<F> {
     pub(crate) fn new(now_us: u64, sink: F) -> Self {
-        Self { now_us, rows: RowBuffer::default(), sink, invalid: 0 }
+        Self { now_us, rows: RowBuffer::default(), sink, invalid_count: 0 }
     }
 
-    pub(crate) fn spans(&mut self, source: Option<&TelemetrySource>, batch: Vec<ResourceSpans>) {
+    pub(crate) fn add_spans(
+        &mut self,
+        source: Option<&TelemetrySource>,
+        batch: Vec<ResourceSpans>,
+    ) {
         for ResourceSpans { resource, scope_spans, .. } in batch {
             let mut sender = SenderContext::new(source, resource);
             for span in scope_spans.into_iter().flat_map(|scope| scope.spans) {
-                self.span(&mut sender, span);
+                self.add_span(&mut sender, span);
             }
         }
     }
 
-    fn span(&mut self, sender: &mut SenderContext, mut span: Span) {
+    fn add_span(&mut self, sender: &mut SenderContext, mut span: Span) {
         let (Some(TraceId(trace)), Some(_)) =
             (TraceId::from_bytes(&span.trace_id), SpanId::from_bytes(&span.span_id))
         else {
-            self.invalid += 1;
+            self.invalid_count += 1;
             return;
         };
         // The trace column already stores the id.
@@ -68,27 +72,27 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
             span.start_time_unix_nano = self.or_now(span.end_time_unix_nano);
         }
         let (start, end) = (span.start_time_unix_nano, span.end_time_unix_nano);
-        self.add(sender, start / 1000, end.saturating_sub(start) / 1000, trace, &span);
+        self.add_row(sender, start / 1000, end.saturating_sub(start) / 1000, trace, &span);
     }
 
-    pub(crate) fn logs(&mut self, source: Option<&TelemetrySource>, batch: Vec<ResourceLogs>) {
+    pub(crate) fn add_logs(&mut self, source: Option<&TelemetrySource>, batch: Vec<ResourceLogs>) {
         for ResourceLogs { resource, scope_logs, .. } in batch {
             let mut sender = SenderContext::new(source, resource);
             for mut log in scope_logs.into_iter().flat_map(|scope| scope.log_records) {
                 shorten(&mut log);
                 sender.key.level = u8::try_from(log.severity_number.clamp(0, 24)).unwrap_or(0);
-                let at = if log.time_unix_nano == 0 {
+                let at_ns = if log.time_unix_nano == 0 {
                     log.observed_time_unix_nano
                 } else {
                     log.time_unix_nano
                 };
                 let trace = TraceId::from_bytes(&log.trace_id).unwrap_or_default().0;
-                self.add(&sender, self.or_now(at) / 1000, 0, trace, &log);
+                self.add_row(&sender, self.or_now(at_ns) / 1000, 0, trace, &log);
             }
         }
     }
 
-    pub(crate) fn metrics(
+    pub(crate) fn add_metrics(
         &mut self,
         source: Option<&TelemetrySource>,
         batch: Vec<ResourceMetrics>,
@@ -98,19 +102,25 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
             for mut metric in scope_metrics.into_iter().flat_map(|scope| scope.metrics) {
                 truncate_text(&mut metric.name, NAME_BYTES_MAX);
                 let latest_ns = strip_exemplars(&mut metric);
-                let Some(at) = latest_ns.filter(|_| {
+                let Some(at_ns) = latest_ns.filter(|_| {
                     !metric.name.is_empty() && metric.encoded_len() <= METRIC_BYTES_MAX
                 }) else {
-                    self.invalid += 1;
+                    self.invalid_count += 1;
                     continue;
                 };
                 sender.key.name.clone_from(&metric.name);
-                self.add(&sender, self.or_now(at) / 1000, 0, counter_start(&metric), &metric);
+                self.add_row(
+                    &sender,
+                    self.or_now(at_ns) / 1000,
+                    0,
+                    counter_start(&metric),
+                    &metric,
+                );
             }
         }
     }
 
-    pub(crate) fn event(&mut self, mut event: TimelineEvent) {
+    pub(crate) fn add_event(&mut self, mut event: TimelineEvent) {
         truncate_text(&mut event.kind, NAME_BYTES_MAX);
         cut_middle(&mut event.text, EVENT_BYTES_MAX);
         let key = RowKey {
@@ -135,7 +145,7 @@ impl<F: FnMut(&RowBuffer)> Ingester<F> {
 
     /// Adds a row. A future timestamp comes from a wrong clock and is clamped, or the row would
     /// long remain the newest.
-    fn add(
+    fn add_row(
         &mut self,
         sender: &SenderContext,
         at_us: u64,

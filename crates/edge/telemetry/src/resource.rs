@@ -16,17 +16,21 @@ const INSTANCE: &str = "service.instance.id";
 /// Returns the sender and its resource. A known sender `from` overwrites the identity that the
 /// resource claims.
 pub(crate) fn resolve_source(
-    from: Option<&TelemetrySource>,
+    known_source: Option<&TelemetrySource>,
     resource: Option<Resource>,
 ) -> (TelemetrySource, Resource) {
     let mut resource = resource.unwrap_or_default();
     resource.entity_refs.clear();
     shorten(&mut resource);
-    let Some(from) = from else { return (source_of(&resource), resource) };
+    let Some(known_source) = known_source else { return (source_of(&resource), resource) };
     resource
         .attributes
         .retain(|attribute| ![APP, SERVICE, INSTANCE].contains(&attribute.key.as_str()));
-    for (name, value) in [(APP, &from.app), (SERVICE, &from.service), (INSTANCE, &from.instance)] {
+    for (name, value) in [
+        (APP, &known_source.app),
+        (SERVICE, &known_source.service),
+        (INSTANCE, &known_source.instance),
+    ] {
         if !value.is_empty() {
             let value = Some(AnyValue { value: Some(Any::StringValue(value.clone())) });
             resource.attributes.push(KeyValue {
@@ -36,7 +40,7 @@ pub(crate) fn resolve_source(
             });
         }
     }
-    (from.clone(), resource)
+    (known_source.clone(), resource)
 }
 
 pub(crate) fn source_of(resource: &Resource) -> TelemetrySource {

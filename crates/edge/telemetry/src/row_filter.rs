@@ -70,7 +70,7 @@ pub(crate) struct RowGroup {
 /// Summarizes a block's rows as groups.
 pub(crate) fn groups(columns: &Columns) -> Vec<RowGroup> {
     let mut longest = vec![0; columns.keys.len()];
-    for (key, duration) in columns.key.iter().zip(&columns.duration_us) {
+    for (key, duration) in columns.key_index.iter().zip(&columns.duration_us) {
         let longest = &mut longest[usize::from(*key)];
         *longest = (*longest).max(*duration);
     }

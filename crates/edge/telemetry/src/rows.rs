@@ -41,10 +41,10 @@ pub(crate) struct Columns {
     pub(crate) at_us: Vec<u64>,
     pub(crate) duration_us: Vec<u64>,
     pub(crate) trace: Vec<[u8; 16]>,
-    pub(crate) key: Vec<u16>,
-    pub(crate) resource: Vec<u16>,
+    pub(crate) key_index: Vec<u16>,
+    pub(crate) resource_index: Vec<u16>,
     /// End offset of each message.
-    pub(crate) end: Vec<u32>,
+    pub(crate) body_end: Vec<u32>,
     pub(crate) keys: Vec<RowKey>,
     /// The senders, as OTLP's `Resource`.
     pub(crate) resources: Vec<Vec<u8>>,
@@ -52,13 +52,13 @@ pub(crate) struct Columns {
 
 impl Columns {
     pub(crate) fn len(&self) -> usize {
-        self.end.len()
+        self.body_end.len()
     }
 
     /// Returns the byte range of a row's message.
     pub(crate) fn body_range(&self, row: usize) -> Range<usize> {
-        let start = if row == 0 { 0 } else { self.end[row - 1] };
-        start as usize..self.end[row] as usize
+        let start = if row == 0 { 0 } else { self.body_end[row - 1] };
+        start as usize..self.body_end[row] as usize
     }
 }
 
@@ -140,9 +140,9 @@ impl RowBuffer {
         columns.at_us.push(row.at_us);
         columns.duration_us.push(row.duration_us);
         columns.trace.push(row.trace);
-        columns.key.push(key);
-        columns.resource.push(resource);
-        columns.end.push(u32::try_from(self.bodies.len()).expect("block size fits in u32"));
+        columns.key_index.push(key);
+        columns.resource_index.push(resource);
+        columns.body_end.push(u32::try_from(self.bodies.len()).expect("block size fits in u32"));
     }
 
     /// Copies `rows` from `other` until this buffer is full. Returns the first row not copied.
@@ -154,8 +154,10 @@ impl RowBuffer {
             if self.is_full() {
                 return row;
             }
-            let (key, resource) =
-                (usize::from(other_columns.key[row]), usize::from(other_columns.resource[row]));
+            let (key, resource) = (
+                usize::from(other_columns.key_index[row]),
+                usize::from(other_columns.resource_index[row]),
+            );
             let key = *keys[key].get_or_insert_with(|| self.intern_key(&other_columns.keys[key]));
             let resource = *resources[resource]
                 .get_or_insert_with(|| self.intern_resource(&other_columns.resources[resource]));

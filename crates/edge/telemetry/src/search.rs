@@ -58,8 +58,13 @@ pub(crate) fn search(
     let groups = GroupFilter::new(filter);
     let matcher = ContentMatcher::new(filter);
     let started = Instant::now();
-    let mut newest =
-        NewestHits { limit, hits: Vec::new(), pruned: 0, floor_us: 0, is_truncated: false };
+    let mut newest = NewestHits {
+        limit,
+        hits: Vec::new(),
+        len_after_prune: 0,
+        floor_us: 0,
+        is_truncated: false,
+    };
     for (index, source) in sources.iter().enumerate() {
         if source.at_us_max() < newest.floor_us.max(filter.at_us.start) {
             // The remaining sources are older still.
@@ -78,20 +83,22 @@ pub(crate) fn search(
         }
         let Some(columns) = source.columns()? else { continue };
         let columns = columns.get();
-        let keys: Vec<bool> = columns.keys.iter().map(|key| filter.matches(key)).collect();
-        if !keys.contains(&true) {
+        let key_matches: Vec<bool> = columns.keys.iter().map(|key| filter.matches(key)).collect();
+        if !key_matches.contains(&true) {
             continue;
         }
         let mut messages = MessageReader::new(source, columns);
         let missing_by_resource: Vec<_> = match &matcher {
-            Some(matcher) => {
-                columns.resources.iter().map(|resource| matcher.missing(resource)).collect()
-            }
+            Some(matcher) => columns
+                .resources
+                .iter()
+                .map(|resource| matcher.missing_attributes(resource))
+                .collect(),
             None => Vec::new(),
         };
         for row in (0..columns.len()).rev() {
             let (at_us, trace) = (columns.at_us[row], columns.trace[row]);
-            let matches = keys[usize::from(columns.key[row])]
+            let matches = key_matches[usize::from(columns.key_index[row])]
                 && filter.at_us.contains(&at_us)
                 && at_us >= newest.floor_us
                 && filter.duration_us.contains(&columns.duration_us[row])
@@ -100,7 +107,7 @@ pub(crate) fn search(
                 continue;
             }
             if let Some(matcher) = &matcher {
-                let missing = &missing_by_resource[usize::from(columns.resource[row])];
+                let missing = &missing_by_resource[usize::from(columns.resource_index[row])];
                 if !messages.may_match(row, matcher, missing)? {
                     continue;
                 }
@@ -122,7 +129,7 @@ struct NewestHits {
     limit: SearchLimit,
     hits: Vec<SearchHit>,
     /// Number of hits after the last pruning.
-    pruned: usize,
+    len_after_prune: usize,
     /// Hits before this time are no longer needed.
     floor_us: u64,
     is_truncated: bool,
@@ -131,7 +138,7 @@ struct NewestHits {
 impl NewestHits {
     fn add(&mut self, hit: SearchHit) {
         self.hits.push(hit);
-        if self.hits.len() >= 2 * self.pruned + 1024 {
+        if self.hits.len() >= 2 * self.len_after_prune + 1024 {
             self.prune();
         }
     }
@@ -154,7 +161,7 @@ impl NewestHits {
                 self.floor_us = last_us;
             }
         }
-        self.pruned = self.hits.len();
+        self.len_after_prune = self.hits.len();
     }
 
     fn sorted(mut self) -> Self {
@@ -195,13 +202,13 @@ struct ResourceAttributes {
 impl<'a> ContentMatcher<'a> {
     fn new(filter: &RowFilter<'a>) -> Option<Self> {
         let text = filter.text.filter(|text| !text.is_empty());
-        let is_any = text.is_some() || !filter.attributes.is_empty();
-        is_any.then(|| Self { text: text.map(Finder::new), attributes: filter.attributes })
+        let has_conditions = text.is_some() || !filter.attributes.is_empty();
+        has_conditions.then(|| Self { text: text.map(Finder::new), attributes: filter.attributes })
     }
 
     /// Returns the indices of the required attributes that `resource` lacks, which the message must
     /// therefore have.
-    fn missing(&self, resource: &[u8]) -> Vec<usize> {
+    fn missing_attributes(&self, resource: &[u8]) -> Vec<usize> {
         let present = ResourceAttributes::decode(resource).unwrap_or_default().attributes;
         let is_missing = |index: &usize| !has_attribute(&present, &self.attributes[*index]);
         (0..self.attributes.len()).filter(is_missing).collect()
@@ -248,7 +255,7 @@ impl RowSource {
                 let header = &block.header;
                 header.at_us_min < filter.at_us.end
                     && header.at_us_max >= filter.at_us.start
-                    && filter.trace.is_none_or(|trace| header.filter.may_contain(&trace))
+                    && filter.trace.is_none_or(|trace| header.trace_filter.may_contain(&trace))
                     && header.groups.iter().any(|group| groups.may_match(group))
             }
         }
@@ -337,7 +344,7 @@ impl<'a> MessageReader<'a> {
             let start = if first == 0 {
                 0
             } else {
-                self.columns.end.get(first - 1).map_or(0, |end| *end as usize)
+                self.columns.body_end.get(first - 1).map_or(0, |end| *end as usize)
             };
             let bytes = block.read_chunk(index)?.unwrap_or_default();
             self.chunk = Some(CachedChunk { index, start, bytes, occurrences: None });
@@ -403,7 +410,7 @@ pub(crate) fn for_each_trace_row(
         let may_have = match source {
             RowSource::Memory(_) => true,
             RowSource::Disk(block) => {
-                wanted.iter().any(|trace| block.header.filter.may_contain(trace))
+                wanted.iter().any(|trace| block.header.trace_filter.may_contain(trace))
             }
         };
         if !may_have {
@@ -411,13 +418,13 @@ pub(crate) fn for_each_trace_row(
         }
         let Some(columns) = source.columns()? else { continue };
         let columns = columns.get();
-        let mut last = ([0; 16], false);
+        let mut last_lookup = ([0; 16], false);
         for (row, trace) in columns.trace.iter().enumerate() {
             // The spans of a trace are often adjacent.
-            if last.0 != *trace {
-                last = (*trace, wanted.contains(trace));
+            if last_lookup.0 != *trace {
+                last_lookup = (*trace, wanted.contains(trace));
             }
-            if last.1 {
+            if last_lookup.1 {
                 each(
                     columns,
                     &SearchHit { at_us: columns.at_us[row], trace: *trace, source: index, row },

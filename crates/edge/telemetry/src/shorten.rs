@@ -102,15 +102,15 @@ impl Shorten for Span {
     }
 
     fn halve_longest_list(&mut self) -> bool {
-        let others = self.events.len().max(self.links.len());
+        let longest_child_list = self.events.len().max(self.links.len());
         let events =
             self.events.iter_mut().map(|it| (&mut it.attributes, &mut it.dropped_attributes_count));
         let links =
             self.links.iter_mut().map(|it| (&mut it.attributes, &mut it.dropped_attributes_count));
-        let own = (&mut self.attributes, &mut self.dropped_attributes_count);
-        let lists: Vec<_> = events.chain(links).chain([own]).collect();
+        let span_attributes = (&mut self.attributes, &mut self.dropped_attributes_count);
+        let lists: Vec<_> = events.chain(links).chain([span_attributes]).collect();
         let longest = lists.iter().map(|(list, _)| list.len()).max().unwrap_or(0);
-        if longest > others {
+        if longest > longest_child_list {
             for (list, dropped) in lists.into_iter().filter(|(list, _)| list.len() > longest / 2) {
                 halve(list, dropped);
             }

@@ -18,7 +18,7 @@ const QUEUED_BYTES_MAX: usize = 24 << 20;
 const ROW_BYTES: usize = 40;
 
 /// Rows of at least this severity are dropped last.
-const WARN: u8 = 13;
+const SEVERITY_WARN: u8 = 13;
 
 /// Minimum duration of a slow span.
 const SLOW_US: u64 = 1_000_000;
@@ -52,7 +52,7 @@ pub(crate) enum RowSource {
 pub(crate) struct AddResult {
     pub(crate) dropped: u64,
     /// Whether a block filled up and needs writing.
-    pub(crate) is_full: bool,
+    pub(crate) has_full_block: bool,
 }
 
 impl SignalTable {
@@ -65,8 +65,9 @@ impl SignalTable {
             if state.queued_bytes >= QUEUED_BYTES_MAX / 2 {
                 // Overload is rare, so checking each row is affordable.
                 let columns = &rows.columns;
-                let key = &columns.keys[usize::from(columns.key[row])];
-                let is_important = key.level >= WARN || columns.duration_us[row] >= SLOW_US;
+                let key = &columns.keys[usize::from(columns.key_index[row])];
+                let is_important =
+                    key.level >= SEVERITY_WARN || columns.duration_us[row] >= SLOW_US;
                 if !is_important || state.queued_bytes >= QUEUED_BYTES_MAX {
                     added.dropped += 1;
                     row += 1;
@@ -79,7 +80,7 @@ impl SignalTable {
             }
             if state.open.is_full() {
                 state.seal();
-                added.is_full = true;
+                added.has_full_block = true;
             }
         }
         self.dropped.fetch_add(added.dropped, Relaxed);
@@ -96,7 +97,7 @@ impl SignalTable {
     pub(crate) fn finish_write(&self, block: Option<Block>) {
         let mut state = self.state.lock();
         let rows = state.sealed.pop_front().expect("only the writer removes sealed blocks");
-        state.queued_bytes -= bytes(&rows);
+        state.queued_bytes -= memory_bytes(&rows);
         match block {
             Some(block) => state.blocks.push(Arc::new(block)),
             None if rows.is_full() => {
@@ -163,7 +164,7 @@ impl SignalTable {
 impl TableState {
     fn seal(&mut self) {
         let rows = mem::take(&mut self.open);
-        self.queued_bytes += bytes(&rows);
+        self.queued_bytes += memory_bytes(&rows);
         self.sealed.push_back(Arc::new(rows));
     }
 }
@@ -177,6 +178,6 @@ impl RowSource {
     }
 }
 
-fn bytes(rows: &RowBuffer) -> usize {
+fn memory_bytes(rows: &RowBuffer) -> usize {
     rows.bodies.len() + ROW_BYTES * rows.len()
 }

@@ -45,7 +45,7 @@ const SAMPLED_SPANS_MAX: usize = 200;
 /// it.
 #[derive(Clone)]
 pub struct Telemetry {
-    shared: Arc<TelemetryInner>,
+    inner: Arc<TelemetryInner>,
 }
 
 struct TelemetryInner {
@@ -147,7 +147,7 @@ impl Telemetry {
         let writer = writer
             .map_err(|source| TelemetryOpenError::Io { path: directory.to_owned(), source })?;
         Ok(Self {
-            shared: Arc::new(TelemetryInner {
+            inner: Arc::new(TelemetryInner {
                 spans,
                 logs,
                 metrics,
@@ -160,23 +160,23 @@ impl Telemetry {
 
     /// Stores a batch. `from` overrides the sender that the batch claims. Never blocks on the disk:
     /// a background thread writes at least once a second.
-    pub fn ingest(&self, from: Option<&TelemetrySource>, batch: OtlpBatch) -> IngestResult {
-        let shared = &*self.shared;
+    pub fn ingest(&self, known_source: Option<&TelemetrySource>, batch: OtlpBatch) -> IngestResult {
+        let inner = &*self.inner;
         let table = match batch {
-            OtlpBatch::Logs(_) => &shared.logs.table,
-            OtlpBatch::Metrics(_) => &shared.metrics.table,
-            OtlpBatch::Traces(_) => &shared.spans.table,
+            OtlpBatch::Logs(_) => &inner.logs.table,
+            OtlpBatch::Metrics(_) => &inner.metrics.table,
+            OtlpBatch::Traces(_) => &inner.spans.table,
         };
         let mut dropped = 0;
         let mut ingester =
-            Ingester::new(now_us(), |rows: &RowBuffer| dropped += shared.add(table, rows));
+            Ingester::new(now_us(), |rows: &RowBuffer| dropped += inner.add(table, rows));
         match batch {
-            OtlpBatch::Logs(batch) => ingester.logs(from, batch),
-            OtlpBatch::Metrics(batch) => ingester.metrics(from, batch),
-            OtlpBatch::Traces(batch) => ingester.spans(from, batch),
+            OtlpBatch::Logs(batch) => ingester.add_logs(known_source, batch),
+            OtlpBatch::Metrics(batch) => ingester.add_metrics(known_source, batch),
+            OtlpBatch::Traces(batch) => ingester.add_spans(known_source, batch),
         }
         ingester.flush();
-        let invalid = ingester.invalid;
+        let invalid = ingester.invalid_count;
         let reason = match (dropped, invalid) {
             (0, 0) => None,
             (0, _) => Some("ids or names are missing, or a metric is longer than 1 MiB"),
@@ -191,15 +191,15 @@ impl Telemetry {
     /// Adds an event to the timeline.
     pub fn record_event(&self, event: TimelineEvent) {
         let mut ingester = Ingester::new(now_us(), |rows: &RowBuffer| {
-            self.shared.add(&self.shared.events.table, rows);
+            self.inner.add(&self.inner.events.table, rows);
         });
-        ingester.event(event);
+        ingester.add_event(event);
         ingester.flush();
     }
 
     /// Blocks until everything ingested so far is written.
     pub fn flush(&self) {
-        self.shared.control.flush();
+        self.inner.control.flush();
     }
 
     /// Finds traces. Like all queries, this blocks on disk I/O.
@@ -208,10 +208,13 @@ impl Telemetry {
     /// Fails if a file cannot be read.
     pub fn traces(&self, query: &TraceQuery) -> Result<TracePage, QueryError> {
         let filter = span_filter(query);
-        let sources = self.sources(&self.shared.spans);
-        let search_limit =
-            SearchLimit { hits: limit(query.limit, TRACE_LIMITS), ties: TIES_MAX, by_trace: true };
-        let SearchResult { hits, is_truncated: is_cut, searched_since_us } =
+        let sources = self.sources(&self.inner.spans);
+        let search_limit = SearchLimit {
+            hits: effective_limit(query.limit, TRACE_LIMITS),
+            ties: TIES_MAX,
+            by_trace: true,
+        };
+        let SearchResult { hits, is_truncated, searched_since_us } =
             search::search(&sources, &filter, search_limit)?;
         let wanted: HashSet<_> = hits.iter().map(|hit| hit.trace).collect();
         let mut summaries: HashMap<[u8; 16], TraceSummaryBuilder> = HashMap::new();
@@ -229,7 +232,7 @@ impl Telemetry {
                 .and_modify(|builder| builder.remove_duplicate(columns, hit.row));
         })?;
         let summary = |hit: &SearchHit| Some(summaries.remove(&hit.trace)?.finish(hit.trace));
-        let next_until_us = hits.last().filter(|_| is_cut).map(|hit| hit.at_us);
+        let next_until_us = hits.last().filter(|_| is_truncated).map(|hit| hit.at_us);
         Ok(TracePage {
             traces: hits.iter().filter_map(summary).collect(),
             next_until_us,
@@ -242,7 +245,7 @@ impl Telemetry {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn trace(&self, id: TraceId) -> Result<Option<Trace>, QueryError> {
-        let sources = self.sources(&self.shared.spans);
+        let sources = self.sources(&self.inner.spans);
         let found = search::first_of_trace(&sources, id.0, SPANS_MAX)?;
         let mut spans = Vec::new();
         search::read(&sources, &found.hits, |_, columns, hit, message| {
@@ -258,11 +261,14 @@ impl Telemetry {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn sample(&self, queries: &[TraceQuery]) -> Result<Vec<Trace>, QueryError> {
-        let sources = self.sources(&self.shared.spans);
+        let sources = self.sources(&self.inner.spans);
         let mut wanted = HashSet::new();
         for query in queries {
-            let search_limit =
-                SearchLimit { hits: limit(query.limit, TRACE_LIMITS), ties: 0, by_trace: true };
+            let search_limit = SearchLimit {
+                hits: effective_limit(query.limit, TRACE_LIMITS),
+                ties: 0,
+                by_trace: true,
+            };
             let found = search::search(&sources, &span_filter(query), search_limit)?;
             wanted.extend(found.hits.iter().map(|hit| hit.trace));
         }
@@ -292,7 +298,7 @@ impl Telemetry {
         query: &TraceQuery,
         step_us: u64,
     ) -> Result<Vec<ScatterPoint>, QueryError> {
-        aggregate::scatter(&self.sources(&self.shared.spans), &span_filter(query), step_us)
+        aggregate::scatter(&self.sources(&self.inner.spans), &span_filter(query), step_us)
     }
 
     /// Returns span statistics by service and name, filtered by app, service, operation, status and
@@ -304,7 +310,7 @@ impl Telemetry {
         &self,
         query: &TraceQuery,
     ) -> Result<(Vec<OperationStats>, Option<u64>), QueryError> {
-        aggregate::operations(&self.sources(&self.shared.spans), &span_filter(query))
+        aggregate::operations(&self.sources(&self.inner.spans), &span_filter(query))
     }
 
     /// Returns the names of an app's metrics.
@@ -312,7 +318,7 @@ impl Telemetry {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn instruments(&self, app: &str) -> Result<Vec<String>, QueryError> {
-        names::find(&self.sources(&self.shared.metrics), NameQuery::Instruments(app))
+        names::find(&self.sources(&self.inner.metrics), NameQuery::Instruments(app))
     }
 
     /// Returns the services that have spans.
@@ -320,7 +326,7 @@ impl Telemetry {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn services(&self) -> Result<Vec<String>, QueryError> {
-        names::find(&self.sources(&self.shared.spans), NameQuery::Services)
+        names::find(&self.sources(&self.inner.spans), NameQuery::Services)
     }
 
     /// Returns the span names of a service.
@@ -328,7 +334,7 @@ impl Telemetry {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn operations(&self, service: &str) -> Result<Vec<String>, QueryError> {
-        names::find(&self.sources(&self.shared.spans), NameQuery::Operations(service))
+        names::find(&self.sources(&self.inner.spans), NameQuery::Operations(service))
     }
 
     /// Finds log records sent by SDKs.
@@ -341,21 +347,24 @@ impl Telemetry {
             service: query.service.as_deref(),
             level: query.severity_min.unwrap_or(0)..=u8::MAX,
             trace: query.trace.map(|trace| trace.0),
-            at_us: range(query.since_us, query.until_us),
+            at_us: time_range(query.since_us, query.until_us),
             text: query.text.as_deref(),
             ..RowFilter::default()
         };
-        let sources = self.sources(&self.shared.logs);
-        let search_limit =
-            SearchLimit { hits: limit(query.limit, LOG_LIMITS), ties: TIES_MAX, by_trace: false };
-        let SearchResult { hits, is_truncated: is_cut, searched_since_us } =
+        let sources = self.sources(&self.inner.logs);
+        let search_limit = SearchLimit {
+            hits: effective_limit(query.limit, LOG_LIMITS),
+            ties: TIES_MAX,
+            by_trace: false,
+        };
+        let SearchResult { hits, is_truncated, searched_since_us } =
             search::search(&sources, &filter, search_limit)?;
         let mut logs = Vec::new();
         search::read(&sources, &hits, |_, columns, hit, message| {
             logs.extend(decode::log(columns, hit, message));
         })?;
         logs.sort_by_key(|log| log.at_us);
-        let next_until_us = hits.last().filter(|_| is_cut).map(|hit| hit.at_us);
+        let next_until_us = hits.last().filter(|_| is_truncated).map(|hit| hit.at_us);
         Ok(LogPage { logs, next_until_us, searched_since_us })
     }
 
@@ -368,12 +377,15 @@ impl Telemetry {
             app: query.app.as_deref(),
             service: query.service.as_deref(),
             name: query.name.as_deref(),
-            at_us: range(query.since_us, query.until_us),
+            at_us: time_range(query.since_us, query.until_us),
             ..RowFilter::default()
         };
-        let sources = self.sources(&self.shared.metrics);
-        let search_limit =
-            SearchLimit { hits: limit(query.limit, METRIC_LIMITS), ties: 0, by_trace: false };
+        let sources = self.sources(&self.inner.metrics);
+        let search_limit = SearchLimit {
+            hits: effective_limit(query.limit, METRIC_LIMITS),
+            ties: 0,
+            by_trace: false,
+        };
         let hits = match query.step_us {
             0 => search::search(&sources, &filter, search_limit)?.hits,
             step_us => aggregate::downsample(&sources, &filter, step_us, search_limit.hits)?,
@@ -395,12 +407,15 @@ impl Telemetry {
             service: query.service.as_deref(),
             include_unscoped: true,
             name: query.kind.as_deref(),
-            at_us: range(query.since_us, query.until_us),
+            at_us: time_range(query.since_us, query.until_us),
             ..RowFilter::default()
         };
-        let sources = self.sources(&self.shared.events);
-        let search_limit =
-            SearchLimit { hits: limit(query.limit, EVENT_LIMITS), ties: 0, by_trace: false };
+        let sources = self.sources(&self.inner.events);
+        let search_limit = SearchLimit {
+            hits: effective_limit(query.limit, EVENT_LIMITS),
+            ties: 0,
+            by_trace: false,
+        };
         let hits = search::search(&sources, &filter, search_limit)?.hits;
         let mut events = Vec::new();
         search::read(&sources, &hits, |_, _, _, message| {
@@ -413,7 +428,7 @@ impl Telemetry {
     /// Returns storage statistics over all signals.
     #[must_use]
     pub fn usage(&self) -> TelemetryUsage {
-        let signals = self.shared.signals();
+        let signals = self.inner.signals();
         TelemetryUsage {
             bytes: signals.iter().map(|signal| signal.bytes.load(Relaxed)).sum(),
             oldest_us: signals.iter().filter_map(|signal| signal.table.oldest_us()).min(),
@@ -426,16 +441,16 @@ impl Telemetry {
     #[must_use]
     pub fn usage_with_oldest_of(&self, kind: SignalKind) -> TelemetryUsage {
         let signal = match kind {
-            SignalKind::Events => &self.shared.events,
-            SignalKind::Logs => &self.shared.logs,
-            SignalKind::Metrics => &self.shared.metrics,
-            SignalKind::Spans => &self.shared.spans,
+            SignalKind::Events => &self.inner.events,
+            SignalKind::Logs => &self.inner.logs,
+            SignalKind::Metrics => &self.inner.metrics,
+            SignalKind::Spans => &self.inner.spans,
         };
         TelemetryUsage { oldest_us: signal.table.oldest_us(), ..self.usage() }
     }
 
     fn sources(&self, signal: &SignalHandle) -> Vec<crate::table::RowSource> {
-        self.shared.control.wait_until_loaded();
+        self.inner.control.wait_until_loaded();
         signal.table.sources()
     }
 }
@@ -444,7 +459,7 @@ impl TelemetryInner {
     /// Adds rows and returns the number dropped.
     fn add(&self, table: &SignalTable, rows: &RowBuffer) -> u64 {
         let added = table.add(rows);
-        self.control.notify_rows(added.is_full);
+        self.control.notify_rows(added.has_full_block);
         added.dropped
     }
 
@@ -463,7 +478,7 @@ impl Drop for TelemetryInner {
     }
 }
 
-fn range(since_us: Option<u64>, until_us: Option<u64>) -> std::ops::Range<u64> {
+fn time_range(since_us: Option<u64>, until_us: Option<u64>) -> std::ops::Range<u64> {
     since_us.unwrap_or(0)..until_us.unwrap_or(u64::MAX)
 }
 
@@ -479,21 +494,21 @@ fn span_filter(query: &TraceQuery) -> RowFilter<'_> {
         name: query.operation.as_deref(),
         level,
         duration_us: query.duration_us_min.unwrap_or(0)..=query.duration_us_max.unwrap_or(u64::MAX),
-        at_us: range(query.since_us, query.until_us),
+        at_us: time_range(query.since_us, query.until_us),
         attributes: &query.attributes,
         text: query.text.as_deref(),
         ..RowFilter::default()
     }
 }
 
-fn assemble_trace(trace_id: TraceId, mut spans: Vec<Span>, is_cut: bool) -> Trace {
+fn assemble_trace(trace_id: TraceId, mut spans: Vec<Span>, is_truncated: bool) -> Trace {
     spans.sort_by_key(|span| (span.start_us, span.parent_id.is_some()));
     // A sender that got no response retries, which creates duplicates.
     let mut seen = HashSet::new();
     spans.retain(|span| seen.insert((span.span_id, span.kind.clone())));
-    Trace { trace_id, spans, is_cut }
+    Trace { trace_id, spans, is_cut: is_truncated }
 }
 
-fn limit(requested: usize, (default, max): (usize, usize)) -> usize {
+fn effective_limit(requested: usize, (default, max): (usize, usize)) -> usize {
     if requested == 0 { default } else { requested.min(max) }
 }

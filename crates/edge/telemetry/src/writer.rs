@@ -35,8 +35,8 @@ pub(crate) struct WriterControl {
 
 #[derive(Default)]
 struct WriterState {
-    has_rows: bool,
-    has_full: bool,
+    has_unsaved_rows: bool,
+    has_full_block: bool,
     is_stopping: bool,
     has_loaded: bool,
     has_exited: bool,
@@ -46,11 +46,11 @@ struct WriterState {
 
 impl WriterControl {
     /// Notifies the writer of new rows. `has_full` means that a block filled up.
-    pub(crate) fn notify_rows(&self, has_full: bool) {
+    pub(crate) fn notify_rows(&self, has_full_block: bool) {
         let mut state = self.state.lock();
-        let should_wake = !state.has_rows || has_full && !state.has_full;
-        state.has_rows = true;
-        state.has_full |= has_full;
+        let should_wake = !state.has_unsaved_rows || has_full_block && !state.has_full_block;
+        state.has_unsaved_rows = true;
+        state.has_full_block |= has_full_block;
         if should_wake {
             self.wake_writer.notify_one();
         }
@@ -80,11 +80,12 @@ impl WriterControl {
     fn wait_for_work(&self, last_save: Instant) -> WritePass {
         let mut state = self.state.lock();
         loop {
-            let is_urgent = state.has_full
+            let is_urgent = state.has_full_block
                 || state.is_stopping
                 || state.flushes_requested > state.flushes_completed;
-            let until = last_save + if state.has_rows { SAVE_INTERVAL } else { RETENTION_INTERVAL };
-            if is_urgent || self.wake_writer.wait_until(&mut state, until).timed_out() {
+            let deadline =
+                last_save + if state.has_unsaved_rows { SAVE_INTERVAL } else { RETENTION_INTERVAL };
+            if is_urgent || self.wake_writer.wait_until(&mut state, deadline).timed_out() {
                 let is_due = Instant::now() >= last_save + SAVE_INTERVAL;
                 let work = WritePass {
                     should_save: state.is_stopping
@@ -93,8 +94,8 @@ impl WriterControl {
                     is_last: state.is_stopping,
                     flush_ticket: state.flushes_requested,
                 };
-                state.has_full = false;
-                state.has_rows &= !work.should_save;
+                state.has_full_block = false;
+                state.has_unsaved_rows &= !work.should_save;
                 return work;
             }
         }
@@ -173,7 +174,7 @@ impl<'a> SignalWriter<'a> {
             Self { target, files, saved_rows: 0, opened_at: Instant::now(), warned_at: None };
         let mut blocks = blocks;
         for rows in rows {
-            match writer.files.write(&rows, now_us()) {
+            match writer.files.write_block(&rows, now_us()) {
                 Ok(block) => blocks.push(Arc::new(block)),
                 Err(error) => {
                     writer.warn(&error);
@@ -227,7 +228,7 @@ impl<'a> SignalWriter<'a> {
             let reason = "free disk space is below the reserve";
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
-        self.files.write(rows, now_us())
+        self.files.write_block(rows, now_us())
     }
 
     /// Saves the open block's new rows. Returns `false` if sealed blocks must be written first.
@@ -239,7 +240,7 @@ impl<'a> SignalWriter<'a> {
         if self.saved_rows == 0 {
             self.opened_at = Instant::now();
         }
-        match self.files.save(&rows, now_us()) {
+        match self.files.save_open_rows(&rows, now_us()) {
             Ok(()) => self.saved_rows += rows.len(),
             Err(error) => self.warn(&error),
         }

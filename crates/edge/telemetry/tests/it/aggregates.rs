@@ -4,7 +4,7 @@ use synod_otlp_proto::metrics::v1::metric::Data;
 use synod_otlp_proto::metrics::v1::{Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum};
 use synod_telemetry::{MetricQuery, OtlpBatch, SpanStatus, Telemetry, TelemetrySource, TraceQuery};
 
-use crate::fixtures::{batch, failed, ingest, open, span, trace};
+use crate::fixtures::{batch, failed, ingest, open, span, trace_id};
 
 /// Adds more traces than fit in a block, each with a request span and a query span. The first is
 /// slow, and the second fails.
@@ -43,14 +43,14 @@ fn stats_scatter_and_sample_cover_range() {
     assert_eq!(stats.collect::<Vec<_>>(), [("SELECT", 4999, 1, 10), ("GET /", 4999, 0, 9000)]);
     assert_eq!(since_us, None);
 
-    let mut dots = telemetry.scatter(&all, 25_000).unwrap();
-    dots.sort_by_key(|dot| dot.start_us);
-    let dots: Vec<_> =
-        dots.iter().map(|dot| (dot.trace_id, dot.duration_us, dot.is_error)).collect();
-    let expect = [(1, 9000, false), (2, 100, true), (3, 100, false), (2500, 100, false)];
+    let mut points = telemetry.scatter(&all, 25_000).unwrap();
+    points.sort_by_key(|point| point.start_us);
+    let points: Vec<_> =
+        points.iter().map(|point| (point.trace_id, point.duration_us, point.is_error)).collect();
+    let expected = [(1, 9000, false), (2, 100, true), (3, 100, false), (2500, 100, false)];
     assert_eq!(
-        dots,
-        expect.map(|(number, duration_us, is_error)| (trace(number), duration_us, is_error))
+        points,
+        expected.map(|(number, duration_us, is_error)| (trace_id(number), duration_us, is_error))
     );
 
     let errors = TraceQuery { status: Some(SpanStatus::Error), ..all.clone() };
@@ -58,7 +58,7 @@ fn stats_scatter_and_sample_cover_range() {
     let mut sample: Vec<_> =
         sample.iter().map(|item| (item.trace_id.0, item.spans.len())).collect();
     sample.sort_unstable();
-    assert_eq!(sample, [(trace(2).0, 2), (trace(4999).0, 2)]);
+    assert_eq!(sample, [(trace_id(2).0, 2), (trace_id(4999).0, 2)]);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn downsampling_keeps_last_point_per_step_and_instance() {
                 service: "web".into(),
                 instance: instance.into(),
             };
-            assert_eq!(telemetry.ingest(Some(&from), visits(point, 1)).rejected, 0);
+            assert_eq!(telemetry.ingest(Some(&from), visits_counter(point, 1)).rejected, 0);
         }
     }
     let series = telemetry.metrics(&MetricQuery { step_us: 10, ..MetricQuery::default() }).unwrap();
@@ -94,13 +94,13 @@ fn downsampling_keeps_last_point_before_reset() {
         let (start_time_unix_nano, time_unix_nano) = (base_us * 1000, at_us * 1000);
         let point =
             NumberDataPoint { start_time_unix_nano, time_unix_nano, ..NumberDataPoint::default() };
-        ingest(&telemetry, visits(point, 2));
+        ingest(&telemetry, visits_counter(point, 2));
     }
     let series = telemetry.metrics(&MetricQuery { step_us: 10, ..MetricQuery::default() }).unwrap();
     assert_eq!(Vec::from_iter(series[0].points.iter().map(|point| point.at_us)), [3, 6]);
 }
 
-fn visits(point: NumberDataPoint, aggregation_temporality: i32) -> OtlpBatch {
+fn visits_counter(point: NumberDataPoint, aggregation_temporality: i32) -> OtlpBatch {
     let sum = Sum { data_points: vec![point], aggregation_temporality, is_monotonic: true };
     let metric = Metric { name: "visits".into(), data: Some(Data::Sum(sum)), ..Metric::default() };
     let scope_metrics = vec![ScopeMetrics { metrics: vec![metric], ..ScopeMetrics::default() }];

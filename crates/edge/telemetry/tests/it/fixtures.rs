@@ -19,12 +19,12 @@ pub(crate) fn open(directory: &Path) -> Telemetry {
     Telemetry::open(directory, options).unwrap()
 }
 
-pub(crate) fn text(name: &str, value: &str) -> KeyValue {
+pub(crate) fn string_attribute(name: &str, value: &str) -> KeyValue {
     let value = Some(AnyValue { value: Some(Value::StringValue(value.to_owned())) });
     KeyValue { key: name.to_owned(), value, ..KeyValue::default() }
 }
 
-pub(crate) fn trace(number: u64) -> TraceId {
+pub(crate) fn trace_id(number: u64) -> TraceId {
     let mut id = [1; 16];
     id[8..].copy_from_slice(&number.to_be_bytes());
     TraceId(id)
@@ -39,7 +39,7 @@ pub(crate) fn span(
     duration_us: u64,
 ) -> Span {
     Span {
-        trace_id: trace(trace_number).0.to_vec(),
+        trace_id: trace_id(trace_number).0.to_vec(),
         span_id: number.to_be_bytes().to_vec(),
         parent_span_id: if number == 1 { Vec::new() } else { 1_u64.to_be_bytes().to_vec() },
         name: name.to_owned(),
@@ -56,8 +56,11 @@ pub(crate) fn failed(mut span: Span) -> Span {
 }
 
 pub(crate) fn batch(app: &str, service: &str, spans: Vec<Span>) -> OtlpBatch {
-    let attributes =
-        vec![text("service.namespace", app), text("service.name", service), text("zone", "north")];
+    let attributes = vec![
+        string_attribute("service.namespace", app),
+        string_attribute("service.name", service),
+        string_attribute("zone", "north"),
+    ];
     let resource = Some(Resource { attributes, ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     OtlpBatch::Traces(vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }])

@@ -7,7 +7,7 @@ use synod_telemetry::{
     EventQuery, Telemetry, TelemetryOptions, TelemetrySource, TimelineEvent, TraceQuery,
 };
 
-use crate::fixtures::{batch, ingest, open, span, text, trace};
+use crate::fixtures::{batch, ingest, open, span, string_attribute, trace_id};
 
 #[test]
 fn evicts_old_spans_but_keeps_events() {
@@ -32,7 +32,7 @@ fn evicts_old_spans_but_keeps_events() {
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 format!("{:08x}", state >> 32)
             });
-            span.attributes.push(text("noise", &noise.collect::<String>()));
+            span.attributes.push(string_attribute("noise", &noise.collect::<String>()));
             span
         });
         ingest(&telemetry, batch("shop", "web", spans.collect()));
@@ -40,8 +40,8 @@ fn evicts_old_spans_but_keeps_events() {
     }
     let usage = telemetry.usage();
     assert!(usage.bytes <= 4 << 20 && usage.bytes > 1 << 20, "{usage:?}");
-    assert!(telemetry.trace(trace(1)).unwrap().is_none());
-    assert!(telemetry.trace(trace(40 * 4096 - 1)).unwrap().is_some());
+    assert!(telemetry.trace(trace_id(1)).unwrap().is_none());
+    assert!(telemetry.trace(trace_id(40 * 4096 - 1)).unwrap().is_some());
     assert_eq!(telemetry.events(&EventQuery::default()).unwrap().len(), 1);
     let oldest =
         telemetry.traces(&TraceQuery { until_us: Some(1_000_001), ..TraceQuery::default() });
@@ -53,8 +53,9 @@ fn shortens_long_spans_and_rejects_invalid_ids() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let mut long = span(1, 1, &"ä".repeat(100_000), 1, 1);
-    long.attributes =
-        (0..1000).map(|number| text(&format!("name {number}"), &"ö".repeat(5_000))).collect();
+    long.attributes = (0..1000)
+        .map(|number| string_attribute(&format!("name {number}"), &"ö".repeat(5_000)))
+        .collect();
     long.events = vec![SpanEvent { name: "x".repeat(200_000), ..SpanEvent::default() }; 10];
     let mut zero_id = span(2, 1, "GET /", 1, 1);
     zero_id.trace_id = vec![0; 16];
@@ -63,7 +64,7 @@ fn shortens_long_spans_and_rejects_invalid_ids() {
     let result = telemetry.ingest(None, batch("shop", "web", vec![long, zero_id, short]));
     assert_eq!(result.rejected, 2);
     assert!(result.reason.unwrap().contains("ids"));
-    let stored = telemetry.trace(trace(1)).unwrap().unwrap();
+    let stored = telemetry.trace(trace_id(1)).unwrap().unwrap();
     let bytes = serde_json::to_vec(&stored).unwrap().len();
     assert!(bytes < 100_000 && stored.spans[0].name.len() <= 256, "{bytes}");
     assert!(stored.spans[0].name.starts_with('ä'));
@@ -78,7 +79,7 @@ fn known_source_overrides_claimed_source() {
     let result =
         telemetry.ingest(Some(&from), batch("bank", "vault", vec![span(1, 1, "GET /", 1, 1)]));
     assert_eq!(result.rejected, 0);
-    let stored = telemetry.trace(trace(1)).unwrap().unwrap();
+    let stored = telemetry.trace(trace_id(1)).unwrap().unwrap();
     let span = &stored.spans[0];
     assert_eq!((&*span.app, &*span.service, &*span.instance), ("shop", "web", "web-0-1"));
     let bank = TraceQuery { app: Some("bank".into()), ..TraceQuery::default() };
@@ -122,7 +123,7 @@ fn low_disk_keeps_events_and_saved_rows() {
     drop(telemetry);
     for _ in 0..2 {
         let telemetry = reopen();
-        assert!(telemetry.trace(trace(4097)).unwrap().is_some());
+        assert!(telemetry.trace(trace_id(4097)).unwrap().is_some());
         for at_us in [1, 30_000] {
             let (since_us, until_us) = (Some(at_us), Some(at_us + 1));
             let query = EventQuery { since_us, until_us, ..EventQuery::default() };

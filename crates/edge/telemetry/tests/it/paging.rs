@@ -26,7 +26,7 @@ fn page_lengths(page: impl Fn(Option<u64>) -> (usize, Option<u64>)) -> Vec<usize
 }
 
 #[track_caller]
-fn check(times_us: &[u64], limit: usize, lengths: &[usize]) {
+fn assert_page_lengths(times_us: &[u64], limit: usize, lengths: &[usize]) {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     fill(&telemetry, times_us);
@@ -45,19 +45,19 @@ fn check(times_us: &[u64], limit: usize, lengths: &[usize]) {
 #[test]
 fn paging_continues_past_block_boundary() {
     let times_us: Vec<_> = (1..=4096 + 500).collect();
-    check(&times_us, 500, &[500, 500, 500, 500, 500, 500, 500, 500, 500, 96]);
-    check(&[1, 2, 3, 4], 2, &[2, 2]);
+    assert_page_lengths(&times_us, 500, &[500, 500, 500, 500, 500, 500, 500, 500, 500, 96]);
+    assert_page_lengths(&[1, 2, 3, 4], 2, &[2, 2]);
 }
 
 #[test]
 fn page_includes_timestamp_ties() {
-    check(&[1, 1, 1, 2, 2, 2], 2, &[3, 3]);
-    check(&[1, 2, 2, 2, 3], 2, &[4, 1]);
+    assert_page_lengths(&[1, 1, 1, 2, 2, 2], 2, &[3, 3]);
+    assert_page_lengths(&[1, 2, 2, 2, 3], 2, &[4, 1]);
     // The ties span two blocks.
-    check(&[vec![1], vec![2; 4500]].concat(), 10, &[4500, 1]);
+    assert_page_lengths(&[vec![1], vec![2; 4500]].concat(), 10, &[4500, 1]);
 }
 
 #[test]
 fn limits_timestamp_ties() {
-    check(&[vec![1], vec![2; 6000]].concat(), 10, &[5010, 1]);
+    assert_page_lengths(&[vec![1], vec![2; 6000]].concat(), 10, &[5010, 1]);
 }

@@ -13,7 +13,7 @@ use synod_telemetry::{
     TimelineEvent, TraceQuery,
 };
 
-use crate::fixtures::{batch, failed, ingest, open, span, text, trace};
+use crate::fixtures::{batch, failed, ingest, open, span, string_attribute, trace_id};
 
 const SERVICES: [&str; 3] = ["order", "stock", "web"];
 
@@ -179,7 +179,7 @@ fn paging_returns_all_traces() {
             break;
         }
     }
-    assert_eq!(found, (1..=95).rev().map(trace).collect::<Vec<_>>());
+    assert_eq!(found, (1..=95).rev().map(trace_id).collect::<Vec<_>>());
 }
 
 #[test]
@@ -198,11 +198,11 @@ fn summarizes_trace_across_services() {
     assert_eq!(item.services, ["stock", "web"]);
     // Simulate a retry by the sender.
     ingest(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /orders", 1_000, 1_000)]));
-    let stored = telemetry.trace(trace(1)).unwrap().unwrap();
+    let stored = telemetry.trace(trace_id(1)).unwrap().unwrap();
     let names: Vec<_> = stored.spans.iter().map(|span| (&*span.name, span.is_error)).collect();
     assert_eq!(names, [("GET /orders", false), ("reserve", true)]);
     assert_eq!(stored.spans[1].status_message, "no");
-    assert!(telemetry.trace(trace(3)).unwrap().is_none());
+    assert!(telemetry.trace(trace_id(3)).unwrap().is_none());
 }
 
 #[test]
@@ -210,9 +210,9 @@ fn searches_text_and_span_and_resource_attributes() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let mut item = span(1, 1, "GET /", 1_000, 1);
-    item.attributes.push(text("user", "anna"));
+    item.attributes.push(string_attribute("user", "anna"));
     let number = AnyValue { value: Some(Value::IntValue(503)) };
-    let mut status = text("http.response.status_code", "");
+    let mut status = string_attribute("http.response.status_code", "");
     status.value = Some(number);
     item.attributes.push(status);
     ingest(&telemetry, batch("shop", "web", vec![item, span(2, 1, "GET /", 2_000, 1)]));
@@ -227,7 +227,11 @@ fn searches_text_and_span_and_resource_attributes() {
         for _ in 0..2 {
             let found = telemetry.traces(&query).unwrap().traces;
             let found: Vec<_> = found.iter().map(|item| item.trace_id).collect();
-            assert_eq!(found, expected.iter().copied().map(trace).collect::<Vec<_>>(), "{query:?}");
+            assert_eq!(
+                found,
+                expected.iter().copied().map(trace_id).collect::<Vec<_>>(),
+                "{query:?}"
+            );
             telemetry.flush();
         }
     };
@@ -252,8 +256,8 @@ fn filters_logs_by_trace_severity_and_text() {
         ..LogRecord::default()
     };
     let log_records = vec![
-        log(3_000, 17, "no stock", trace(1).0.to_vec()),
-        log(2_000, 9, "an order", trace(1).0.to_vec()),
+        log(3_000, 17, "no stock", trace_id(1).0.to_vec()),
+        log(2_000, 9, "an order", trace_id(1).0.to_vec()),
         log(1_000, 9, "hello", Vec::new()),
     ];
     let scope_logs = vec![ScopeLogs { log_records, ..ScopeLogs::default() }];
@@ -271,7 +275,7 @@ fn filters_logs_by_trace_severity_and_text() {
         assert!(page.logs.iter().all(|log| log.service == "web" && log.instance == "web-0-1"));
     };
     check(LogQuery::default(), &["hello", "an order", "no stock"]);
-    check(LogQuery { trace: Some(trace(1)), ..LogQuery::default() }, &["an order", "no stock"]);
+    check(LogQuery { trace: Some(trace_id(1)), ..LogQuery::default() }, &["an order", "no stock"]);
     check(LogQuery { severity_min: Some(13), ..LogQuery::default() }, &["no stock"]);
     check(LogQuery { text: Some("order".into()), ..LogQuery::default() }, &["an order"]);
     check(LogQuery { app: Some("bank".into()), ..LogQuery::default() }, &[]);
@@ -284,7 +288,7 @@ fn groups_metric_points_into_series() {
     let telemetry = open(directory.path());
     for at in [2_u64, 1] {
         let queue = |name: &str, value| NumberDataPoint {
-            attributes: vec![text("queue", name)],
+            attributes: vec![string_attribute("queue", name)],
             time_unix_nano: at * 1_000_000,
             value: Some(Number::AsInt(value)),
             ..NumberDataPoint::default()

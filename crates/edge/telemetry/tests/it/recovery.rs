@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use synod_telemetry::TraceQuery;
 
-use crate::fixtures::{batch, failed, ingest, open, span, trace};
+use crate::fixtures::{batch, failed, ingest, open, span, trace_id};
 
 /// Copies a directory as a killed process leaves it.
 fn copy(from: &Path, to: &Path) {
@@ -24,7 +24,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn span_count(directory: &Path, trace_number: u64) -> usize {
-    open(directory).trace(trace(trace_number)).unwrap().map_or(0, |trace| trace.spans.len())
+    open(directory).trace(trace_id(trace_number)).unwrap().map_or(0, |trace| trace.spans.len())
 }
 
 /// Returns the span files, slices first.
@@ -74,7 +74,7 @@ fn tolerates_torn_and_corrupt_blocks() {
     let slice = files(directory.path()).remove(0);
     let bytes = fs::read(&slice).unwrap();
     let half = bytes.len() / 2;
-    let damaged = |change: &dyn Fn(&mut Vec<u8>)| {
+    let span_counts_after = |change: &dyn Fn(&mut Vec<u8>)| {
         let copied = tempfile::tempdir().unwrap();
         copy(directory.path(), copied.path());
         let mut bytes = bytes.clone();
@@ -84,20 +84,25 @@ fn tolerates_torn_and_corrupt_blocks() {
         let found =
             telemetry.traces(&TraceQuery { text: Some("GET".into()), ..TraceQuery::default() });
         assert!(found.unwrap().traces.len() <= 2);
-        let spans =
-            |number| telemetry.trace(trace(number)).unwrap().map_or(0, |trace| trace.spans.len());
+        let spans = |number| {
+            telemetry.trace(trace_id(number)).unwrap().map_or(0, |trace| trace.spans.len())
+        };
         let before = (spans(1), spans(2));
         ingest(&telemetry, batch("shop", "web", vec![span(3, 1, "GET /", 1, 1)]));
         drop(telemetry);
         assert_eq!(span_count(copied.path(), 3), 1);
         before
     };
-    assert_eq!(damaged(&|_| {}), (4096, 4096));
+    assert_eq!(span_counts_after(&|_| {}), (4096, 4096));
     for cut in [1, 100, half - 100] {
-        assert_eq!(damaged(&|bytes| bytes.truncate(bytes.len() - cut)), (4096, 0), "{cut}");
+        assert_eq!(
+            span_counts_after(&|bytes| bytes.truncate(bytes.len() - cut)),
+            (4096, 0),
+            "{cut}"
+        );
     }
     for offset in (0..bytes.len()).step_by(bytes.len() / 60) {
-        damaged(&|bytes| bytes[offset] ^= 0x55);
+        span_counts_after(&|bytes| bytes[offset] ^= 0x55);
     }
 }
 
@@ -116,7 +121,7 @@ fn opens_all_formats() {
     let copied = tempfile::tempdir().unwrap();
     copy(&golden, copied.path());
     let telemetry = open(copied.path());
-    let stored = telemetry.trace(trace(7)).unwrap().expect("golden trace exists");
+    let stored = telemetry.trace(trace_id(7)).unwrap().expect("golden trace exists");
     let [span] = &*stored.spans else { panic!("{stored:?}") };
     assert_eq!((&*span.app, &*span.service, &*span.name), ("shop", "web", "GET /golden"));
     assert_eq!((span.start_us, span.duration_us, span.is_error), (1_000, 2_000, true));

@@ -12,13 +12,13 @@ use synod_otlp_proto::trace::v1::Span;
 use synod_otlp_proto::trace::v1::span::{Event, Link};
 use synod_telemetry::{LogQuery, MetricQuery, OtlpBatch, Series, TraceQuery};
 
-use crate::fixtures::{batch, failed, ingest, logs, open, span, text, trace};
+use crate::fixtures::{batch, failed, ingest, logs, open, span, string_attribute, trace_id};
 
 fn store_and_read(span: Span) -> synod_telemetry::Span {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     ingest(&telemetry, batch("shop", "web", vec![span]));
-    telemetry.trace(trace(1)).unwrap().unwrap().spans.remove(0)
+    telemetry.trace(trace_id(1)).unwrap().unwrap().spans.remove(0)
 }
 
 fn root() -> Span {
@@ -26,15 +26,18 @@ fn root() -> Span {
 }
 
 fn attribute(name: &str, value: Value) -> KeyValue {
-    KeyValue { value: Some(AnyValue { value: Some(value) }), ..text(name, "") }
+    KeyValue { value: Some(AnyValue { value: Some(value) }), ..string_attribute(name, "") }
 }
 
-fn stack(frames: usize) -> String {
+fn stack_trace(frames: usize) -> String {
     format!("Traceback\n{}KeyError: 7", "  in häß\n".repeat(frames))
 }
 
 fn exception(stack: &str) -> Event {
-    let attributes = vec![text("exception.type", "KeyError"), text("exception.stacktrace", stack)];
+    let attributes = vec![
+        string_attribute("exception.type", "KeyError"),
+        string_attribute("exception.stacktrace", stack),
+    ];
     Event { name: "exception".into(), attributes, ..Event::default() }
 }
 
@@ -46,18 +49,18 @@ fn assert_has_both_ends(cut: &str) {
 
 #[test]
 fn cuts_only_excess_from_middle_of_text() {
-    let kept = |frames| {
-        let span = store_and_read(Span { events: vec![exception(&stack(frames))], ..root() });
+    let stored_stack = |frames| {
+        let span = store_and_read(Span { events: vec![exception(&stack_trace(frames))], ..root() });
         assert_eq!(span.events[0].attributes["exception.type"], "KeyError");
         span.events[0].attributes["exception.stacktrace"].as_str().unwrap().to_owned()
     };
-    assert!(kept(5_000) == stack(5_000));
-    assert_has_both_ends(&kept(50_000));
+    assert!(stored_stack(5_000) == stack_trace(5_000));
+    assert_has_both_ends(&stored_stack(50_000));
 
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    let body = text("", &stack(50_000)).value;
-    let attributes = vec![text("user", "anna")];
+    let body = string_attribute("", &stack_trace(50_000)).value;
+    let attributes = vec![string_attribute("user", "anna")];
     ingest(&telemetry, logs(vec![LogRecord { body, attributes, ..LogRecord::default() }]));
     let log = telemetry.logs(&LogQuery::default()).unwrap().logs.remove(0);
     assert_has_both_ends(&log.text);
@@ -67,7 +70,7 @@ fn cuts_only_excess_from_middle_of_text() {
 #[test]
 fn drops_excess_events_from_middle() {
     let event = |number| Event { name: format!("row {number}"), ..Event::default() };
-    let events = (0..20_000).map(event).chain([exception(&stack(3))]).collect();
+    let events = (0..20_000).map(event).chain([exception(&stack_trace(3))]).collect();
     let values = vec![AnyValue { value: Some(Value::IntValue(7)) }; 50_000];
     let attributes = vec![attribute("ids", Value::ArrayValue(ArrayValue { values }))];
     let span = store_and_read(Span { events, attributes, ..root() });
@@ -96,10 +99,11 @@ fn encodes_non_finite_floats_as_strings() {
     let data = Data::Histogram(Histogram { data_points: vec![point], ..Histogram::default() });
     let metrics = vec![Metric { name: "time".into(), data: Some(data), ..Metric::default() }];
     let scope_metrics = vec![ScopeMetrics { metrics, ..ScopeMetrics::default() }];
-    let sent = OtlpBatch::Metrics(vec![ResourceMetrics { scope_metrics, ..Default::default() }]);
+    let metrics_batch =
+        OtlpBatch::Metrics(vec![ResourceMetrics { scope_metrics, ..Default::default() }]);
     // The second batch is a duplicate.
-    ingest(&telemetry, sent.clone());
-    ingest(&telemetry, sent);
+    ingest(&telemetry, metrics_batch.clone());
+    ingest(&telemetry, metrics_batch);
     let series = telemetry.metrics(&MetricQuery::default()).unwrap().remove(0);
     let point =
         json!({ "at_us": 1, "value": "-Infinity", "count": 0, "bounds": [1.0, "Infinity"] });
@@ -110,15 +114,15 @@ fn encodes_non_finite_floats_as_strings() {
 #[test]
 fn returns_links() {
     let link = Link {
-        trace_id: trace(2).0.to_vec(),
+        trace_id: trace_id(2).0.to_vec(),
         span_id: vec![7; 8],
-        attributes: vec![text("queue", "orders")],
+        attributes: vec![string_attribute("queue", "orders")],
         ..Link::default()
     };
     let span = store_and_read(Span { links: vec![Link::default(), link], ..root() });
     let attributes = json!({ "queue": "orders" });
     let link =
-        json!({ "trace_id": trace(2), "span_id": "0707070707070707", "attributes": attributes });
+        json!({ "trace_id": trace_id(2), "span_id": "0707070707070707", "attributes": attributes });
     assert_eq!(json!(span)["links"], json!([link]));
 }
 
@@ -126,7 +130,7 @@ fn returns_links() {
 fn searches_event_attributes() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    let (events, attributes) = (vec![exception("")], vec![text("user", "anna")]);
+    let (events, attributes) = (vec![exception("")], vec![string_attribute("user", "anna")]);
     ingest(&telemetry, batch("shop", "web", vec![Span { events, attributes, ..root() }]));
     for (kind, found) in [("KeyError", 1), ("Busy", 0)] {
         let attributes = [("exception.type", kind), ("user", "anna")];
@@ -164,7 +168,7 @@ fn truncated_trace_keeps_root() {
     let telemetry = open(directory.path());
     let spans = (1..=21_000).rev().map(|number| span(1, number, "step", number, 1));
     ingest(&telemetry, batch("shop", "web", spans.collect()));
-    let stored = telemetry.trace(trace(1)).unwrap().unwrap();
+    let stored = telemetry.trace(trace_id(1)).unwrap().unwrap();
     assert_eq!(
         (stored.is_cut, stored.spans.len(), stored.spans[0].parent_id),
         (true, 10_000, None)
