@@ -7,7 +7,7 @@ use synod_store::MemberInfo;
 
 /// The header of a backup from a member without a quorum. Its value is the end of that member's
 /// log: `term 2, index 215`.
-pub const WITHOUT_QUORUM: &str = "synod-without-quorum";
+pub const WITHOUT_QUORUM_HEADER: &str = "synod-without-quorum";
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

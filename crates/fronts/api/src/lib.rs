@@ -26,7 +26,7 @@ pub use apps::{
 };
 pub use cluster::{
     ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer, MemberAddition, MemberList,
-    MemberParams, MemberStatus, MemberUpdate, RevisionSkip, SlowWriteTiming, WITHOUT_QUORUM,
+    MemberParams, MemberStatus, MemberUpdate, RevisionSkip, SlowWriteTiming, WITHOUT_QUORUM_HEADER,
 };
 pub use console::{ConsoleLink, ConsoleRole, ConsoleUser};
 pub use daemon::{

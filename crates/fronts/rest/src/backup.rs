@@ -12,7 +12,7 @@ use axum::response::Response;
 use futures_util::stream::{self, Stream, TryStreamExt};
 use http::HeaderValue;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use synod_api::WITHOUT_QUORUM;
+use synod_api::WITHOUT_QUORUM_HEADER;
 use synod_store::{BoxFuture, Cluster, Error, SnapshotStream};
 
 use crate::problem::Problem;
@@ -38,7 +38,7 @@ async fn respond(cluster: Arc<dyn Cluster>) -> Result<Response, Problem> {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     if let Some(last) = log_end {
         let last = HeaderValue::from_str(&format!("term {}, index {}", last.term, last.index));
-        headers.insert(WITHOUT_QUORUM, last.expect("ASCII is a valid header value"));
+        headers.insert(WITHOUT_QUORUM_HEADER, last.expect("ASCII is a valid header value"));
     }
     Ok(response)
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use synod_api::WITHOUT_QUORUM;
+use synod_api::WITHOUT_QUORUM_HEADER;
 use synod_cli_session::CliSession;
 use synod_client::AdminClient;
 use synod_operation::{Failure, FailureKind, kind_of};
@@ -127,7 +127,7 @@ async fn copy_body(
     response: Response<Incoming>,
     mut write: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<SavedBackup> {
-    let log_end = response.headers().get(WITHOUT_QUORUM);
+    let log_end = response.headers().get(WITHOUT_QUORUM_HEADER);
     let log_end = log_end.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     let (mut body, mut bytes) = (response.into_body(), 0);
     while let Some(frame) = body.frame().await {
