@@ -78,8 +78,8 @@ async fn authenticate(
         return Problem::new(ProblemKind::Unauthorized, detail).into_response();
     };
     let lookup = |token| {
-        let holder = tokens.owner(token)?;
-        let TokenOwner { app, service, instance } = (*holder).clone();
+        let owner = tokens.owner(token)?;
+        let TokenOwner { app, service, instance } = (*owner).clone();
         Some(TelemetrySource { app, service, instance })
     };
     let mut source = lookup(token);

@@ -179,8 +179,8 @@ async fn saga_response(
         view = api.sagas().wait(scope.keyspace, id, wait) => view?,
         () = api.tasks().cancelled() => api.sagas().show(scope.keyspace, id).await?,
     };
-    let has_ended = serde_json::from_str::<SagaEndTime>(view.get())
-        .is_ok_and(|outline| outline.ended_ms.is_some());
+    let has_ended =
+        serde_json::from_str::<SagaEndTime>(view.get()).is_ok_and(|saga| saga.ended_ms.is_some());
     let mut response = json_response(view.get().as_bytes().to_vec());
     if !has_ended {
         *response.status_mut() = StatusCode::ACCEPTED;

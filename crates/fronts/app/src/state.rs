@@ -19,7 +19,7 @@ pub const WAITS_MAX: usize = 128;
 /// The app API. Clones share their state.
 #[derive(Clone)]
 pub struct AppApi {
-    shared: Arc<AppApiState>,
+    state: Arc<AppApiState>,
 }
 
 struct AppApiState {
@@ -45,7 +45,7 @@ impl AppApi {
         let (wait_permits, prefetcher) =
             (Arc::new(Semaphore::new(WAITS_MAX)), Prefetcher::default());
         Self {
-            shared: Arc::new(AppApiState {
+            state: Arc::new(AppApiState {
                 store,
                 jobs,
                 subscriptions,
@@ -60,12 +60,12 @@ impl AppApi {
     /// Returns the number of open streams and blocking queries.
     #[must_use]
     pub fn open_waits(&self) -> usize {
-        WAITS_MAX - self.shared.wait_permits.available_permits()
+        WAITS_MAX - self.state.wait_permits.available_permits()
     }
 
     /// Acquires the permit that a stream or blocking query must hold while it is open.
     pub fn wait_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        Arc::clone(&self.shared.wait_permits).try_acquire_owned().map_err(|_| {
+        Arc::clone(&self.state.wait_permits).try_acquire_owned().map_err(|_| {
             let detail = format!("{WAITS_MAX} streams and blocking queries are open; close some");
             Problem::new(ProblemKind::Busy, detail)
         })
@@ -77,7 +77,7 @@ impl AppApi {
     }
 
     pub(crate) fn store(&self) -> &dyn Store {
-        &*self.shared.store
+        &*self.state.store
     }
 
     pub(crate) fn keyspaces(&self) -> &AppKeyspaces {
@@ -85,22 +85,22 @@ impl AppApi {
     }
 
     pub(crate) fn jobs(&self) -> &Jobs {
-        &self.shared.jobs
+        &self.state.jobs
     }
 
     pub(crate) fn subscriptions(&self) -> &Subscriptions {
-        &self.shared.subscriptions
+        &self.state.subscriptions
     }
 
     pub(crate) fn sagas(&self) -> &Sagas {
-        &self.shared.sagas
+        &self.state.sagas
     }
 
     pub(crate) fn tasks(&self) -> &Tasks {
-        &self.shared.tasks
+        &self.state.tasks
     }
 
     pub(crate) fn prefetcher(&self) -> &Prefetcher {
-        &self.shared.prefetcher
+        &self.state.prefetcher
     }
 }

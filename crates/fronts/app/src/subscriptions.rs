@@ -28,10 +28,10 @@ use synod_text::did_you_mean;
 use crate::scope::{AppScope, TokenIdentity};
 use crate::state::AppApi;
 
-const DEAD_DEFAULT: usize = 100;
-const DEAD_MAX: usize = 1000;
-const PULL_DEFAULT: usize = 1;
-const PULL_MAX: usize = 1000;
+const DEAD_LETTER_LIMIT_DEFAULT: usize = 100;
+const DEAD_LETTER_LIMIT_MAX: usize = 1000;
+const PULL_LIMIT_DEFAULT: usize = 1;
+const PULL_LIMIT_MAX: usize = 1000;
 
 routes! {
     #[cfg(feature = "schema")]
@@ -173,7 +173,7 @@ async fn dead_letters(
     QueryParams(page): QueryParams<DeadLetterParams>,
 ) -> Result<Json<DeadLetterList>, Problem> {
     let name = path.name_for_dead_letters(&api).await?;
-    let limit = page.limit.unwrap_or(DEAD_DEFAULT).clamp(1, DEAD_MAX);
+    let limit = page.limit.unwrap_or(DEAD_LETTER_LIMIT_DEFAULT).clamp(1, DEAD_LETTER_LIMIT_MAX);
     let after = Position::new(page.after);
     Ok(Json(DeadLetterList {
         dead: api.subscriptions().dead_letters(&path.app, &name, after, limit).await?,
@@ -275,7 +275,7 @@ async fn pull(
     });
     let wait = wait.transpose()?;
     let wait = wait.unwrap_or_default().min(WAIT_MAX);
-    let limit = body.limit.unwrap_or(PULL_DEFAULT).clamp(1, PULL_MAX);
+    let limit = body.limit.unwrap_or(PULL_LIMIT_DEFAULT).clamp(1, PULL_LIMIT_MAX);
     let _permit = scope.wait_permit(&api)?;
     let (subscriptions, instance) = (api.subscriptions(), path.instance.as_deref());
     let pulled = tokio::select! {

@@ -106,7 +106,7 @@ async fn commit(store: &dyn Store, entries: Vec<BatchedAppend>) {
 
 /// Returns the event's source and id.
 fn dedup_key(append: &Append) -> Option<&Bytes> {
-    append.records.first().and_then(|StreamRecord { dedup_key: once, .. }| once.as_ref())
+    append.records.first().and_then(|StreamRecord { dedup_key, .. }| dedup_key.as_ref())
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(super) const MARKER_STREAM: &str = "\0marks";
 /// sources contain no zero byte.
 pub(super) const REQUEST_PREFIX: &str = "\0request\0";
 const TAKEN_PREFIX: &str = "\0taken\0";
-const KEY_BYTES_MAX: usize = 255;
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// The operations of one request, which are committed atomically.
 #[derive(Default)]
@@ -73,9 +73,11 @@ pub(crate) enum CommitError {
 pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     let Some(key) = headers.get("idempotency-key") else { return Ok(None) };
     match key.to_str() {
-        Ok(key) if (1..=KEY_BYTES_MAX).contains(&key.len()) => Ok(Some(key.to_owned())),
+        Ok(key) if (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()) => Ok(Some(key.to_owned())),
         _ => {
-            let detail = format!("an Idempotency-Key must be 1 to {KEY_BYTES_MAX} bytes of ASCII");
+            let detail = format!(
+                "an Idempotency-Key must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes of ASCII"
+            );
             Err(Problem::new(ProblemKind::BadQuery, detail))
         }
     }
@@ -242,8 +244,11 @@ impl RequestTxn {
             Err(StoreError::Rejected(_)) => !self.markers.is_empty(),
             Err(_) => false,
         };
-        let existing =
-            if may_be_retry { dedup::find(api, scope, &self).await? } else { DuplicateCheck::None };
+        let existing = if may_be_retry {
+            dedup::find_duplicates(api, scope, &self).await?
+        } else {
+            DuplicateCheck::None
+        };
         let has_new_parts = |existing: &DuplicateCheck| match existing {
             // There is no way to know whether the keys were already written.
             _ if !self.writes.is_empty() => false,

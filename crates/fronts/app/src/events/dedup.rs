@@ -42,12 +42,12 @@ pub(super) struct StoredPositions {
 }
 
 /// Determines how much of a request that the store rejected is already stored.
-pub(super) async fn find(
+pub(super) async fn find_duplicates(
     api: &AppApi,
     scope: &AppScope,
-    commit: &RequestTxn,
+    request: &RequestTxn,
 ) -> Result<DuplicateCheck, CommitError> {
-    let markers = flatten_appends(commit.markers.iter().filter(|append| is_marker(append)));
+    let markers = flatten_appends(request.markers.iter().filter(|append| is_marker(append)));
     let located = find_positions(api, scope, &markers).await?;
     let marked =
         markers.iter().zip(located).find_map(|((_, marker), stored_at)| Some((marker, stored_at?)));
@@ -64,13 +64,13 @@ pub(super) async fn find(
         None => None,
     };
     if let Some(Some(marker)) = &marker
-        && !commit.fingerprint.matches(&marker.record)
+        && !request.fingerprint.matches(&marker.record)
     {
         let detail = "the Idempotency-Key was used for another request of this app: choose a new key for \
              each request";
         return Err(CommitError::Problem(Problem::new(ProblemKind::KeyReused, detail)));
     }
-    let stored = find_existing(api, scope, &flatten_appends(&commit.appends)).await?;
+    let stored = find_existing(api, scope, &flatten_appends(&request.appends)).await?;
     let revision = stored.last().and_then(|last| Some(last.as_ref()?.revision?.get()));
     let positions: Vec<_> =
         stored.iter().map(|event| event.as_ref().map(|event| event.position.get())).collect();
@@ -267,8 +267,8 @@ async fn find_positions(
     scope: &AppScope,
     events: &[(&Bytes, &StreamRecord)],
 ) -> Result<Vec<Option<Position>>, CommitError> {
-    let names: Vec<_> = events.iter().map(|(_, record)| record.dedup_key.clone()).collect();
-    let found = lookup::positions(&|txn| api.store().txn(txn), scope.keyspace, &names).await;
+    let dedup_keys: Vec<_> = events.iter().map(|(_, record)| record.dedup_key.clone()).collect();
+    let found = lookup::positions(&|txn| api.store().txn(txn), scope.keyspace, &dedup_keys).await;
     found.map_err(|error| CommitError::Problem(scope.store_problem(error)))
 }
 
@@ -321,11 +321,11 @@ async fn positions_before_marker(
 async fn read(
     api: &AppApi,
     scope: &AppScope,
-    pick: RecordSelector,
+    selector: RecordSelector,
     bytes_max: usize,
 ) -> Result<RecordsResponse, CommitError> {
     let (keyspace, wait) = (scope.keyspace, Duration::ZERO);
-    let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait };
+    let request = RecordsRequest { keyspace, selector, bytes_max, wait };
     let found = api.store().records(request, Consistency::Linearizable).await;
     found.map_err(|error| CommitError::Problem(scope.store_problem(error)))
 }

@@ -43,7 +43,7 @@ const IGNORED_HEADERS: [&str; 8] = [
 #[derive(Debug, PartialEq)]
 struct PublishHead<'a> {
     token: &'a [u8],
-    len: usize,
+    head_len: usize,
     body_len: usize,
 }
 
@@ -68,9 +68,10 @@ pub(crate) async fn serve(
     loop {
         let len = match parse(&received) {
             ParsedRequest::Other => return Some(received),
-            ParsedRequest::Publish(head) if head.len + head.body_len <= received.len() => {
-                let len = head.len + head.body_len;
-                match publish(api, tokens, batcher, head.token, &received[head.len..len]).await {
+            ParsedRequest::Publish(head) if head.head_len + head.body_len <= received.len() => {
+                let len = head.head_len + head.body_len;
+                match publish(api, tokens, batcher, head.token, &received[head.head_len..len]).await
+                {
                     Some(published) => {
                         write_response(&mut response, &published, api.tasks().is_cancelled())
                     }
@@ -113,9 +114,9 @@ async fn publish(
     token: &[u8],
     body: &[u8],
 ) -> Option<Vec<u8>> {
-    let holder = tokens.owner(token)?;
+    let owner = tokens.owner(token)?;
     let event = CloudEvent::from_json(body).ok()?;
-    let scope = AppScope::for_app_token(api, &holder.app).await.ok()?;
+    let scope = AppScope::for_app_token(api, &owner.app).await.ok()?;
     let published = publish::publish_one(api, batcher, &scope, &event).await.ok()?;
     let mut body = serde_json::to_vec(&published).ok()?;
     body.push(b'\n');
@@ -173,7 +174,7 @@ fn publish_head<'a>(request: &Request<'_, 'a>, len: usize) -> Option<PublishHead
         }
     }
     let body_len = body_len.filter(|len| *len <= BODY_BYTES_MAX)?;
-    is_event?.then_some(PublishHead { token: token?, len, body_len })
+    is_event?.then_some(PublishHead { token: token?, head_len: len, body_len })
 }
 
 /// Parses `Content-Length`. Unlike `str::parse`, this rejects a sign.
@@ -197,7 +198,7 @@ mod tests {
     fn accepts_only_plain_single_event_requests() {
         let valid = ["Host: x", "authorization: bearer abc", CONTENT_TYPE, "content-length: 2"];
         let text = request(REQUEST_LINE, &valid);
-        let head = PublishHead { token: b"abc", len: text.len() - 2, body_len: 2 };
+        let head = PublishHead { token: b"abc", head_len: text.len() - 2, body_len: 2 };
         assert_eq!(parse(text.as_bytes()), ParsedRequest::Publish(head));
         assert_eq!(parse(&text.as_bytes()[..40]), ParsedRequest::Incomplete);
         assert_eq!(parse(b""), ParsedRequest::Incomplete);

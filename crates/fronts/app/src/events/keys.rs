@@ -30,7 +30,7 @@ pub(super) fn store_key(key: &str) -> String {
 }
 
 /// Returns the condition that `key` is at `revision`, or absent for zero.
-pub(super) fn compare(scope: &AppScope, key: &str, revision: u64) -> Compare {
+pub(super) fn revision_compare(scope: &AppScope, key: &str, revision: u64) -> Compare {
     let check = match revision {
         0 => KeyCheck::Absent,
         revision => KeyCheck::ModRevision(CompareOp::Equal, Revision::new(revision)),
@@ -133,7 +133,7 @@ async fn write(
     api.keyspaces().admit(scope.keyspace, ops).await.map_err(|error| scope.store_problem(error))?;
     let mut txn = Txn::new(vec![op]);
     if let Some(revision) = expected_revision(headers)? {
-        txn = txn.when(compare(scope, key, revision));
+        txn = txn.when(revision_compare(scope, key, revision));
     }
     let committed = api.store().txn(txn).await.map_err(|error| scope.store_problem(error))?;
     if !committed.succeeded {

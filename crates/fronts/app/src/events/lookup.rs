@@ -20,39 +20,39 @@ const FANOUT: usize = 16;
 /// Concurrent transactions share disk syncs.
 const CONCURRENCY: usize = 256;
 /// No stream has this revision. The store skips the check only for an append whose records are all stored.
-const IMPOSSIBLE: AppendCondition = AppendCondition::Revision(Revision::new(u64::MAX));
+const IMPOSSIBLE_CONDITION: AppendCondition = AppendCondition::Revision(Revision::new(u64::MAX));
 
 /// Runs a transaction in the store.
 type TxnRunner<'a> = dyn Fn(Txn) -> BoxFuture<'a, Result<TxnResponse, Error>> + Sync + 'a;
 
 /// Whether all, none or some names of a range are stored.
 enum LookupResult {
-    All(Vec<Position>),
-    None,
-    Some,
+    AllStored(Vec<Position>),
+    NoneStored,
+    Mixed,
 }
 
 /// Returns the position of each name that is stored.
 pub(super) async fn positions(
     run: &TxnRunner<'_>,
     keyspace: KeyspaceId,
-    names: &[Option<Bytes>],
+    dedup_keys: &[Option<Bytes>],
 ) -> Result<Vec<Option<Position>>, Error> {
-    let mut positions = vec![None; names.len()];
-    let mut pending = Vec::from_iter((!names.is_empty()).then_some(0..names.len()));
+    let mut positions = vec![None; dedup_keys.len()];
+    let mut pending = Vec::from_iter((!dedup_keys.is_empty()).then_some(0..dedup_keys.len()));
     while !pending.is_empty() {
         let ranges = pending.split_off(pending.len().saturating_sub(CONCURRENCY));
-        let probes = ranges.iter().map(|range| probe(run, keyspace, &names[range.clone()]));
+        let probes = ranges.iter().map(|range| probe(run, keyspace, &dedup_keys[range.clone()]));
         let results = try_join_all(probes).await?;
         for (range, stored) in ranges.into_iter().zip(results) {
             match stored {
-                LookupResult::All(found) => {
+                LookupResult::AllStored(found) => {
                     for (index, position) in range.zip(found) {
                         positions[index] = Some(position);
                     }
                 }
-                LookupResult::None => {}
-                LookupResult::Some => pending.extend(split(range)),
+                LookupResult::NoneStored => {}
+                LookupResult::Mixed => pending.extend(split(range)),
             }
         }
     }
@@ -67,34 +67,44 @@ fn split(range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
 async fn probe(
     run: &TxnRunner<'_>,
     keyspace: KeyspaceId,
-    names: &[Option<Bytes>],
+    dedup_keys: &[Option<Bytes>],
 ) -> Result<LookupResult, Error> {
-    let append = |expect, names: &[Option<Bytes>]| {
-        let records = names
-            .iter()
-            .map(|name| StreamRecord { dedup_key: name.clone(), ..StreamRecord::default() });
+    let append = |expect, dedup_keys: &[Option<Bytes>]| {
+        let records = dedup_keys.iter().map(|dedup_key| StreamRecord {
+            dedup_key: dedup_key.clone(),
+            ..StreamRecord::default()
+        });
         Op::Append(Append { expect, ..Append::new(keyspace, MARKER_STREAM, records.collect()) })
     };
-    match run(Txn::new(vec![append(IMPOSSIBLE, names)])).await {
+    match run(Txn::new(vec![append(IMPOSSIBLE_CONDITION, dedup_keys)])).await {
         Ok(mut response) => {
             return match response.responses.pop() {
-                Some(OpResponse::Append { positions, .. }) => Ok(LookupResult::All(positions)),
+                Some(OpResponse::Append { positions, .. }) => {
+                    Ok(LookupResult::AllStored(positions))
+                }
                 _ => Err(unexpected_response()),
             };
         }
-        Err(Error::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) if names.len() == 1 => {
-            return Ok(LookupResult::None);
+        Err(Error::Rejected(KeyspaceError::StreamRevisionMismatch { .. }))
+            if dedup_keys.len() == 1 =>
+        {
+            return Ok(LookupResult::NoneStored);
         }
         Err(Error::Rejected(KeyspaceError::StreamRevisionMismatch { .. })) => {}
         Err(error) => return Err(error),
     }
     // The store reports the first check that fails, and the second append always fails.
-    match run(Txn::new(vec![append(AppendCondition::New, names), append(IMPOSSIBLE, &[])])).await {
-        Err(Error::Rejected(KeyspaceError::RecordExists { .. })) => Ok(LookupResult::Some),
+    match run(Txn::new(vec![
+        append(AppendCondition::New, dedup_keys),
+        append(IMPOSSIBLE_CONDITION, &[]),
+    ]))
+    .await
+    {
+        Err(Error::Rejected(KeyspaceError::RecordExists { .. })) => Ok(LookupResult::Mixed),
         Err(Error::Rejected(
             KeyspaceError::RecordQuotaExceeded { .. }
             | KeyspaceError::StreamRevisionMismatch { .. },
-        )) => Ok(LookupResult::None),
+        )) => Ok(LookupResult::NoneStored),
         Err(error) => Err(error),
         Ok(_) => Err(unexpected_response()),
     }
@@ -117,13 +127,13 @@ mod tests {
     use super::*;
 
     /// Looks up 140 names, checks the result, and returns the number of transactions.
-    async fn transactions(is_stored: fn(usize) -> bool) -> usize {
+    async fn count_lookup_txns(is_stored: fn(usize) -> bool) -> usize {
         let store = MemoryStore::new();
-        let names: Vec<_> = (0..140).map(|n| Some(Bytes::from(n.to_string()))).collect();
-        let (mut expected, mut last) = (vec![None; names.len()], Position::ZERO);
-        for index in (0..names.len()).rev().filter(|index| is_stored(*index)) {
+        let dedup_keys: Vec<_> = (0..140).map(|n| Some(Bytes::from(n.to_string()))).collect();
+        let (mut expected, mut last) = (vec![None; dedup_keys.len()], Position::ZERO);
+        for index in (0..dedup_keys.len()).rev().filter(|index| is_stored(*index)) {
             let record =
-                StreamRecord { dedup_key: names[index].clone(), ..StreamRecord::default() };
+                StreamRecord { dedup_key: dedup_keys[index].clone(), ..StreamRecord::default() };
             store
                 .txn(Txn::new(vec![Op::Append(Append::new(SYNOD, "s", vec![record]))]))
                 .await
@@ -136,18 +146,18 @@ mod tests {
             count.fetch_add(1, Ordering::Relaxed);
             store.txn(txn)
         };
-        assert_eq!(positions(&run, SYNOD, &names).await.unwrap(), expected);
+        assert_eq!(positions(&run, SYNOD, &dedup_keys).await.unwrap(), expected);
         assert_eq!(last_position(&store, SYNOD).await.unwrap(), last, "a lookup appends nothing");
         count.into_inner()
     }
 
     #[tokio::test]
     async fn splits_only_mixed_ranges() {
-        assert_eq!(transactions(|_| true).await, 1);
-        assert_eq!(transactions(|_| false).await, 2);
-        assert!(transactions(|index| index == 0).await <= 3 * FANOUT);
-        assert!(transactions(|index| index != 139).await <= 3 * FANOUT);
-        assert!(transactions(|index| index < 70).await <= 3 * FANOUT);
-        assert!(transactions(|index| index % 2 == 0).await <= 140 + 3 * FANOUT);
+        assert_eq!(count_lookup_txns(|_| true).await, 1);
+        assert_eq!(count_lookup_txns(|_| false).await, 2);
+        assert!(count_lookup_txns(|index| index == 0).await <= 3 * FANOUT);
+        assert!(count_lookup_txns(|index| index != 139).await <= 3 * FANOUT);
+        assert!(count_lookup_txns(|index| index < 70).await <= 3 * FANOUT);
+        assert!(count_lookup_txns(|index| index % 2 == 0).await <= 140 + 3 * FANOUT);
     }
 }

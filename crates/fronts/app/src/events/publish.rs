@@ -25,8 +25,8 @@ pub(crate) async fn publish(
 ) -> Result<Json<PublishResult>, Problem> {
     check_no_condition(&uri)?;
     let (events, is_batch) = parse_events(&scope, &headers, &body)?;
-    let commit = RequestTxn::new(&headers)?;
-    let outcome = append(&api, &scope, commit, &events, AppendCondition::Any).await?;
+    let txn = RequestTxn::new(&headers)?;
+    let outcome = append(&api, &scope, txn, &events, AppendCondition::Any).await?;
     Ok(Json(PublishResult { revision: None, ..publish_result(outcome, is_batch) }))
 }
 
@@ -50,9 +50,9 @@ pub(super) async fn publish_one(
     scope: &AppScope,
     event: &CloudEvent,
 ) -> Result<PublishResult, Problem> {
-    let mut commit = RequestTxn::default();
-    commit.append(scope, event, AppendCondition::Any)?;
-    if let Some(append) = commit.into_single()
+    let mut txn = RequestTxn::default();
+    txn.append(scope, event, AppendCondition::Any)?;
+    if let Some(append) = txn.into_single()
         && let Some(position) = batcher.append(api.store(), append).await?
     {
         let positions = EventPositions::Position(Some(position.get()));
@@ -81,12 +81,12 @@ pub(crate) struct AppendParams {
 }
 
 impl AppendParams {
-    fn into_expect(self) -> Result<AppendCondition, Problem> {
+    fn into_append_condition(self) -> Result<AppendCondition, Problem> {
         match (self.revision, self.if_none) {
             (None, None) => Ok(AppendCondition::Any),
             (Some(revision), None) => Ok(AppendCondition::Revision(Revision::new(revision))),
             (None, Some(text)) => match serde_json::from_str::<NoMatchCondition>(&text) {
-                Ok(condition) => condition.into_expect(),
+                Ok(condition) => condition.into_append_condition(),
                 Err(error) => Err(Problem::new(
                     ProblemKind::BadQuery,
                     format!(
@@ -111,7 +111,7 @@ pub(crate) async fn publish_to(
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Json<PublishResult>, Problem> {
-    let expect = condition.into_expect()?;
+    let expect = condition.into_append_condition()?;
     let (mut events, is_batch) = parse_events(&scope, &headers, &body)?;
     for event in &mut events {
         if event.subject().is_some_and(|subject| subject != stream) {
@@ -124,8 +124,8 @@ pub(crate) async fn publish_to(
         // Fails before an overlong name is copied into every event.
         event.check_size()?;
     }
-    let commit = RequestTxn::new(&headers)?;
-    let outcome = append(&api, &scope, commit, &events, expect).await?;
+    let txn = RequestTxn::new(&headers)?;
+    let outcome = append(&api, &scope, txn, &events, expect).await?;
     Ok(Json(publish_result(outcome, is_batch)))
 }
 
@@ -161,14 +161,14 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
 async fn append(
     api: &AppApi,
     scope: &AppScope,
-    mut commit: RequestTxn,
+    mut txn: RequestTxn,
     events: &[CloudEvent],
     mut expect: AppendCondition,
 ) -> Result<CommitOutcome, Problem> {
     for event in events {
-        commit.append(scope, event, std::mem::replace(&mut expect, AppendCondition::Any))?;
+        txn.append(scope, event, std::mem::replace(&mut expect, AppendCondition::Any))?;
     }
-    commit.run(api, scope).await.map_err(|failure| match failure {
+    txn.run(api, scope).await.map_err(|failure| match failure {
         CommitError::Problem(problem) => problem,
         CommitError::CompareFailed => {
             let detail =

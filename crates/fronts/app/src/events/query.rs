@@ -78,7 +78,7 @@ struct EventCriterion {
 }
 
 impl NoMatchCondition {
-    pub(crate) fn into_expect(self) -> Result<AppendCondition, Problem> {
+    pub(crate) fn into_append_condition(self) -> Result<AppendCondition, Problem> {
         let types = self.any.iter().flat_map(|item| &item.types);
         if let Some(pattern) = types.into_iter().find(|item| item.ends_with('*')) {
             let detail =

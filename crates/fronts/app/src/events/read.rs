@@ -144,13 +144,9 @@ pub(crate) async fn event(
     scope: AppScope,
     Path(EventPath { position }): Path<EventPath>,
 ) -> Result<Response, Problem> {
-    let pick = RecordSelector::BackwardFrom(Position::new(position));
-    let request = RecordsRequest {
-        keyspace: scope.keyspace,
-        selector: pick,
-        bytes_max: 1,
-        wait: Duration::ZERO,
-    };
+    let selector = RecordSelector::BackwardFrom(Position::new(position));
+    let request =
+        RecordsRequest { keyspace: scope.keyspace, selector, bytes_max: 1, wait: Duration::ZERO };
     let found = match api.store().records(request, Consistency::Linearizable).await {
         Err(StoreError::Rejected(KeyspaceError::FuturePosition { .. })) => None,
         found => found.map_err(|error| scope.store_problem(error))?.records.into_iter().next(),
@@ -198,15 +194,15 @@ pub(crate) async fn stream_events(
             "`after` reads forwards; give `backwards=true` with `before` or without either";
         return Err(Problem::new(ProblemKind::BadQuery, detail));
     }
-    let read = async |pick, bytes_max| {
+    let read = async |selector, bytes_max| {
         let (keyspace, wait) = (scope.keyspace, Duration::ZERO);
-        let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait };
+        let request = RecordsRequest { keyspace, selector, bytes_max, wait };
         let found = api.store().records(request, Consistency::Linearizable).await;
         found.map_err(|error| scope.store_problem(error))
     };
     let forwards =
         |after| RecordSelector::Stream { stream: name.clone(), after: Revision::new(after) };
-    let mut pick = match params.before {
+    let mut selector = match params.before {
         _ if !params.backwards => Some(forwards(params.after.unwrap_or_default())),
         None => Some(RecordSelector::Last(name.clone())),
         Some(0 | 1) => None,
@@ -220,11 +216,13 @@ pub(crate) async fn stream_events(
     };
     let (mut found, mut bytes, mut scanned_to) = (Vec::new(), 0, Position::ZERO);
     let mut stream_revision = 0;
-    while let Some(next) = pick.take() {
+    while let Some(next) = selector.take() {
         let page = match read(next, PAGE_BYTES).await {
             // Retention has removed all older events.
             Err(problem) if params.backwards && problem.kind == ProblemKind::EventsGone => break,
-            Err(problem) if problem.kind == ProblemKind::EventsGone => return Err(stream_gone()),
+            Err(problem) if problem.kind == ProblemKind::EventsGone => {
+                return Err(stream_gap_problem());
+            }
             page => page?,
         };
         let is_end = page.records.is_empty() || params.backwards && page.next == Position::ZERO;
@@ -239,7 +237,7 @@ pub(crate) async fn stream_events(
         }
         if !is_end && found.len() < limit && bytes < RESPONSE_BYTES {
             let last = found.last().map_or(0, |last: &Arc<StoredRecord>| last.revision.get());
-            pick = Some(if params.backwards {
+            selector = Some(if params.backwards {
                 RecordSelector::BackwardFrom(page.next)
             } else {
                 forwards(last)
@@ -259,7 +257,7 @@ pub(crate) async fn stream_events(
     }
     let before = found.first().map_or(revision, |first| first.revision.get() - 1);
     if params.after == Some(0) && before > 0 && limit > 0 {
-        return Err(stream_gone());
+        return Err(stream_gap_problem());
     }
     let scanned_to = scanned_to.max(newest.map_or(Position::ZERO, |newest| newest.position)).get();
     let mut list = EventListEncoder::new();
@@ -268,7 +266,7 @@ pub(crate) async fn stream_events(
 }
 
 /// Reports a gap, because a client that folds a stream into state must not miss an event.
-fn stream_gone() -> Problem {
+fn stream_gap_problem() -> Problem {
     let detail = "retention has removed the next events of this stream; omit `after` to read the \
          remaining ones";
     Problem::new(ProblemKind::EventsGone, detail)

@@ -76,9 +76,9 @@ impl EventReader {
         if !self.filter.matches_all() {
             return None;
         }
-        let (keyspace, pick) =
+        let (keyspace, selector) =
             (self.scope.keyspace, RecordSelector::BackwardFrom(self.after.next()));
-        let first = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
+        let first = RecordsRequest { keyspace, selector, bytes_max: 1, wait: Duration::ZERO };
         let is_retained =
             async { self.api.store().records(first, Consistency::Linearizable).await.is_ok() };
         self.api.prefetcher().take(self.page_key(limit), is_retained).await

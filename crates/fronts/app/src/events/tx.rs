@@ -130,21 +130,21 @@ pub(crate) async fn run(
     let is_event =
         |op: &&TransactionOp| matches!(op, TransactionOp::Append(_) | TransactionOp::Timer(_));
     check_count(&scope, ops.iter().filter(is_event).count())?;
-    let mut commit = RequestTxn::new(&headers)?;
+    let mut txn = RequestTxn::new(&headers)?;
     for condition in conditions {
         match condition {
             TransactionCondition::Key(KeyCondition { key, revision }) => {
-                commit.compares.push(keys::compare(&scope, &key, revision));
+                txn.compares.push(keys::revision_compare(&scope, &key, revision));
             }
             TransactionCondition::None(no_match) => {
-                commit.add_condition(&scope, "", no_match.into_expect()?)
+                txn.add_condition(&scope, "", no_match.into_append_condition()?)
             }
             TransactionCondition::Stream(StreamCondition { stream, .. }) if stream.is_empty() => {
                 let detail = "a `stream` condition has an empty name: give the name of the stream";
                 return Err(Problem::new(ProblemKind::InvalidBody, detail));
             }
             TransactionCondition::Stream(StreamCondition { stream, revision }) => {
-                commit.add_condition(
+                txn.add_condition(
                     &scope,
                     &stream,
                     AppendCondition::Revision(Revision::new(revision)),
@@ -155,7 +155,7 @@ pub(crate) async fn run(
     for op in ops {
         match op {
             TransactionOp::Append(event) => {
-                commit.append(
+                txn.append(
                     &scope,
                     &CloudEvent::from_json(event.get().as_bytes())?,
                     AppendCondition::Any,
@@ -163,13 +163,13 @@ pub(crate) async fn run(
             }
             TransactionOp::Delete(DeleteKeyOp { key }) => {
                 let range = KeyRange::key(keys::store_key(&key));
-                commit.write(Op::Delete(DeleteRange::new(scope.keyspace, range)));
+                txn.write(Op::Delete(DeleteRange::new(scope.keyspace, range)));
             }
             TransactionOp::Put(PutKeyOp { key, value }) => {
                 let put = Put::new(scope.keyspace, keys::store_key(&key), value.get());
-                commit.write(Op::Put(put));
+                txn.write(Op::Put(put));
             }
-            TransactionOp::Taken(TakenMessage { by, id }) => commit.mark_taken(&scope, &by, &id),
+            TransactionOp::Taken(TakenMessage { by, id }) => txn.mark_taken(&scope, &by, &id),
             TransactionOp::Timer(TimerOp { at, event }) => {
                 if parse_time_ms(&at).is_none() {
                     let detail = format!(
@@ -179,11 +179,11 @@ pub(crate) async fn run(
                     return Err(Problem::new(ProblemKind::InvalidBody, detail));
                 }
                 let event = CloudEvent::from_json(event.get().as_bytes())?.with("notbefore", at)?;
-                commit.append(&scope, &event, AppendCondition::Any)?;
+                txn.append(&scope, &event, AppendCondition::Any)?;
             }
         }
     }
-    match commit.run(&api, &scope).await {
+    match txn.run(&api, &scope).await {
         Ok(outcome) => Ok(Json(TransactionResult {
             positions: outcome.positions,
             duplicate: outcome.is_duplicate,
