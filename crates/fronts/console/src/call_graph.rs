@@ -111,11 +111,11 @@ pub(crate) fn edges(
             // shares.
             let since_us =
                 traces_us.each_ref().map(|times| times.get(SAMPLE_SIZE - 1).copied().unwrap_or(0));
-            let all = [0, 1].map(|outcome| {
+            let sampled_total = [0, 1].map(|outcome| {
                 callers.values().map(|edge| edge.count_since(since_us)[outcome]).sum()
             });
             let share = |(from, edge): (CallNode, EdgeSample)| {
-                call(from, edge.share(traffic, &direct, since_us, all), true)
+                call(from, edge.share(traffic, &direct, since_us, sampled_total), true)
             };
             calls.extend(callers.into_iter().map(share));
         } else if direct.total().requests > 0.0 {
@@ -190,9 +190,9 @@ impl CallSample {
         let tree = SpanTree::new(&trace.spans);
         let by_id: HashMap<_, _> = trace.spans.iter().map(|span| (span.span_id, span)).collect();
         let trace_us = trace.spans[0].start_us;
-        let own = trace.spans.iter().filter(|span| span.app == app.name);
+        let app_spans = trace.spans.iter().filter(|span| span.app == app.name);
         for (service, is_error) in
-            HashSet::<_>::from_iter(own.map(|span| (&span.service, span.is_error)))
+            HashSet::<_>::from_iter(app_spans.map(|span| (&span.service, span.is_error)))
         {
             self.traces_us.entry(service.clone()).or_default()[usize::from(is_error)]
                 .push(trace_us);
@@ -222,7 +222,7 @@ impl CallSample {
 fn is_same_request(parent: &Span, span: &Span) -> bool {
     let path = |span: &Span| details::first_attribute(&span.attributes, &["url.path"]);
     (&parent.app, &parent.service, &*parent.kind) == (&span.app, &span.service, "server")
-        && path(span).is_none_or(|own| Some(own) == path(parent))
+        && path(span).is_none_or(|span_path| Some(span_path) == path(parent))
 }
 
 /// Returns the caller of a service address, or `None` if the request came through a route or its
@@ -288,14 +288,14 @@ impl EdgeSample {
         traffic: &AppTraffic,
         series: &RequestSeries,
         since_us: [u64; 2],
-        all: [f64; 2],
+        sampled_total: [f64; 2],
     ) -> TrafficStats {
-        let own = self.count_since(since_us);
-        let part = |counts: &RequestTotals| {
+        let sampled_calls = self.count_since(since_us);
+        let share_of = |counts: &RequestTotals| {
             let counted = [counts.requests - counts.failed, counts.failed];
             [0, 1].map(|outcome| {
-                if all[outcome] > 0.0 {
-                    counted[outcome] * own[outcome] / all[outcome]
+                if sampled_total[outcome] > 0.0 {
+                    counted[outcome] * sampled_calls[outcome] / sampled_total[outcome]
                 } else {
                     0.0
                 }
@@ -303,29 +303,30 @@ impl EdgeSample {
         };
         // A rare caller may be absent from the newest traces, but it made at least the observed
         // calls.
-        let (now, observed) =
-            (part(&series.current), self.count_since([traffic.current_period().start; 2]));
+        let (current, observed) =
+            (share_of(&series.current), self.count_since([traffic.current_period().start; 2]));
         self.into_stats(
             traffic,
-            [0, 1].map(|outcome| now[outcome].max(observed[outcome])),
-            part(&series.total())[1],
+            [0, 1].map(|outcome| current[outcome].max(observed[outcome])),
+            share_of(&series.total())[1],
         )
     }
 
     /// Estimates calls that bypass the gateway from their frequency in the caller's newest traces.
     fn estimate(self, traffic: &AppTraffic, traces_us: &[Vec<u64>; 2]) -> TrafficStats {
-        let now = traffic.current_period();
+        let period = traffic.current_period();
         let counts = [0, 1].map(|outcome| {
             match traces_us[outcome]
                 .get(SAMPLE_SIZE - 1)
-                .filter(|oldest_us| **oldest_us > now.start)
+                .filter(|oldest_us| **oldest_us > period.start)
             {
                 Some(oldest_us) => {
                     let sampled_us = (traces_us[outcome][0] - oldest_us).max(1000);
-                    self.count_since([oldest_us + 1; 2])[outcome] * (now.end - now.start) as f64
+                    self.count_since([oldest_us + 1; 2])[outcome]
+                        * (period.end - period.start) as f64
                         / sampled_us as f64
                 }
-                None => self.count_since([now.start; 2])[outcome],
+                None => self.count_since([period.start; 2])[outcome],
             }
         });
         self.into_stats(traffic, counts, 0.0)
@@ -337,10 +338,10 @@ impl EdgeSample {
         [succeeded, failed]: [f64; 2],
         failures: f64,
     ) -> TrafficStats {
-        let mut now = RequestTotals::default();
-        (now.requests, now.failed) = (succeeded + failed, failed);
+        let mut current = RequestTotals::default();
+        (current.requests, current.failed) = (succeeded + failed, failed);
         let stats = traffic
-            .stats_from_totals(&now, failures.max(failed).max(self.calls_us[1].len() as f64));
+            .stats_from_totals(&current, failures.max(failed).max(self.calls_us[1].len() as f64));
         self.durations_us.sort_unstable();
         let percentile = |percent: usize| {
             let duration_us = self.durations_us.get(self.durations_us.len() * percent / 100);
@@ -356,7 +357,7 @@ mod tests {
     use synod_proxy::{RecentTraffic, RouteStats};
 
     use super::*;
-    use crate::settings::tests::record;
+    use crate::settings::tests::app_record;
     use crate::window::SECOND_US;
 
     const NOW_US: u64 = 6000 * SECOND_US;
@@ -364,10 +365,10 @@ mod tests {
     /// Builds a trace from `ago` seconds ago. Each `(service, kind, attributes)` is a child span of
     /// the previous one.
     fn trace(ago: u64, is_error: bool, spans: &[(&str, &str, Value)]) -> Trace {
-        let spans = spans.iter().enumerate().map(|(index, (service, outcome, attributes))| {
+        let spans = spans.iter().enumerate().map(|(index, (service, kind, attributes))| {
             json!({
                 "span_id": format!("{:016x}", index + 1), "parent_id": (index > 0).then(|| format!("{index:016x}")),
-                "app": "shop", "service": service, "instance": "", "name": "GET /", "kind": outcome,
+                "app": "shop", "service": service, "instance": "", "name": "GET /", "kind": kind,
                 "start_us": NOW_US - ago * SECOND_US, "duration_us": 1, "is_error": is_error, "attributes": attributes,
             })
         });
@@ -378,7 +379,7 @@ mod tests {
 
     #[test]
     fn splits_counts_among_callers_and_estimates_external_calls() {
-        let app = record("[service.cart]\nrun = 'x'\n[service.worker]\nrun = 'x'").app;
+        let app = app_record("[service.cart]\nrun = 'x'\n[service.worker]\nrun = 'x'").app;
         let responses = [(200, 90), (500, 30)].into();
         let slices = [(
             NOW_US - 10 * SECOND_US,

@@ -18,7 +18,7 @@ pub(crate) async fn diagnose_all(
     app: &str,
     fingerprint: String,
 ) -> DiagnosisResult {
-    search(console, app.to_owned(), None, fingerprint).wait().await
+    start_diagnosis(console, app.to_owned(), None, fingerprint).wait().await
 }
 
 pub(crate) async fn diagnose_trace(
@@ -26,10 +26,10 @@ pub(crate) async fn diagnose_trace(
     trace: TraceId,
     spans: usize,
 ) -> DiagnosisResult {
-    search(console, format!("/{trace}"), Some(trace), spans.to_string()).wait().await
+    start_diagnosis(console, format!("/{trace}"), Some(trace), spans.to_string()).wait().await
 }
 
-fn search(
+fn start_diagnosis(
     console: &Console,
     subject: String,
     trace: Option<TraceId>,
@@ -37,11 +37,11 @@ fn search(
 ) -> DiagnosisRun {
     let owned_console = console.clone();
     console.diagnoses.get_or_start(subject, fingerprint, async move {
-        let mut found = (owned_console.deps.diagnose)(trace).await;
-        for cause in found.iter_mut().flatten().filter(|_| trace.is_none()) {
+        let mut causes = (owned_console.deps.diagnose)(trace).await;
+        for cause in causes.iter_mut().flatten().filter(|_| trace.is_none()) {
             cause.reasons.extend(last_error(&owned_console, cause).await);
         }
-        found
+        causes
     })
 }
 
@@ -50,7 +50,7 @@ fn search(
 async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     let (app, service) = (cause.app.clone()?, cause.service.clone()?);
     let since_us = now_us() - 2 * MINUTE_US;
-    let printed = LogQuery {
+    let line_query = LogQuery {
         services: vec![service.clone()],
         since_ms: Some(since_us / 1000),
         filter: LogFilter { level: Some(LogLevel::Error), ..LogFilter::default() },
@@ -68,7 +68,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     };
     let logged = console.query_telemetry(move |telemetry| telemetry.logs(&logged)).await.ok()?.logs;
     let mut last = logged.last().and_then(|log| as_lines(log).into_iter().next());
-    let mut lines = console.logs.query(printed).ok()?;
+    let mut lines = console.logs.query(line_query).ok()?;
     while let Some(line) = lines.next().await.ok()? {
         // Stack frames have no level of their own.
         if line.detected_level() == Some(LogLevel::Error)

@@ -97,7 +97,7 @@ impl Chart {
     /// Returns the tooltip data as JSON: the step times and each line's formatted values.
     fn tooltip_data(&self) -> String {
         let window = self.window;
-        let at = |step| window.first_step_us() + step as u64 * window.step_us();
+        let step_start_us = |step| window.first_step_us() + step as u64 * window.step_us();
         let texts = |line: &ChartLine| {
             Vec::from_iter(line.values.iter().map(|value| Quantity(*value, self.unit).to_string()))
         };
@@ -106,8 +106,8 @@ impl Chart {
         let time_format =
             if window.length_us() > 1440 * MINUTE_US { "%a %H:%M" } else { "%H:%M:%S" };
         let times = (0..window.steps())
-            .map(|step| LocalTime(at(step)).zoned().strftime(time_format).to_string());
-        json!({ "first": at(0) / 1000, "step": window.step_us() / 1000, "times": Vec::from_iter(times), "lines": lines })
+            .map(|step| LocalTime(step_start_us(step)).zoned().strftime(time_format).to_string());
+        json!({ "first": step_start_us(0) / 1000, "step": window.step_us() / 1000, "times": Vec::from_iter(times), "lines": lines })
             .to_string()
     }
 }

@@ -73,11 +73,11 @@ impl Display for Quantity {
         };
         let fitting = scales.iter().rfind(|(size, _)| value.abs() >= size * 0.9995);
         let (size, name) = fitting.unwrap_or(&scales[0]);
-        write!(f, "{}{name}{suffix}", digits(value / size))
+        write!(f, "{}{name}{suffix}", three_digits(value / size))
     }
 }
 
-fn digits(value: f64) -> String {
+fn three_digits(value: f64) -> String {
     let text = match value.abs() {
         0.0 => return "0".to_owned(),
         1e6.. | ..0.001 => return format!("{value:.1e}"),

@@ -63,9 +63,9 @@ impl PageFrame {
                 Ok(Err(error)) => (Vec::new(), Some(error.to_string())),
                 Err(_) => (Vec::new(), Some("timed out after one second".to_owned())),
             };
-        let logged = console.logs.services().unwrap_or_default().into_keys();
+        let apps_with_logs = console.logs.services().unwrap_or_default().into_keys();
         let apps: BTreeSet<_> =
-            running.iter().map(|overview| overview.app.clone()).chain(logged).collect();
+            running.iter().map(|overview| overview.app.clone()).chain(apps_with_logs).collect();
         // App names become paths, so only known apps are accepted.
         let requested = url.get("app");
         let unknown = requested.filter(|app| !apps.contains(*app));
@@ -73,7 +73,7 @@ impl PageFrame {
             unknown.map(|app| PageError::not_found(format!("There is no app `{app}` here.")));
         let default_app = running
             .iter()
-            .min_by_key(|overview| failing(overview) == 0)
+            .min_by_key(|overview| failing_service_count(overview) == 0)
             .map(|overview| &overview.app);
         let app = requested.and_then(|app| apps.get(app)).or(default_app).or(apps.first());
         let (window, error) = match TimeWindow::from_url(&url, now_us()) {
@@ -190,7 +190,7 @@ impl PageFrame {
 
     /// Returns the number of unhealthy services in `app`.
     pub(crate) fn failing(&self, app: &str) -> usize {
-        self.running.iter().find(|overview| overview.app == app).map_or(0, failing)
+        self.running.iter().find(|overview| overview.app == app).map_or(0, failing_service_count)
     }
 
     pub(crate) fn is_up(&self, app: &str) -> bool {
@@ -215,7 +215,7 @@ impl PageFrame {
     }
 }
 
-fn failing(app: &AppOverview) -> usize {
+fn failing_service_count(app: &AppOverview) -> usize {
     app.services.iter().filter(|service| StatusLabel::new(service.state).tone() == "bad").count()
 }
 

@@ -60,8 +60,10 @@ impl Console {
 
     /// Returns the admin API routes. Their sign-in links point to `port`.
     pub fn api(&self, port: u16) -> Router {
-        let invite = move |console, body| invite(console, port, body);
-        Router::new().route("/v1/console", post(invite).delete(revoke)).with_state(self.clone())
+        let link_handler = move |console, body| create_link(console, port, body);
+        Router::new()
+            .route("/v1/console", post(link_handler).delete(revoke))
+            .with_state(self.clone())
     }
 }
 
@@ -80,14 +82,14 @@ impl synod_serve::Front for ConsoleFront {
     }
 }
 
-async fn invite(State(console): State<Console>, port: u16, body: String) -> Response {
+async fn create_link(State(console): State<Console>, port: u16, body: String) -> Response {
     let user = match serde_json::from_str::<ConsoleUser>(&body) {
         Ok(user) if (1..=NAME_MAX).contains(&user.name.chars().count()) => user,
         Ok(_) => return invalid_body(&format!("the name must have 1 to {NAME_MAX} characters")),
         Err(error) => return invalid_body(&error.to_string()),
     };
-    match console.grants.invite(&user, port) {
-        Ok(invitation) => (StatusCode::CREATED, Json(invitation)).into_response(),
+    match console.grants.create_link(&user, port) {
+        Ok(link) => (StatusCode::CREATED, Json(link)).into_response(),
         Err(error) => write_failed(&error),
     }
 }

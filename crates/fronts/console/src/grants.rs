@@ -46,7 +46,7 @@ impl GrantStore {
         &self.host
     }
 
-    pub(crate) fn invite(&self, user: &ConsoleUser, port: u16) -> io::Result<ConsoleLink> {
+    pub(crate) fn create_link(&self, user: &ConsoleUser, port: u16) -> io::Result<ConsoleLink> {
         let url = format!("http://{}:{port}/?token={}", self.host, self.links.create(user)?);
         Ok(ConsoleLink { url, port, seconds: LINK_TTL.as_secs() })
     }
@@ -139,7 +139,7 @@ mod tests {
 
     fn token(grants: &GrantStore) -> String {
         let user = ConsoleUser { name: "a guest".into(), role: ConsoleRole::Viewer };
-        grants.invite(&user, 1).unwrap().url.split_once("token=").unwrap().1.to_owned()
+        grants.create_link(&user, 1).unwrap().url.split_once("token=").unwrap().1.to_owned()
     }
 
     #[test]

@@ -5,8 +5,8 @@
 
 use std::fmt::Write;
 
-pub(crate) const NODE: Size = Size { width: 164.0, height: 52.0 };
-pub(crate) const LABEL: Size = Size { width: 104.0, height: 36.0 };
+pub(crate) const NODE_SIZE: Size = Size { width: 164.0, height: 52.0 };
+pub(crate) const LABEL_SIZE: Size = Size { width: 104.0, height: 36.0 };
 /// Spacing between columns, where lines bend, and between the slots of a column.
 const GAP: Size = Size { width: 54.0, height: 14.0 };
 const SWEEPS: usize = 12;
@@ -39,7 +39,7 @@ struct ColumnSlot {
 pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
     let ranks = ranks(nodes, edges);
     let slot = |column, height| ColumnSlot { column, height, y: 0.0, neighbours: Vec::new() };
-    let mut slots: Vec<_> = ranks.iter().map(|rank| slot(2 * rank, NODE.height)).collect();
+    let mut slots: Vec<_> = ranks.iter().map(|rank| slot(2 * rank, NODE_SIZE.height)).collect();
     let mut routes = Vec::new();
     for &(from, to) in edges {
         let (first, last) = (slots[from].column, slots[to].column);
@@ -50,7 +50,10 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
         let mut route = vec![from];
         for (step, column) in columns.iter().enumerate() {
             route.push(slots.len());
-            slots.push(slot(*column, if step + 1 == columns.len() { LABEL.height } else { 2.0 }));
+            slots.push(slot(
+                *column,
+                if step + 1 == columns.len() { LABEL_SIZE.height } else { 2.0 },
+            ));
         }
         route.push(to);
         for pair in route.windows(2) {
@@ -123,7 +126,7 @@ fn arrange(slots: &mut [ColumnSlot]) -> Size {
     let top = slots.iter().map(|slot| slot.y - slot.height / 2.0).fold(f64::MAX, f64::min);
     slots.iter_mut().for_each(|slot| slot.y = (slot.y - top + 2.0).round());
     let height = slots.iter().map(|slot| slot.y + slot.height / 2.0).fold(0.0, f64::max) + 2.0;
-    Size { width: column_x(count - 1) + NODE.width + 2.0, height }
+    Size { width: column_x(count - 1) + NODE_SIZE.width + 2.0, height }
 }
 
 /// Positions slots in the given order, as close to their targets as possible without overlap. Slots
@@ -152,8 +155,8 @@ fn stack(slots: &mut [ColumnSlot], targets: &[(f64, usize)]) {
 }
 
 fn column_x(column: usize) -> f64 {
-    let pair = NODE.width + LABEL.width + 2.0 * GAP.width;
-    2.0 + (column / 2) as f64 * pair + (column % 2) as f64 * (NODE.width + GAP.width)
+    let pair = NODE_SIZE.width + LABEL_SIZE.width + 2.0 * GAP.width;
+    2.0 + (column / 2) as f64 * pair + (column % 2) as f64 * (NODE_SIZE.width + GAP.width)
 }
 
 fn path(slots: &[ColumnSlot], route: &[usize]) -> String {
@@ -188,8 +191,8 @@ mod tests {
         assert!(nodes[0].0 < nodes[1].0 && nodes[1].0 < nodes[3].0);
         let boxes = nodes
             .iter()
-            .map(|corner| (corner, NODE))
-            .chain(labels.iter().map(|corner| (corner, LABEL)));
+            .map(|corner| (corner, NODE_SIZE))
+            .chain(labels.iter().map(|corner| (corner, LABEL_SIZE)));
         let boxes: Vec<_> =
             boxes.map(|((x, y), size)| (*x, *y, x + size.width, y + size.height)).collect();
         for (index, a) in boxes.iter().enumerate() {

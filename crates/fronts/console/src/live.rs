@@ -101,11 +101,11 @@ impl LivePage {
             let opened = timeout(STORE_TIMEOUT, store.watch(request)).await;
             self.instance_watch = opened.ok().and_then(Result::ok);
         }
-        if timeout(self.interval, changed(&mut self.instance_watch)).await.is_ok() {
+        if timeout(self.interval, wait_for_change(&mut self.instance_watch)).await.is_ok() {
             // Drain further changes, which the next rendering includes anyway.
             let _ = timeout(DEBOUNCE, async {
                 loop {
-                    changed(&mut self.instance_watch).await;
+                    wait_for_change(&mut self.instance_watch).await;
                 }
             })
             .await;
@@ -131,7 +131,7 @@ impl LivePage {
 }
 
 /// Completes when the watch has events. Clears `watch` if it fails.
-async fn changed(watch: &mut Option<Watch>) {
+async fn wait_for_change(watch: &mut Option<Watch>) {
     while let Some(open) = watch {
         match open.next().await {
             Ok(batch) if batch.events.is_empty() => {}

@@ -98,8 +98,13 @@ pub(crate) async fn stream(
     let (sender, mut events) = mpsc::channel(4);
     let tasks = console.tasks.clone();
     tasks.spawn(TaskKind::transient("console-logs"), async move {
-        let mut feed =
-            LogFeed { console, query, session, sender: sender.clone(), seen: HashSet::new() };
+        let mut feed = LogFeed {
+            console,
+            query,
+            session,
+            sender: sender.clone(),
+            last_polled_records: HashSet::new(),
+        };
         tokio::select! {
             () = sender.closed() => {}
             result = feed.run() => if let Err(error) = result {
@@ -150,7 +155,7 @@ struct LogFeed {
     session: BrowserSession,
     sender: mpsc::Sender<Event>,
     /// The time, instance and text of the records from the last poll.
-    seen: HashSet<(u64, String, String)>,
+    last_polled_records: HashSet<(u64, String, String)>,
 }
 
 /// Tracks the lines that were already sent.
@@ -167,7 +172,7 @@ impl LogFeed {
     async fn run(&mut self) -> Result<(), PageError> {
         let start_us = now_us();
         // Start the full query now, so that it reads while the first lines are sent.
-        let all = self.console.logs.query(self.query.clone())?;
+        let all_lines = self.console.logs.query(self.query.clone())?;
         // With a filter, finding the last few lines takes as long as finding all.
         if self.query.tail.is_some() && self.query.filter == LogFilter::default() {
             let tail = Some(FIRST_LINES);
@@ -177,7 +182,7 @@ impl LogFeed {
             )
             .await?;
         }
-        let mut backlog = self.send_backlog(all, self.query.tail).await?;
+        let mut backlog = self.send_backlog(all_lines, self.query.tail).await?;
         if backlog.is_truncated {
             self.send("trouble", "More lines follow these. Narrow the search, or download them.")
                 .await;
@@ -225,7 +230,7 @@ impl LogFeed {
         mut lines: LogLines,
         tail: Option<usize>,
     ) -> Result<LogBacklog, PageError> {
-        self.seen.clear();
+        self.last_polled_records.clear();
         let mut records = self.poll_records(0).await?;
         if let Some(oldest) = records.first().filter(|_| records.len() >= RECORDS_MAX) {
             self.send(
@@ -293,9 +298,10 @@ impl LogFeed {
                         telemetry.logs(&RecordQuery { text: None, ..query })?.logs,
                         text.to_ascii_lowercase(),
                     );
-                    let found: HashSet<_> = logs.iter().map(key).collect();
+                    let found: HashSet<_> = logs.iter().map(record_key).collect();
                     others.retain(|log| {
-                        log.text.to_ascii_lowercase().contains(&lower) && !found.contains(&key(log))
+                        log.text.to_ascii_lowercase().contains(&lower)
+                            && !found.contains(&record_key(log))
                     });
                     logs.extend(others);
                     logs.sort_by_key(|log| log.at_us);
@@ -305,8 +311,9 @@ impl LogFeed {
             .await?;
         logs.retain(|log| instance.as_ref().is_none_or(|instance| *instance == log.instance));
 
-        let seen = std::mem::replace(&mut self.seen, logs.iter().map(key).collect());
-        logs.retain(|log| !seen.contains(&key(log)));
+        let seen =
+            std::mem::replace(&mut self.last_polled_records, logs.iter().map(record_key).collect());
+        logs.retain(|log| !seen.contains(&record_key(log)));
         Ok(logs)
     }
 
@@ -332,7 +339,7 @@ impl LogBacklog {
     }
 }
 
-fn key(log: &Log) -> (u64, String, String) {
+fn record_key(log: &Log) -> (u64, String, String) {
     (log.at_us, log.instance.clone(), log.text.clone())
 }
 
@@ -344,8 +351,8 @@ fn encode_row(line: &LogLine) -> String {
         Some(LogLevel::Warn) => "warn",
         _ => "",
     };
-    let named = ["trace_id", "traceId", "traceid", "traceparent"].iter();
-    let trace = named
+    let trace_fields = ["trace_id", "traceId", "traceid", "traceparent"].iter();
+    let trace = trace_fields
         .filter_map(|name| trace_id(line.fields.get(*name)?.as_str()?))
         .next()
         .unwrap_or_default();

@@ -36,7 +36,7 @@ pub(crate) fn compact(bytes: &[u8]) -> String {
 fn format_value(bytes: &[u8], is_pretty: bool) -> String {
     let mut writer = MaskingWriter { text: String::new(), is_pretty };
     match (serde_json::from_slice(bytes), str::from_utf8(bytes)) {
-        (Ok(value), _) => writer.value(value, 0, false),
+        (Ok(value), _) => writer.write_value(value, 0, false),
         // Only JSON can be masked, so other text is hidden if it seems to contain an environment.
         (_, Ok(text)) if !text.contains("\"env") => writer.text = truncate(text, CHARS_MAX),
         _ => return format!("{} bytes that are not shown", bytes.len()),
@@ -51,7 +51,7 @@ struct MaskingWriter {
 }
 
 impl MaskingWriter {
-    fn value(&mut self, value: &RawValue, depth: usize, is_environment: bool) {
+    fn write_value(&mut self, value: &RawValue, depth: usize, is_environment: bool) {
         let raw = value.get();
         let (brackets, parts): (_, Vec<_>) = match raw.as_bytes().first() {
             _ if depth > DEPTH_MAX => return self.text.push('…'),
@@ -73,13 +73,13 @@ impl MaskingWriter {
                 return;
             }
             self.text.extend((index > 0).then_some(','));
-            self.line(depth + 1);
+            self.write_line_break(depth + 1);
             if let Some(name) = name {
                 self.text.extend([name.get(), if self.is_pretty { ": " } else { ":" }]);
             }
             match name.map(RawValue::get) {
                 _ if is_masked => self.text.extend(["\"", MASK, "\""]),
-                name => self.value(
+                name => self.write_value(
                     value,
                     depth + 1,
                     matches!(name, Some("\"env\"" | "\"environment\"")),
@@ -87,12 +87,12 @@ impl MaskingWriter {
             }
         }
         if !parts.is_empty() {
-            self.line(depth);
+            self.write_line_break(depth);
         }
         self.text.push(brackets[1]);
     }
 
-    fn line(&mut self, depth: usize) {
+    fn write_line_break(&mut self, depth: usize) {
         if self.is_pretty {
             self.text.push('\n');
             self.text.extend(std::iter::repeat_n("  ", depth));

@@ -38,7 +38,7 @@ pub(crate) fn router() -> Router<Console> {
         .route("/diff", page(changes::compare))
         .route("/events", page(events::list))
         .route("/gateway", page(gateway::show))
-        .route("/hot", page(traces::hot))
+        .route("/hot", page(traces::hot_spots))
         .route("/keys", page(keys::show))
         .route("/logs", page(logs::show))
         .route("/map", page(map::show))

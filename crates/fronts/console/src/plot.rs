@@ -88,7 +88,7 @@ pub(crate) fn lines(
         _ => unit(&first.unit, first.is_monotonic),
     };
     let value = |sum: &WeightedSum, bounds: &[f64]| match statistic {
-        _ if !is_distribution => Some(sum.value / sum.length()),
+        _ if !is_distribution => Some(sum.value / sum.length_us()),
         // If all values are in one bucket, their mean is more precise than its bounds.
         Statistic::Quantile(fraction)
             if sum.buckets.iter().filter(|count| **count > 0.0).count() > 1 =>
@@ -98,7 +98,7 @@ pub(crate) fn lines(
         Statistic::Mean | Statistic::Quantile(_) => {
             (sum.count > 0.0).then(|| sum.value / sum.count)
         }
-        Statistic::Rate => Some(sum.count / sum.length()),
+        Statistic::Rate => Some(sum.count / sum.length_us()),
     };
     let lines = groups.into_iter().map(|(name, (bounds, sums))| {
         (name, sums.iter().map(|sum| Some(value(sum.as_ref()?, bounds)? * scale)).collect())
@@ -107,7 +107,7 @@ pub(crate) fn lines(
 }
 
 impl WeightedSum {
-    fn length(&self) -> f64 {
+    fn length_us(&self) -> f64 {
         (self.time_us.end - self.time_us.start) as f64
     }
 }
@@ -204,13 +204,13 @@ mod tests {
     use super::*;
 
     /// Plots four steps of a series whose points are one step apart.
-    fn check(
-        head: &Value,
+    fn plot_series(
+        series_fields: &Value,
         points: &[Value],
         statistic: Statistic,
     ) -> (DisplayUnit, Vec<Option<f64>>) {
         let mut series = json!({ "name": "", "unit": "", "app": "", "service": "", "instance": "", "attributes": {} });
-        series.as_object_mut().unwrap().extend(head.as_object().unwrap().clone());
+        series.as_object_mut().unwrap().extend(series_fields.as_object().unwrap().clone());
         series["points"] = points.into();
         for (index, point) in series["points"].as_array_mut().unwrap().iter_mut().enumerate() {
             point["at_us"] = (index as u64 * 5 * SECOND_US).into();
@@ -225,9 +225,9 @@ mod tests {
     fn plots_counter_as_rate_across_reset() {
         let points = [100, 110, 5, 5].map(|value| json!({ "value": value }));
         let result =
-            check(&json!({ "kind": "sum", "is_monotonic": true }), &points, Statistic::Mean);
+            plot_series(&json!({ "kind": "sum", "is_monotonic": true }), &points, Statistic::Mean);
         assert_eq!(result, (DisplayUnit::PerSecond, vec![Some(2.0), Some(1.0), Some(0.0), None]));
-        let result = check(&json!({ "kind": "sum" }), &points, Statistic::Mean);
+        let result = plot_series(&json!({ "kind": "sum" }), &points, Statistic::Mean);
         assert_eq!(result, (DisplayUnit::Number, vec![Some(110.0), Some(5.0), Some(5.0), None]));
     }
 
@@ -252,7 +252,7 @@ mod tests {
             json!({ "value": 50 }),
             json!({ "value": 60, "since_us": 5 * SECOND_US }),
         ];
-        let result = check(
+        let result = plot_series(
             &json!({ "kind": "sum", "is_monotonic": true, "is_delta": true }),
             &points,
             Statistic::Mean,
@@ -269,7 +269,7 @@ mod tests {
             point([1000, 10, 10]),
             point([1000, 10, 11]),
         ];
-        let result = check(
+        let result = plot_series(
             &json!({ "kind": "histogram", "unit": "ms" }),
             &points,
             Statistic::Quantile(0.25),

@@ -54,7 +54,7 @@ impl QuorumConsole {
     /// # Errors
     /// Fails if the directory cannot be written.
     pub fn invite(&self, name: String, port: u16) -> io::Result<ConsoleLink> {
-        self.grants.invite(&ConsoleUser { name, role: ConsoleRole::Viewer }, port)
+        self.grants.create_link(&ConsoleUser { name, role: ConsoleRole::Viewer }, port)
     }
 
     /// Returns a front that serves browsers until `tasks` are cancelled.
@@ -73,19 +73,19 @@ impl QuorumConsole {
     }
 }
 
-async fn show(State(known): State<KnownEpochs>, headers: HeaderMap) -> Response {
-    let epochs = known.lock().clone();
+async fn show(State(known_epochs): State<KnownEpochs>, headers: HeaderMap) -> Response {
+    let epochs = known_epochs.lock().clone();
     let status = cluster_status(epochs, MEMBER_TIMEOUT).await;
-    update_epochs(&known, &status.epochs);
+    update_epochs(&known_epochs, &status.epochs);
     let mut response = render(&QuorumPage::new(&status, access::theme(&headers))).into_response();
     // The header marks the render time as waiting, so that it does not slow down live updates.
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(2));
     response
 }
 
-fn update_epochs(known: &KnownEpochs, seen: &EpochChain) {
-    let mut known = known.lock();
-    if seen.current().epoch > known.current().epoch {
-        known.clone_from(seen);
+fn update_epochs(known_epochs: &KnownEpochs, seen: &EpochChain) {
+    let mut known_epochs = known_epochs.lock();
+    if seen.current().epoch > known_epochs.current().epoch {
+        known_epochs.clone_from(seen);
     }
 }

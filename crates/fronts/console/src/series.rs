@@ -26,12 +26,12 @@ pub(crate) fn is_cumulative(series: &Series) -> bool {
 pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Series>, QueryError> {
     let mut all = telemetry.metrics(query)?;
     let since_us = query.since_us.unwrap_or_default();
-    let mut known_us = since_us;
+    let mut complete_since_us = since_us;
     if query.name.as_deref().is_some_and(|name| GATEWAY_METRICS.contains(&name)) {
         // Without an earlier point the count was zero, unless that point has expired.
         let oldest_us =
             telemetry.usage_with_oldest_of(SignalKind::Metrics).oldest_us.unwrap_or_default();
-        known_us = since_us.min(oldest_us.saturating_sub(60 * MINUTE_US));
+        complete_since_us = since_us.min(oldest_us.saturating_sub(60 * MINUTE_US));
         for service in BTreeSet::from_iter(all.iter().map(|series| series.service.clone())) {
             let last = MetricQuery {
                 service: Some(service),
@@ -51,7 +51,7 @@ pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Ser
             }
         }
     }
-    insert_zero_points(&mut all, known_us);
+    insert_zero_points(&mut all, complete_since_us);
     Ok(all)
 }
 

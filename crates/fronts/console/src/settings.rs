@@ -167,8 +167,8 @@ pub(crate) mod tests {
 
     use super::*;
 
-    pub(crate) fn record(web: &str) -> AppRecord {
-        let text = format!("app = 'shop'\n[service.web]\nrun = 'serve'\n{web}");
+    pub(crate) fn app_record(extra_toml: &str) -> AppRecord {
+        let text = format!("app = 'shop'\n[service.web]\nrun = 'serve'\n{extra_toml}");
         let app =
             synod_manifest::parse(&text, "/srv/app.toml".as_ref(), &ManifestOptions::default())
                 .expect("a manifest");
@@ -185,8 +185,9 @@ pub(crate) mod tests {
 
     #[test]
     fn detects_variable_change_without_revealing_values() {
-        let before = AppSettings::from_record(&record("env = { KEY = 'first', SAME = 'same' }"));
-        let after = AppSettings::from_record(&record(
+        let before =
+            AppSettings::from_record(&app_record("env = { KEY = 'first', SAME = 'same' }"));
+        let after = AppSettings::from_record(&app_record(
             "env = { KEY = 'second', SAME = 'same' }\nstop.grace = '90s'",
         ));
         let differences = before.differences(&after);

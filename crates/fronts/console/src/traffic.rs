@@ -100,13 +100,14 @@ impl AppTraffic {
         let mut traffic = Self { window, by_route: BTreeMap::new(), current_period_us: 0 };
         let mut counted_since_us = recent.since_us;
         for (at_us, slice) in recent.slices.iter().filter(|(at_us, _)| *at_us < window.until_us) {
-            for served in slice {
-                let service = served.service.split_once('/').map_or("", |(_, service)| service);
+            for route_stats in slice {
+                let service =
+                    route_stats.service.split_once('/').map_or("", |(_, service)| service);
                 traffic.add(
-                    (service, &served.route),
+                    (service, &route_stats.route),
                     *at_us,
                     at_us + SLICE_US,
-                    &RequestTotals::from_report(served),
+                    &RequestTotals::from_report(route_stats),
                 );
             }
         }
@@ -187,17 +188,17 @@ impl AppTraffic {
         self.stats_from_totals(&series.current, series.total().failed)
     }
 
-    pub(crate) fn stats_from_totals(&self, now: &RequestTotals, failures: f64) -> TrafficStats {
+    pub(crate) fn stats_from_totals(&self, current: &RequestTotals, failures: f64) -> TrafficStats {
         let fraction = |part: f64| {
-            Quantity((now.requests > 0.0).then(|| part / now.requests), DisplayUnit::Ratio)
+            Quantity((current.requests > 0.0).then(|| part / current.requests), DisplayUnit::Ratio)
         };
-        let rate = now.requests * SECOND_US as f64 / self.current_period_us as f64;
+        let rate = current.requests * SECOND_US as f64 / self.current_period_us as f64;
         TrafficStats {
             rate: Quantity((rate > 0.0).then_some(rate), DisplayUnit::PerSecond),
-            failed: fraction(now.failed),
-            client_errors: fraction(now.client_errors),
-            p50: Quantity(now.latency_us(0.5), DisplayUnit::Micros),
-            p99: Quantity(now.latency_us(0.99), DisplayUnit::Micros),
+            failed: fraction(current.failed),
+            client_errors: fraction(current.client_errors),
+            p50: Quantity(current.latency_us(0.5), DisplayUnit::Micros),
+            p99: Quantity(current.latency_us(0.99), DisplayUnit::Micros),
             failures: failures.ceil() as u64,
         }
     }
@@ -211,12 +212,15 @@ impl AppTraffic {
     ) -> Vec<Option<f64>> {
         let window = self.window;
         // The data plane reports once a second.
-        let known_us = window.until_us - if window.is_live { SECOND_US / 2 } else { 0 };
+        let counted_until_us = window.until_us - if window.is_live { SECOND_US / 2 } else { 0 };
         let rate = |(step, counts): (usize, &RequestTotals)| {
             let start_us = window.first_step_us() + step as u64 * window.step_us();
-            let is_complete = known_us >= start_us + window.step_us() || !window.is_live;
-            let length_us =
-                if is_complete { window.step_us() } else { known_us.saturating_sub(start_us) };
+            let is_complete = counted_until_us >= start_us + window.step_us() || !window.is_live;
+            let length_us = if is_complete {
+                window.step_us()
+            } else {
+                counted_until_us.saturating_sub(start_us)
+            };
             (length_us >= SLICE_US).then(|| count(counts) * SECOND_US as f64 / length_us as f64)
         };
         series.steps.iter().enumerate().map(rate).collect()
@@ -283,13 +287,13 @@ impl RequestSeries {
 }
 
 impl RequestTotals {
-    fn from_report(served: &RouteStats) -> Self {
+    fn from_report(route_stats: &RouteStats) -> Self {
         let mut counts = Self::default();
-        served
+        route_stats
             .responses
             .iter()
             .for_each(|(status, count)| counts.add_responses(*status, *count as f64));
-        counts.add_latencies(&served.latencies);
+        counts.add_latencies(&route_stats.latencies);
         counts
     }
 

@@ -51,10 +51,10 @@ impl VersionHistory {
         store: Arc<dyn Store>,
         caller_envs: EnvironmentStore,
     ) {
-        let mut follow =
+        let mut watcher =
             RangeWatcher::new(Arc::clone(&store), SYNOD, [KeyRange::prefix(keys::APPS)]);
         loop {
-            let update = follow.next().await;
+            let update = watcher.next().await;
             let at_us = now_us();
             for (_, kv) in update.changes().filter(|(kind, _)| *kind == EventKind::Put) {
                 let Ok(record) = keys::decode::<AppRecord>(kv) else { continue };
@@ -174,7 +174,7 @@ pub(crate) fn last_change(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::tests::record;
+    use crate::settings::tests::app_record;
 
     #[test]
     fn keeps_newest_distinct_versions() {
@@ -184,7 +184,7 @@ mod tests {
             versions
                 .add(
                     "shop",
-                    &AppSettings::from_record(&record(&format!("env.N = '{}'", at_us / 2))),
+                    &AppSettings::from_record(&app_record(&format!("env.N = '{}'", at_us / 2))),
                     at_us,
                 )
                 .unwrap();

@@ -24,15 +24,15 @@ pub(crate) struct TimeWindow {
 
 impl TimeWindow {
     /// Parses the parameters `range` and `until`, the latter in Unix milliseconds.
-    pub(crate) fn from_url(link: &PageUrl, now_us: u64) -> Result<Self, PageError> {
-        let range = link.get("range").unwrap_or(RANGES[0]);
+    pub(crate) fn from_url(url: &PageUrl, now_us: u64) -> Result<Self, PageError> {
+        let range = url.get("range").unwrap_or(RANGES[0]);
         let length = humantime::parse_duration(range).map_err(|_| {
             PageError::bad_request(format!(
                 "`range={range}` is not a valid duration. Use a value such as `15m` or `2h`."
             ))
         })?;
         let length_us = length.as_secs().clamp(10, 31 * 24 * 3600) * SECOND_US;
-        let until_us = link.get("until").map(|until| match until.parse::<u64>() {
+        let until_us = url.get("until").map(|until| match until.parse::<u64>() {
             Ok(until_ms) => {
                 Ok(until_ms.saturating_mul(1000).clamp(length_us, now_us.max(length_us)))
             }

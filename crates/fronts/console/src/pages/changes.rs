@@ -75,16 +75,16 @@ pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
 
 pub(super) async fn compare(console: Console, frame: PageFrame) -> PageResult {
     let summaries = console.versions.summaries(&frame.app);
-    let none = || {
+    let no_versions = || {
         PageError::not_found("No versions yet. Each `synod up` that changes the app creates one.")
     };
     let to = frame
         .number_param("to")?
         .or(summaries.last().map(|version| version.number))
-        .ok_or_else(none)?;
-    let before =
+        .ok_or_else(no_versions)?;
+    let previous_version =
         summaries.iter().rfind(|version| version.number < to).map_or(to, |version| version.number);
-    let from = frame.number_param("from")?.unwrap_or(before);
+    let from = frame.number_param("from")?.unwrap_or(previous_version);
     let settings = |number| {
         let missing =
             || PageError::not_found(format!("Version {number} of {} was not found.", frame.app));

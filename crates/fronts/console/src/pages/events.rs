@@ -179,11 +179,11 @@ async fn read(
 ) -> Result<(Vec<Arc<StoredRecord>>, u64), PageError> {
     let from = frame.number_param("from")?.map(|from| from.clamp(1, last.max(1)));
     if let Some(stream) = frame.param("stream") {
-        let pick = from.map_or_else(
+        let selector = from.map_or_else(
             || RecordSelector::Last(stream.to_owned().into()),
             |from| RecordSelector::BackwardFrom(Position::new(from)),
         );
-        return match read_page(console, keyspace, pick, 256 << 10).await {
+        return match read_page(console, keyspace, selector, 256 << 10).await {
             Ok(response) => Ok((response.records, response.next.get())),
             Err(error) if oldest_retained(&error).is_some() => Ok((Vec::new(), 0)),
             Err(error) => Err(error.into()),
@@ -207,10 +207,10 @@ async fn read(
 async fn read_page(
     console: &Console,
     keyspace: KeyspaceId,
-    pick: RecordSelector,
+    selector: RecordSelector,
     bytes_max: usize,
 ) -> Result<RecordsResponse, synod_store::Error> {
-    let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait: Duration::ZERO };
+    let request = RecordsRequest { keyspace, selector, bytes_max, wait: Duration::ZERO };
     console.deps.store.records(request, Consistency::Serializable).await
 }
 

@@ -70,9 +70,9 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     let names = names.map(str::to_owned);
     let marks = changes::marks(&console, &frame, frame.param("service")).await?;
     let (mut dimensions, mut statistics, mut plots) = (BTreeSet::new(), Vec::new(), Vec::new());
-    let mut tones = Vec::new();
+    let mut colored_groups = Vec::new();
     for name in names.iter().filter(|name| !name.is_empty()) {
-        let (series, is_sample) = read(&console, &frame, frame.param("service"), name).await?;
+        let (series, is_lossy) = read(&console, &frame, frame.param("service"), name).await?;
         dimensions.extend(series.iter().flat_map(|series| series.attributes.keys().cloned()));
         let (mut title, mut statistic) = (name.clone(), Statistic::Mean);
         if let Some(first) = series.first().filter(|first| series::is_distribution(first)) {
@@ -85,10 +85,17 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
                 .unwrap_or(&available[0]);
             (title, statistic) = (format!("{name}, {label}"), *chosen);
         }
-        if is_sample {
+        if is_lossy {
             title += " (too many points: only the last of each step is drawn)";
         }
-        plots.push(MetricPlot::new(&title, &series, statistic, &frame, &marks, &mut tones));
+        plots.push(MetricPlot::new(
+            &title,
+            &series,
+            statistic,
+            &frame,
+            &marks,
+            &mut colored_groups,
+        ));
     }
     dimensions.extend(["instance".to_owned()].into_iter().chain(frame.owned_param("by")));
     dimensions.remove("service");
@@ -151,10 +158,10 @@ async fn read(
                 return Ok((all, false));
             }
             // Downsampling a cumulative counter loses nothing.
-            let is_sample = !all.iter().all(series::is_cumulative);
+            let is_lossy = !all.iter().all(series::is_cumulative);
             Ok((
                 series::read(telemetry, &MetricQuery { step_us: window.step_us(), ..query })?,
-                is_sample,
+                is_lossy,
             ))
         })
         .await
@@ -169,7 +176,7 @@ impl MetricPlot {
         statistic: Statistic,
         frame: &PageFrame,
         marks: &[EventMarker],
-        tones: &mut Vec<String>,
+        colored_groups: &mut Vec<String>,
     ) -> Self {
         let by = frame.param("by").unwrap_or("service");
         let group_of = |series: &Series| {
@@ -188,13 +195,14 @@ impl MetricPlot {
         let max = |line: &ChartLine| line.finite_values().fold(f64::MIN, f64::max);
         lines.sort_by(|a, b| max(b).total_cmp(&max(a)));
         lines.truncate(LISTED_MAX);
-        if !lines.iter().any(|line| tones.contains(&line.name)) {
-            *tones = lines.iter().take(TONES.len()).map(|line| line.name.clone()).collect();
+        if !lines.iter().any(|line| colored_groups.contains(&line.name)) {
+            *colored_groups =
+                lines.iter().take(TONES.len()).map(|line| line.name.clone()).collect();
             // Sort by name, so that lines do not swap colors when one overtakes another.
-            tones.sort();
+            colored_groups.sort();
         }
         for line in &mut lines {
-            line.tone = tones
+            line.tone = colored_groups
                 .iter()
                 .position(|name| *name == line.name)
                 .map_or("rest", |index| TONES[index]);

@@ -136,7 +136,7 @@ impl ProblemCard {
         let app = cause.app.as_deref().unwrap_or(&frame.app);
         let app_url = frame.link("/").with("app", app);
         let service = cause.service.as_deref();
-        let step = |Reason { text, at_ms, command }| ProblemReason {
+        let to_reason = |Reason { text, at_ms, command }| ProblemReason {
             text: plain_text(&text),
             at: at_ms.map(LocalTime::from_ms),
             details: command
@@ -153,11 +153,14 @@ impl ProblemCard {
             None => (cause.rule == "saga-stuck").then(|| app_url.clone().with_path("/sagas")),
         };
         let local_service = service.filter(|_| app == frame.app);
-        let mut reasons: Vec<ProblemReason> = cause.reasons.into_iter().map(step).collect();
-        let mut linked = None;
-        for step in reasons.iter_mut().filter(|step| step.details.is_some()) {
-            if linked.replace(step.details.clone()).is_some_and(|before| before == step.details) {
-                step.details = None;
+        let mut reasons: Vec<ProblemReason> = cause.reasons.into_iter().map(to_reason).collect();
+        let mut previous_link = None;
+        for to_reason in reasons.iter_mut().filter(|to_reason| to_reason.details.is_some()) {
+            if previous_link
+                .replace(to_reason.details.clone())
+                .is_some_and(|before| before == to_reason.details)
+            {
+                to_reason.details = None;
             }
         }
         Self {

@@ -28,7 +28,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     let input = frame.param_or_empty("q").trim();
     let mut items = all_items(&console, &frame).await;
     let words: Vec<_> = input.split_whitespace().map(str::to_lowercase).collect();
-    items.retain(|item| words.iter().all(|label| item.title.to_lowercase().contains(label)));
+    items.retain(|item| words.iter().all(|word| item.title.to_lowercase().contains(word)));
     items.sort_by_key(|item| !item.title.eq_ignore_ascii_case(input));
     items.truncate(ITEMS_MAX);
     if let Some(id) = trace_id(input) {

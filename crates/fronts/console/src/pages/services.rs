@@ -171,7 +171,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     });
     let mut inherited: Vec<_> = instance_env.unwrap_or_default().into_keys().collect();
     inherited.retain(|name| environment.iter().all(|(selected, _)| selected != name));
-    let stable = service_urls(&record.app, &console.addresses.list(Some(&frame.app)).await?);
+    let stable_urls = service_urls(&record.app, &console.addresses.list(Some(&frame.app)).await?);
     let versions = console.versions.summaries(&frame.app);
     render(&ServicePage {
         problems: causes
@@ -180,7 +180,12 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
             .collect(),
         is_stopped: selected.desired != JobState::Run,
         needs: selected.needs.iter().map(|need| need.service.clone()).collect(),
-        addresses: addresses(&frame.app, selected, stable.get(name), console.deps.gateway_port),
+        addresses: addresses(
+            &frame.app,
+            selected,
+            stable_urls.get(name),
+            console.deps.gateway_port,
+        ),
         instances: instances(&console, &status, Some(name)).await?,
         entries: changes::recent_entries(&console, &frame, &versions, Some(name), 8).await?,
         frame: frame.clone(),
@@ -196,19 +201,20 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
 fn addresses(
     app: &str,
     service: &ServiceStatus,
-    stable: Option<&BTreeMap<String, String>>,
+    stable_urls: Option<&BTreeMap<String, String>>,
     gateway_port: u16,
 ) -> Vec<AddressLink> {
-    let named = service.ports.iter().any(|port| port.protocol == Protocol::Http).then(|| {
-        let text = format!("{}.{app}.localhost:{gateway_port}", service.name);
-        AddressLink { name: "gateway".into(), url: Some(format!("http://{text}")), text }
-    });
-    let ports = stable.into_iter().flatten().map(|(port, url)| AddressLink {
+    let gateway_link =
+        service.ports.iter().any(|port| port.protocol == Protocol::Http).then(|| {
+            let text = format!("{}.{app}.localhost:{gateway_port}", service.name);
+            AddressLink { name: "gateway".into(), url: Some(format!("http://{text}")), text }
+        });
+    let ports = stable_urls.into_iter().flatten().map(|(port, url)| AddressLink {
         text: url.split_once("://").map_or(&**url, |(_, rest)| rest).to_owned(),
         url: speaks_http(service, port).then(|| url.clone()),
         name: port.clone(),
     });
-    named.into_iter().chain(ports).collect()
+    gateway_link.into_iter().chain(ports).collect()
 }
 
 fn speaks_http(service: &ServiceStatus, name: &str) -> bool {
@@ -218,7 +224,7 @@ fn speaks_http(service: &ServiceStatus, name: &str) -> bool {
 async fn instances(
     console: &Console,
     status: &AppStatus,
-    only: Option<&str>,
+    service_filter: Option<&str>,
 ) -> Result<Vec<InstanceRow>, PageError> {
     let usages = console.deps.usages.clone();
     let running =
@@ -226,8 +232,9 @@ async fn instances(
     let running = running.unwrap_or_default().into_iter().filter(|usage| usage.app == status.app);
     let memory: HashMap<_, _> =
         running.map(|usage| (usage.instance, usage.usage.memory_bytes)).collect();
-    let services =
-        status.services.iter().filter(|service| only.is_none_or(|only| only == service.name));
+    let services = status.services.iter().filter(|service| {
+        service_filter.is_none_or(|service_filter| service_filter == service.name)
+    });
     let all =
         services.flat_map(|service| service.instances.iter().map(move |report| (service, report)));
     Ok(all

@@ -75,7 +75,7 @@ pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     let keyspace = |id: u64| {
         let app_label = opened
             .iter()
-            .find(|(_, own)| u64::from(own.get()) == id)
+            .find(|(_, keyspace_id)| u64::from(keyspace_id.get()) == id)
             .map(|(app, _)| format!("app/{app}"));
         app_label.unwrap_or_else(|| {
             if id == u64::from(SYNOD.get()) { "synod".to_owned() } else { format!("number {id}") }

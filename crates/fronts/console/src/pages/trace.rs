@@ -26,7 +26,7 @@ use crate::versions::{VersionSummary, last_change};
 use crate::window::SECOND_US;
 
 /// Spans may still arrive this long after a trace has ended.
-const LATE_US: u64 = 20 * SECOND_US;
+const LATE_SPAN_GRACE_US: u64 = 20 * SECOND_US;
 /// Larger traces are not diagnosed, because that would take longer than rendering the page.
 const DIAGNOSED_SPANS_MAX: usize = 1000;
 /// The browser lays out only the groups that are visible.
@@ -102,7 +102,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     let trace = trace.ok_or_else(|| PageError::not_found(text))?;
     let spans = &trace.spans;
     let time = spans[0].start_us..spans.iter().map(Span::end_us).max().unwrap_or_default();
-    frame.is_live = now_us() < time.end.saturating_add(LATE_US);
+    frame.is_live = now_us() < time.end.saturating_add(LATE_SPAN_GRACE_US);
     let tree = SpanTree::new(spans);
     let order = tree.preorder();
     // The deepest failed span is the origin of the failure.
@@ -140,7 +140,7 @@ pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
     };
     let logs_url = frame.link("/logs").with(name, value).with("since", time.start / 1000);
     let messages = messages_by_span(spans, logs, printed);
-    let nearby = nearby(&console, &frame, selected, id).await?;
+    let nearby = nearby_lines(&console, &frame, selected, id).await?;
     render(&WaterfallPage {
         rows: rows(spans, &tree, &order, messages, &time, frame.param_or_empty("fold")),
         selected: SelectedSpan::new(selected, nearby, &versions),
@@ -179,9 +179,9 @@ fn rows<'a>(
         }
         let span = &spans[index];
         let fold = (!tree.children(index).is_empty()).then(|| {
-            let (id, mut after) = (span.span_id.to_string(), folded.clone());
-            let is_folded = after.remove(&*id) || !after.insert(&id);
-            (Vec::from_iter(after).join("."), is_folded)
+            let (id, mut folded_after_click) = (span.span_id.to_string(), folded.clone());
+            let is_folded = folded_after_click.remove(&*id) || !folded_after_click.insert(&id);
+            (Vec::from_iter(folded_after_click).join("."), is_folded)
         });
         hidden_below =
             if fold.as_ref().is_some_and(|(_, is_folded)| *is_folded) { depth } else { usize::MAX };
@@ -207,7 +207,7 @@ fn rows<'a>(
 
 /// Returns the lines without a trace id from the span's time range, because most programs do not
 /// log trace ids. They may belong to another request.
-async fn nearby(
+async fn nearby_lines(
     console: &Console,
     frame: &PageFrame,
     span: &Span,

@@ -126,7 +126,7 @@ pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
     })
 }
 
-pub(super) async fn hot(console: Console, frame: PageFrame) -> PageResult {
+pub(super) async fn hot_spots(console: Console, frame: PageFrame) -> PageResult {
     let query = TraceQuery { status: None, ..query(&frame)? };
     let result = console.query_telemetry(move |telemetry| {
         Ok((telemetry.operation_stats(&query)?, telemetry.usage_with_oldest_of(SignalKind::Spans)))

@@ -57,7 +57,7 @@ impl<'a> QuorumPage<'a> {
     pub(super) fn new(cluster: &'a PbftClusterStatus, theme: &'static str) -> Self {
         let certificates =
             [("Last commit", cluster.committed()), ("Stable checkpoint", cluster.stable())];
-        let signed =
+        let to_row =
             |(title, certificate)| CertificateRow::new(title, certificate?, &cluster.epochs);
         let mut equivocations: Vec<_> = cluster
             .evidence
@@ -77,7 +77,7 @@ impl<'a> QuorumPage<'a> {
                 .iter()
                 .map(|(member, response)| QuorumMemberRow::new(cluster, member, response))
                 .collect(),
-            certificates: certificates.into_iter().filter_map(signed).collect(),
+            certificates: certificates.into_iter().filter_map(to_row).collect(),
             endorsements: cluster.endorsements(),
             equivocations,
         }
