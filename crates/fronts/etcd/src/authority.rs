@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// A 3-byte length, the type, the flags and a 4-byte stream id (RFC 9113 §4.1).
 const FRAME_HEADER_LEN: usize = 9;
-const HEADERS: u8 = 1;
+const HEADERS_FRAME_TYPE: u8 = 1;
 
 /// A literal header with incremental indexing, named by static table entry 1, `:authority` (RFC
 /// 7541 §6.2.1).
@@ -123,7 +123,7 @@ impl FrameScanner {
                     self.header_len = 0;
                     let [high, middle, low, kind, ..] = self.header;
                     let len = u32::from_be_bytes([0, high, middle, low]) as usize;
-                    if kind == HEADERS {
+                    if kind == HEADERS_FRAME_TYPE {
                         let end = bytes.len().min(1 + len);
                         replace_scheme(&mut bytes[1..end]);
                         return true;
@@ -180,12 +180,12 @@ mod tests {
     #[test]
     fn handles_split_reads() {
         let whole = connection();
-        let call = whole.len() - 0x77;
-        for cut in 1..=call {
+        let payload_start = whole.len() - 0x77;
+        for cut in 1..=payload_start {
             let (mut first, mut second) = (whole[..cut].to_vec(), whole[cut..].to_vec());
             let mut scanner = FrameScanner::default();
-            assert!(!scanner.scan(&mut first) || cut == call);
-            if cut < call {
+            assert!(!scanner.scan(&mut first) || cut == payload_start);
+            if cut < payload_start {
                 assert!(scanner.scan(&mut second));
                 assert_ne!([first, second].concat(), whole, "cut at {cut}");
             }

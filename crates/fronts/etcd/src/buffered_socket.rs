@@ -24,7 +24,7 @@ struct SocketState<I> {
     io: I,
     buffer: Vec<u8>,
     /// The number of bytes of `buffer` that have been written.
-    sent: usize,
+    sent_len: usize,
 }
 
 impl<I> Clone for BufferedSocket<I> {
@@ -35,7 +35,7 @@ impl<I> Clone for BufferedSocket<I> {
 
 impl<I> BufferedSocket<I> {
     pub(crate) fn new(io: I) -> Self {
-        Self(Arc::new(Mutex::new(SocketState { io, buffer: Vec::new(), sent: 0 })))
+        Self(Arc::new(Mutex::new(SocketState { io, buffer: Vec::new(), sent_len: 0 })))
     }
 
     fn state(&self) -> MutexGuard<'_, SocketState<I>> {
@@ -57,14 +57,14 @@ impl<I: AsyncWrite + Unpin> SocketState<I> {
         if self.buffer.is_empty() {
             return Poll::Ready(Ok(()));
         }
-        while let Some(rest) = self.buffer.get(self.sent..).filter(|rest| !rest.is_empty()) {
+        while let Some(rest) = self.buffer.get(self.sent_len..).filter(|rest| !rest.is_empty()) {
             match ready!(Pin::new(&mut self.io).poll_write(context, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                sent => self.sent += sent,
+                sent => self.sent_len += sent,
             }
         }
         ready!(Pin::new(&mut self.io).poll_flush(context))?;
-        self.sent = 0;
+        self.sent_len = 0;
         self.buffer.clear();
         self.buffer.shrink_to(IDLE_CAPACITY);
         Poll::Ready(Ok(()))

@@ -41,7 +41,7 @@ pub(crate) struct FrontState {
     /// The keyspace that holds the etcd data.
     pub(crate) keyspace: KeyspaceId,
     pub(crate) options: EtcdFrontOptions,
-    pub(crate) guard: OriginGuard,
+    pub(crate) origin_guard: OriginGuard,
     pub(crate) status_cache: Arc<StatusCache>,
     pub(crate) hub: Arc<WatchHub>,
     pub(crate) auth: AccessControl,

@@ -10,7 +10,7 @@ use tonic::metadata::MetadataMap;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallerInfo {
     metadata: MetadataMap,
-    certified: Option<CertifiedName>,
+    certified_name: Option<CertifiedName>,
 }
 
 /// The common name of the certificate that a client has connected with.
@@ -19,7 +19,7 @@ pub(crate) struct CertifiedName(pub(crate) Arc<str>);
 
 impl CallerInfo {
     pub(crate) fn new(metadata: MetadataMap, extensions: &Extensions) -> Self {
-        Self { metadata, certified: extensions.get().cloned() }
+        Self { metadata, certified_name: extensions.get().cloned() }
     }
 
     /// Returns whether the call must fail if the member has no leader.
@@ -36,6 +36,6 @@ impl Credentials for CallerInfo {
     }
 
     fn certified_name(&self) -> Option<&str> {
-        self.certified.as_ref().map(|name| &*name.0)
+        self.certified_name.as_ref().map(|name| &*name.0)
     }
 }

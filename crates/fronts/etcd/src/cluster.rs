@@ -48,7 +48,7 @@ impl UnaryCall for MemberAddRequest {
     async fn serve(self, ctx: &CallContext) -> Result<MemberAddResponse, Error> {
         let new = NewMember { peer_urls: self.peer_ur_ls, is_learner: self.is_learner };
         let mut members = members_before_change(ctx).await?;
-        let added = member(ctx.cluster.add_member(new).await?);
+        let added = to_wire(ctx.cluster.add_member(new).await?);
         members.push(added.clone());
         members.sort_unstable_by_key(|member| member.id);
         Ok(MemberAddResponse {
@@ -135,10 +135,10 @@ async fn members(ctx: &CallContext, consistency: Consistency) -> Result<Vec<Memb
     let members = ctx.cluster.members(consistency).await?;
     let mark_name =
         |it: Member| Member { name: unverified::mark_name(&*ctx.cluster, it.name), ..it };
-    Ok(members.into_iter().map(member).map(mark_name).collect())
+    Ok(members.into_iter().map(to_wire).map(mark_name).collect())
 }
 
-fn member(info: MemberInfo) -> Member {
+fn to_wire(info: MemberInfo) -> Member {
     Member {
         id: info.id.get(),
         name: info.name,

@@ -45,11 +45,11 @@ impl UnaryCall for ProclaimRequest {
     type Response = ProclaimResponse;
 
     fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
-        check(self.leader.as_ref())
+        check_leader_key(self.leader.as_ref())
     }
 
     fn access(&self) -> RequiredAccess {
-        let mut access = access(self.leader.as_ref());
+        let mut access = leader_key_access(self.leader.as_ref());
         // The new value is attached to the lease in the request.
         access.extend(self.leader.as_ref().and_then(|leader| attach_access(leader.lease)));
         RequiredAccess::Keys(access)
@@ -69,11 +69,11 @@ impl UnaryCall for ResignRequest {
     type Response = ResignResponse;
 
     fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
-        check(self.leader.as_ref())
+        check_leader_key(self.leader.as_ref())
     }
 
     fn access(&self) -> RequiredAccess {
-        RequiredAccess::Keys(access(self.leader.as_ref()))
+        RequiredAccess::Keys(leader_key_access(self.leader.as_ref()))
     }
 
     /// Also succeeds if the caller is no longer the leader.
@@ -97,8 +97,8 @@ impl UnaryCall for LeaderRequest {
     }
 
     async fn serve(self, ctx: &CallContext) -> Result<LeaderResponse, Error> {
-        let found = leader(ctx, &self.name).await?;
-        leader_response(ctx, &found).ok_or(Error::ElectionNoLeader)
+        let leader_range = leader(ctx, &self.name).await?;
+        leader_response(ctx, &leader_range).ok_or(Error::ElectionNoLeader)
     }
 }
 
@@ -116,8 +116,10 @@ impl StreamCall for LeaderRequest {
         let observer = LeaderObserver::new(stored_bytes(&self.name));
         unfold(Some((observer, ctx)), |state| async {
             let (mut observer, ctx) = state?;
-            let found = observer.next(&*ctx).await;
-            match found.and_then(|found| leader_response(&ctx, &found).ok_or(Error::Internal)) {
+            let leader_range = observer.next(&*ctx).await;
+            match leader_range.and_then(|leader_range| {
+                leader_response(&ctx, &leader_range).ok_or(Error::Internal)
+            }) {
                 Ok(leader) => Some((Ok(leader), Some((observer, ctx)))),
                 Err(error) => Some((Err(error.into()), None)),
             }
@@ -125,12 +127,12 @@ impl StreamCall for LeaderRequest {
     }
 }
 
-fn leader_response(ctx: &CallContext, found: &RangeResponse) -> Option<LeaderResponse> {
-    let kv = Some(key_value(found.kvs.first()?));
-    Some(LeaderResponse { header: Some(ctx.status_cache.header_at(found.revision)), kv })
+fn leader_response(ctx: &CallContext, leader_range: &RangeResponse) -> Option<LeaderResponse> {
+    let kv = Some(key_value(leader_range.kvs.first()?));
+    Some(LeaderResponse { header: Some(ctx.status_cache.header_at(leader_range.revision)), kv })
 }
 
-fn check(leader: Option<&LeaderKey>) -> Result<(), Error> {
+fn check_leader_key(leader: Option<&LeaderKey>) -> Result<(), Error> {
     match leader {
         None => Err(Error::ElectionLeaderMissing),
         Some(leader) if leader.key.is_empty() => Err(Error::EmptyKey),
@@ -141,7 +143,7 @@ fn check(leader: Option<&LeaderKey>) -> Result<(), Error> {
 }
 
 /// Returns read and write access to the leader's key, which is compared and then written.
-fn access(leader: Option<&LeaderKey>) -> Vec<KeyAccess> {
+fn leader_key_access(leader: Option<&LeaderKey>) -> Vec<KeyAccess> {
     let key = KeyRange::Key(leader.map(|leader| stored_bytes(&leader.key)).unwrap_or_default());
     vec![KeyAccess::Read(key.clone()), KeyAccess::Write(key)]
 }

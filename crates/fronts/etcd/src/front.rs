@@ -90,8 +90,8 @@ impl EtcdFront {
             token_ttl: options.token_ttl,
         };
         let auth = AccessControl::start(&store, &access, &tasks).await?;
-        let ctx = FrontState {
-            guard: OriginGuard::new(&options.names),
+        let state = FrontState {
+            origin_guard: OriginGuard::new(&options.host_names),
             store,
             cluster,
             keyspace,
@@ -103,8 +103,8 @@ impl EtcdFront {
             metrics: GrpcMetrics::new(routes::CALLS),
             tasks: tasks.clone(),
         };
-        let (ctx, mode) = (Arc::new(CallContext::new(ctx)), ServeMode::Full(None));
-        Ok(Self { ctx, tasks, mode })
+        let (state, mode) = (Arc::new(CallContext::new(state)), ServeMode::Full(None));
+        Ok(Self { ctx: state, tasks, mode })
     }
 
     /// Also serves an admin API under `/v1/`, a prefix that etcd does not use. While authentication
@@ -141,8 +141,8 @@ impl synod_serve::Front for EtcdFront {
     /// Serves HTTP/2 and HTTP/1.1. A call without a token runs as the common name of the client's
     /// certificate, except in the JSON API.
     fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
-        let FrontConnection { io, common_name: certified, is_local, .. } = connection;
-        let certified = certified.map(|name| CertifiedName(name.into()));
+        let FrontConnection { io, common_name: certified_name, is_local, .. } = connection;
+        let certified_name = certified_name.map(|name| CertifiedName(name.into()));
         let (socket, spawn_queue) =
             (BufferedSocket::new(LenientAuthority::new(io)), SpawnQueue::default());
         let mut driver = ConnectionDriver::new(socket.clone(), spawn_queue.clone());
@@ -162,7 +162,7 @@ impl synod_serve::Front for EtcdFront {
         let service = HttpService::new(move |mut request: Request<Incoming>| {
             // The JSON API ignores this name, because in etcd the certificate would be the
             // gateway's.
-            if let Some(name) = certified.clone() {
+            if let Some(name) = certified_name.clone() {
                 request.extensions_mut().insert(name);
             }
             Box::pin(dispatch(Arc::clone(&ctx), mode.clone(), is_local, request))
@@ -191,7 +191,7 @@ async fn dispatch(
     is_local: bool,
     request: Request<Incoming>,
 ) -> io::Result<Response<ResponseBody>> {
-    let (path, mark) = (request.uri().path(), unverified::marker(&*ctx.cluster));
+    let (path, mark_unverified) = (request.uri().path(), unverified::marker(&*ctx.cluster));
     let response = match mode {
         ServeMode::Full(_) if is_grpc(&request) => {
             let GrpcMetrics { received, sent, .. } = &ctx.metrics;
@@ -200,7 +200,9 @@ async fn dispatch(
             let max_len = ctx.message_bytes_max();
             let respond =
                 gzip::with_compression(request, max_len, |request| routes::handle(ctx, request));
-            return Ok(mark(respond.await).map(|body| ResponseBody::new(sent.count(body))));
+            return Ok(
+                mark_unverified(respond.await).map(|body| ResponseBody::new(sent.count(body)))
+            );
         }
         // The admin API has its own guard, which admits its own web pages.
         ServeMode::Full(Some(respond)) if path.starts_with("/v1/") => {
@@ -210,15 +212,15 @@ async fn dispatch(
                 Err(rejection) => rejection,
             }
         }
-        mode => match check_guard(&ctx.guard, is_local, &request) {
-            Ok(()) if matches!(mode, ServeMode::Full(_)) && json_api::is_path(path) => {
+        mode => match check_guard(&ctx.origin_guard, is_local, &request) {
+            Ok(()) if matches!(mode, ServeMode::Full(_)) && json_api::is_json_api_path(path) => {
                 Box::pin(json_api::handle(ctx, request)).await
             }
             Ok(()) => Box::pin(http_api::handle(&ctx, &request)).await,
             Err(status) => json_api::error_response(&status),
         },
     };
-    Ok(mark(response).map(ResponseBody::new))
+    Ok(mark_unverified(response).map(ResponseBody::new))
 }
 
 /// Returns whether a request is gRPC. HTTP/2 is required: a web page can send this content type

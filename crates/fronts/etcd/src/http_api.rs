@@ -82,13 +82,16 @@ async fn run_probe(ctx: &CallContext, path: &str, query: &QueryString<'_>) -> Re
         Some("livez") => &["serializable_read"],
         _ => &["data_corruption", "linearizable_read", "non_learner", "serializable_read"],
     };
-    let named = parts.next();
-    if named.is_some_and(|named| !checks.contains(&named)) || parts.next().is_some() {
+    let selected_check = parts.next();
+    if selected_check.is_some_and(|selected_check| !checks.contains(&selected_check))
+        || parts.next().is_some()
+    {
         return respond(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     }
     let (mut report, mut has_failed) = (String::new(), false);
     for check in checks {
-        let is_wanted = named.map_or(!query.has_value("exclude", check), |named| named == *check);
+        let is_wanted = selected_check
+            .map_or(!query.has_value("exclude", check), |selected_check| selected_check == *check);
         if !is_wanted {
             continue;
         }

@@ -36,12 +36,12 @@ use crate::call::CallContext;
 use crate::{deadline, routes};
 use codec::{DynamicCodec, to_json};
 use documents::DocumentReader;
-pub(crate) use methods::is_path;
+pub(crate) use methods::is_json_api_path;
 
 /// The prefix of headers that are forwarded as gRPC metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 
-/// Handles a request whose path matches [`is_path`].
+/// Handles a request whose path matches [`is_json_api_path`].
 pub(crate) async fn handle(ctx: Arc<CallContext>, request: Request<Incoming>) -> Response<Body> {
     match serve(ctx, request).await {
         Ok(response) => response,

@@ -189,15 +189,15 @@ impl KeepAliveStream {
     }
 }
 
-async fn renew(ctx: &CallContext, number: i64) -> Result<LeaseKeepAliveResponse, Error> {
+async fn renew(ctx: &CallContext, lease_id: i64) -> Result<LeaseKeepAliveResponse, Error> {
     // Build the header first. A renewal must not appear to succeed at a revision at which the
     // lease's keys are already deleted.
     let header = Some(ctx.status_cache.header());
-    let status = match lease(number) {
+    let status = match lease(lease_id) {
         Some(id) => none_if_missing(ctx.store.lease_keep_alive(id).await)?,
         None => None,
     };
-    Ok(LeaseKeepAliveResponse { header, id: number, ttl: status.map_or(0, |s| seconds(s.ttl)) })
+    Ok(LeaseKeepAliveResponse { header, id: lease_id, ttl: status.map_or(0, |s| seconds(s.ttl)) })
 }
 
 /// Maps `LeaseNotFound` to `None`.

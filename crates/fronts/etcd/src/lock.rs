@@ -32,19 +32,19 @@ impl UnaryCall for UnlockRequest {
     type Response = UnlockResponse;
 
     fn check(&self, options: &EtcdFrontOptions) -> Result<(), Error> {
-        UnaryCall::check(&delete(self), options)
+        UnaryCall::check(&to_delete_request(self), options)
     }
 
     fn access(&self) -> RequiredAccess {
-        delete(self).access()
+        to_delete_request(self).access()
     }
 
     async fn serve(self, ctx: &CallContext) -> Result<UnlockResponse, Error> {
-        Ok(UnlockResponse { header: delete(&self).serve(ctx).await?.header })
+        Ok(UnlockResponse { header: to_delete_request(&self).serve(ctx).await?.header })
     }
 }
 
 /// Returns the request that releases a lock by deleting its key.
-fn delete(unlock: &UnlockRequest) -> DeleteRangeRequest {
+fn to_delete_request(unlock: &UnlockRequest) -> DeleteRangeRequest {
     DeleteRangeRequest { key: unlock.key.clone(), ..DeleteRangeRequest::default() }
 }

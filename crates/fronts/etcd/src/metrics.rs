@@ -16,7 +16,7 @@ use traffic::TrafficCounter;
 pub(crate) type MethodLabels = (&'static str, &'static str, &'static str);
 
 /// Methods that need consensus.
-const PROPOSALS: [(&str, &str); 6] = [
+const PROPOSAL_METHODS: [(&str, &str); 6] = [
     ("etcdserverpb.KV", "Compact"),
     ("etcdserverpb.KV", "DeleteRange"),
     ("etcdserverpb.KV", "Put"),
@@ -50,7 +50,7 @@ impl GrpcMetrics {
     }
 
     /// Returns the number of successful calls of a method.
-    pub(crate) fn served(&self, service: &'static str, method: &'static str) -> u64 {
+    pub(crate) fn success_count(&self, service: &'static str, method: &'static str) -> u64 {
         self.calls[&(service, method)].handled(Code::Ok)
     }
 
@@ -59,6 +59,6 @@ impl GrpcMetrics {
         let failed = |calls: &MethodMetrics| {
             calls.handled(Code::Unavailable) + calls.handled(Code::Cancelled)
         };
-        PROPOSALS.iter().map(|name| failed(&self.calls[name])).sum()
+        PROPOSAL_METHODS.iter().map(|name| failed(&self.calls[name])).sum()
     }
 }

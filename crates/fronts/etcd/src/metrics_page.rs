@@ -43,9 +43,9 @@ pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
     page.value("etcd_server_version", &[("server_version", &ctx.options.version)], 1);
     page.family("etcd_cluster_version", "gauge", "The version that all members have.");
     // Omit the patch version, as etcd's alert rules expect.
-    let cluster = ctx.options.cluster_version();
-    let cluster = cluster.strip_suffix(".0").unwrap_or(&cluster);
-    page.value("etcd_cluster_version", &[("cluster_version", cluster)], 1);
+    let cluster_version = ctx.options.cluster_version();
+    let cluster_version = cluster_version.strip_suffix(".0").unwrap_or(&cluster_version);
+    page.value("etcd_cluster_version", &[("cluster_version", cluster_version)], 1);
 
     page.gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the data in bytes.", size);
     page.gauge(
@@ -59,7 +59,7 @@ pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
         ("Range", "etcd_mvcc_range_total", "Ranges served."),
         ("Txn", "etcd_mvcc_txn_total", "Transactions served."),
     ] {
-        page.counter(name, help, ctx.metrics.served("etcdserverpb.KV", method));
+        page.counter(name, help, ctx.metrics.success_count("etcdserverpb.KV", method));
     }
     page.gauge("etcd_debugging_mvcc_keys_total", "Keys.", stats.keys);
     let (revision, compaction) = (stats.revision.get(), stats.compaction.get());
@@ -68,8 +68,8 @@ pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
     page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", counts.watchers);
     page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that lag.", counts.lagging);
 
-    if let Some(found) = ctx.cluster.metrics() {
-        render_disk_and_peers(&mut page, &found);
+    if let Some(member_metrics) = ctx.cluster.metrics() {
+        render_disk_and_peers(&mut page, &member_metrics);
     }
     page.process();
     let GrpcMetrics { received, sent, .. } = &ctx.metrics;
@@ -113,12 +113,12 @@ fn render_calls(page: &mut MetricsPage, metrics: &GrpcMetrics) {
     }
 }
 
-fn render_disk_and_peers(page: &mut MetricsPage, measured: &MemberMetrics) {
+fn render_disk_and_peers(page: &mut MetricsPage, member_metrics: &MemberMetrics) {
     let syncs = "etcd_disk_wal_fsync_duration_seconds";
     page.family(syncs, "histogram", "Latency of log syncs.");
-    render_histogram(page, syncs, &[], &measured.log_syncs);
+    render_histogram(page, syncs, &[], &member_metrics.log_syncs);
     let peers = |field: fn(&PeerTraffic) -> u64| {
-        let iter = measured.peers.iter();
+        let iter = member_metrics.peers.iter();
         iter.map(move |peer| (format!("{:x}", peer.member.get()), field(peer)))
     };
     for (name, help, values) in [

@@ -34,7 +34,7 @@ pub struct EtcdFrontOptions {
     /// This machine's host names. To prevent DNS rebinding, the host of a request on loopback must
     /// be one of these, `localhost` or an IP address. gRPC is exempt, because web pages cannot send
     /// it.
-    pub names: Vec<String>,
+    pub host_names: Vec<String>,
     /// The process's connection metrics, included in `/metrics`.
     pub connections: ConnectionMetrics,
 }
@@ -42,8 +42,9 @@ pub struct EtcdFrontOptions {
 impl EtcdFrontOptions {
     /// Returns the minimum version of all members: `version` with a patch number of 0.
     pub(crate) fn cluster_version(&self) -> String {
-        let minor = self.version.rsplit_once('.').map_or(&*self.version, |(minor, _)| minor);
-        format!("{minor}.0")
+        let major_minor =
+            self.version.rsplit_once('.').map_or(&*self.version, |(major_minor, _)| major_minor);
+        format!("{major_minor}.0")
     }
 }
 
@@ -61,7 +62,7 @@ impl Default for EtcdFrontOptions {
             token_ttl: Duration::from_secs(300),
             ping_interval: Some(Duration::from_secs(2 * 60 * 60)),
             ping_timeout: Duration::from_secs(20),
-            names: Vec::new(),
+            host_names: Vec::new(),
             connections: ConnectionMetrics::default(),
         }
     }

@@ -37,17 +37,17 @@ pub(crate) fn open(
     requests: RequestStream<WatchRequest>,
 ) -> impl Stream<Item = Result<WatchResponse, Status>> + Send + use<> {
     let session = WatchSession {
-        progress: progress_interval(&ctx),
+        progress_timer: progress_interval(&ctx),
         access_changes: ctx.auth.subscribe(),
         ctx,
         caller,
         requests: requests.chain(pending()).boxed(),
         outbox: Arc::default(),
         watchers: BTreeMap::new(),
-        ids: BTreeMap::new(),
+        hub_ids: BTreeMap::new(),
         next_id: 0,
         subscription: None,
-        ready: VecDeque::new(),
+        ready_responses: VecDeque::new(),
     };
     unfold(Some(session), |session| async {
         let mut session = session?;
@@ -79,12 +79,12 @@ struct WatchSession {
     /// still queued.
     watchers: BTreeMap<u64, WatcherSettings>,
     /// Maps the client's watch ids to hub ids.
-    ids: BTreeMap<i64, u64>,
+    hub_ids: BTreeMap<i64, u64>,
     /// The next watch id to assign if the client chooses none.
     next_id: i64,
     /// Responses that are ready to send, such as the remaining fragments of a split response.
-    ready: VecDeque<WatchResponse>,
-    progress: Interval,
+    ready_responses: VecDeque<WatchResponse>,
+    progress_timer: Interval,
     /// Set by the first request. Declared last, so that it is dropped after the watchers.
     subscription: Option<HubSubscription>,
 }
@@ -109,10 +109,18 @@ impl WatchSession {
     /// Returns the next response, or `None` if the request stream has ended.
     async fn next(&mut self) -> Option<Result<WatchResponse, Status>> {
         loop {
-            if let Some(response) = self.ready.pop_front() {
+            if let Some(response) = self.ready_responses.pop_front() {
                 return Some(Ok(response));
             }
-            let Self { ctx, caller, access_changes, requests, outbox, progress, .. } = self;
+            let Self {
+                ctx,
+                caller,
+                access_changes,
+                requests,
+                outbox,
+                progress_timer: progress,
+                ..
+            } = self;
             let timeout = ctx.options.leaderless_max;
             tokio::select! {
                 // Requests come first, so that a client that is flooded with events can still
@@ -162,7 +170,7 @@ impl WatchSession {
                 }
             }
             Some(RequestUnion::CancelRequest(cancel)) => {
-                if let Some(id) = self.ids.remove(&cancel.watch_id) {
+                if let Some(id) = self.hub_ids.remove(&cancel.watch_id) {
                     self.watchers.remove(&id);
                     self.ctx.hub.remove(id);
                     let canceled = WatchResponse {
@@ -190,7 +198,7 @@ impl WatchSession {
         for (id, watch_id) in revoked {
             self.watchers.remove(&id);
             self.ctx.hub.remove(id);
-            self.ids.remove(&watch_id);
+            self.hub_ids.remove(&watch_id);
             let canceled = WatchResponse {
                 watch_id,
                 canceled: true,
@@ -217,7 +225,7 @@ impl WatchSession {
         }
         let watch_id = match create.watch_id {
             0 => self.allocate_id(),
-            taken if self.ids.contains_key(&taken) => {
+            taken if self.hub_ids.contains_key(&taken) => {
                 return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
             }
             chosen => chosen,
@@ -234,14 +242,14 @@ impl WatchSession {
             had_events: false,
         });
         let &WatchCreateRequest { fragment, prev_kv, progress_notify, .. } = create;
-        self.ids.insert(watch_id, id);
+        self.hub_ids.insert(watch_id, id);
         self.watchers
             .insert(id, WatcherSettings { watch_id, fragment, prev_kv, progress_notify, permit });
         Ok(())
     }
 
     fn allocate_id(&mut self) -> i64 {
-        while self.ids.contains_key(&self.next_id) {
+        while self.hub_ids.contains_key(&self.next_id) {
             self.next_id += 1;
         }
         self.next_id += 1;
@@ -260,14 +268,14 @@ impl WatchSession {
                         true => self.ctx.options.request_bytes_max,
                         false => usize::MAX,
                     };
-                    self.ready = fragments(&template, &events, settings.prev_kv, max_len);
+                    self.ready_responses = fragments(&template, &events, settings.prev_kv, max_len);
                 }
             }
             OutboxItem::Closed(error) => return Err(error),
             OutboxItem::Compacted { watcher, compacted } => {
                 if let Some(WatcherSettings { watch_id, .. }) = self.watchers.remove(&watcher) {
-                    self.ids.remove(&watch_id);
-                    self.ready.push_back(WatchResponse {
+                    self.hub_ids.remove(&watch_id);
+                    self.ready_responses.push_back(WatchResponse {
                         header: Some(self.ctx.status_cache.header_without_revision()),
                         watch_id,
                         canceled: true,
@@ -278,7 +286,7 @@ impl WatchSession {
             }
             OutboxItem::Control(mut response, revision) => {
                 response.header = Some(self.ctx.status_cache.header_at(revision));
-                self.ready.push_back(response);
+                self.ready_responses.push_back(response);
             }
         }
         Ok(())

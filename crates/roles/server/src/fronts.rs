@@ -139,7 +139,7 @@ impl ServerFronts {
         options: synod_etcd::EtcdFrontOptions,
     ) -> synod_etcd::EtcdFrontOptions {
         let (names, connections) = (self.names.to_vec(), self.metrics.clone());
-        synod_etcd::EtcdFrontOptions { names, connections, ..options }
+        synod_etcd::EtcdFrontOptions { host_names: names, connections, ..options }
     }
 }
 

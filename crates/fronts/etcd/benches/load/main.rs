@@ -24,7 +24,7 @@ use connection::BenchConnection;
 const DEADLINE: Duration = Duration::from_secs(140);
 
 /// Requests in flight per connection.
-const PER_CONNECTION: usize = 8;
+const IN_FLIGHT_PER_CONNECTION: usize = 8;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -52,7 +52,7 @@ async fn main() {
 
 async fn load(case: &str, in_flight: usize, operations: usize, addresses: &[&str], pids: &[u32]) {
     let mut connections = Vec::new();
-    for number in 0..in_flight.div_ceil(PER_CONNECTION) {
+    for number in 0..in_flight.div_ceil(IN_FLIGHT_PER_CONNECTION) {
         connections.push(BenchConnection::open(addresses[number % addresses.len()]).await);
     }
     if case == "watch" {

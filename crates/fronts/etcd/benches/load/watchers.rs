@@ -11,17 +11,17 @@ use synod_etcd_proto::mvccpb::Event;
 use tonic::Streaming;
 
 use crate::connection::BenchConnection;
-use crate::{PER_CONNECTION, cpu, report};
+use crate::{IN_FLIGHT_PER_CONNECTION, cpu, report};
 
 const KEY: &[u8] = b"watched";
 const WRITERS: usize = 4;
 
-/// Runs [`PER_CONNECTION`] watch streams on each connection. Latency is measured from sending a put
+/// Runs [`IN_FLIGHT_PER_CONNECTION`] watch streams on each connection. Latency is measured from sending a put
 /// to receiving its event.
 pub(crate) async fn load(connections: &[BenchConnection], events: usize, pids: &[u32]) {
     let mut streams = Vec::new();
     for connection in connections {
-        for _ in 0..PER_CONNECTION {
+        for _ in 0..IN_FLIGHT_PER_CONNECTION {
             streams.push(watch(connection).await);
         }
     }
@@ -30,11 +30,11 @@ pub(crate) async fn load(connections: &[BenchConnection], events: usize, pids: &
     let cpu_before = cpu::seconds(pids);
     let watchers: Vec<_> = streams
         .into_iter()
-        .map(|stream| tokio::spawn(watcher(stream, per_writer * WRITERS, started)))
+        .map(|stream| tokio::spawn(run_watcher(stream, per_writer * WRITERS, started)))
         .collect();
     let writers: Vec<_> = (0..WRITERS)
         .map(|number| {
-            tokio::spawn(writer(
+            tokio::spawn(run_writer(
                 connections[number % connections.len()].clone(),
                 per_writer,
                 started,
@@ -63,7 +63,7 @@ async fn watch(connection: &BenchConnection) -> Streaming<WatchResponse> {
 }
 
 /// Reads `count` events, and returns their latencies.
-async fn watcher(
+async fn run_watcher(
     mut stream: Streaming<WatchResponse>,
     count: usize,
     started: Instant,
@@ -73,15 +73,15 @@ async fn watcher(
         let response = stream.message().await.unwrap().expect("the stream is open");
         for event in response.events {
             let event = Event::decode(event).unwrap();
-            let sent: [u8; 8] = event.kv.unwrap().value[..8].try_into().unwrap();
-            let sent = Duration::from_nanos(u64::from_le_bytes(sent));
-            latencies.push(started.elapsed().saturating_sub(sent));
+            let sent_at: [u8; 8] = event.kv.unwrap().value[..8].try_into().unwrap();
+            let sent_at = Duration::from_nanos(u64::from_le_bytes(sent_at));
+            latencies.push(started.elapsed().saturating_sub(sent_at));
         }
     }
     latencies
 }
 
-async fn writer(connection: BenchConnection, count: usize, started: Instant) {
+async fn run_writer(connection: BenchConnection, count: usize, started: Instant) {
     for _ in 0..count {
         let mut value = vec![b'x'; 256];
         value[..8].copy_from_slice(&(started.elapsed().as_nanos() as u64).to_le_bytes());

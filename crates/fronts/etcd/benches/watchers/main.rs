@@ -59,7 +59,7 @@ async fn main() {
     }
     let bytes_per_watcher = server.memory().saturating_sub(before) / WATCHERS;
     println!("{WATCHERS} watchers on {STREAMS} streams: {bytes_per_watcher} bytes of memory each");
-    streams = round("alone", &connections, streams).await;
+    streams = run_round("alone", &connections, streams).await;
 
     let mut slow = Vec::new();
     for _ in 0..SLOW_CLIENTS {
@@ -68,7 +68,8 @@ async fn main() {
         slow.push(watch(&BenchConnection::open(&server.address).await, vec![create]).await);
     }
     let before = server.memory();
-    round(&format!("beside {SLOW_CLIENTS} clients that read nothing"), &connections, streams).await;
+    run_round(&format!("beside {SLOW_CLIENTS} clients that read nothing"), &connections, streams)
+        .await;
     let buffered_mib = server.memory().saturating_sub(before) >> 20;
     let started = Instant::now();
     for stream in &mut slow {
@@ -83,7 +84,7 @@ async fn main() {
 }
 
 /// Writes every key once, and waits until every watcher has its event.
-async fn round(
+async fn run_round(
     label: &str,
     connections: &[BenchConnection],
     streams: Vec<Streaming<WatchResponse>>,
@@ -93,8 +94,8 @@ async fn round(
         tokio::spawn(async move {
             let seen = read_events(&mut stream, WATCHERS_PER_STREAM, |event| {
                 let kv = event.kv.unwrap();
-                let sent = u64::from_le_bytes(kv.value[..8].try_into().unwrap());
-                (kv.key, started.elapsed().saturating_sub(Duration::from_nanos(sent)))
+                let sent_at_nanos = u64::from_le_bytes(kv.value[..8].try_into().unwrap());
+                (kv.key, started.elapsed().saturating_sub(Duration::from_nanos(sent_at_nanos)))
             });
             let (mut keys, latencies): (Vec<_>, Vec<_>) = seen.await.into_iter().unzip();
             keys.sort_unstable();

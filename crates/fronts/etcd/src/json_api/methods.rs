@@ -118,7 +118,7 @@ static METHODS: LazyLock<HashMap<&str, GrpcMethod>> = LazyLock::new(|| {
 });
 
 /// Returns whether a path has a JSON API prefix, even if no method matches it.
-pub(crate) fn is_path(path: &str) -> bool {
+pub(crate) fn is_json_api_path(path: &str) -> bool {
     without_prefix(path).is_some()
 }
 
@@ -146,6 +146,6 @@ mod tests {
         }
         assert_eq!(find("/v3/kv/range").unwrap().path, "/etcdserverpb.KV/Range");
         assert_eq!(find("/v3beta/watch").unwrap().path, "/etcdserverpb.Watch/Watch");
-        assert!(find("/v3/kv").is_none() && !is_path("/v2/keys"));
+        assert!(find("/v3/kv").is_none() && !is_json_api_path("/v2/keys"));
     }
 }

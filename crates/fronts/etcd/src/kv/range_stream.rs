@@ -46,7 +46,7 @@ impl StreamCall for RangeRequest {
             page_size: FIRST_PAGE_SIZE,
             remaining: request.limit.unwrap_or(usize::MAX),
             keys_read: 0,
-            newest: None,
+            first_page_revision: None,
             request,
             consistency: consistency(&self),
             ctx,
@@ -77,7 +77,7 @@ struct RangePager {
     keys_read: usize,
     /// The store's revision at the first page. All pages are read at this revision, unless the
     /// client requested an older one.
-    newest: Option<Revision>,
+    first_page_revision: Option<Revision>,
 }
 
 impl RangePager {
@@ -85,7 +85,7 @@ impl RangePager {
     async fn next(&mut self) -> Result<(RangeResponse, bool), Error> {
         self.request.limit = Some(self.page_size.min(self.remaining));
         let found = self.ctx.range(self.request.clone(), self.consistency).await?;
-        let newest = *self.newest.get_or_insert(found.revision);
+        let newest = *self.first_page_revision.get_or_insert(found.revision);
         // Pin the revision. Its state is immutable, so later pages are consistent with the first.
         self.request.revision.get_or_insert(newest);
         let mut page = RangeResponse {

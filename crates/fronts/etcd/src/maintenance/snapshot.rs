@@ -19,7 +19,7 @@ use crate::Error;
 use crate::call::{CallContext, StreamCall};
 use crate::convert::shared_bytes;
 
-const SECTOR: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 
 impl StreamCall for SnapshotRequest {
     type Response = SnapshotResponse;
@@ -70,7 +70,7 @@ impl BackupState {
         match self {
             Self::Requested(ctx) => {
                 let snapshot = ctx.cluster.snapshot().await?;
-                let remaining = snapshot.len.next_multiple_of(SECTOR);
+                let remaining = snapshot.len.next_multiple_of(SECTOR_BYTES);
                 BackupStream { snapshot, hash: Sha256::default(), remaining }.next().await
             }
             Self::Streaming(stream) => stream.next().await,
@@ -83,7 +83,7 @@ impl BackupStream {
     async fn next(mut self) -> Result<(Bytes, u64, Option<BackupState>), Error> {
         let blob = match self.snapshot.parts.recv().await {
             Some(part) => shared_bytes(&part?),
-            None if self.remaining < SECTOR => {
+            None if self.remaining < SECTOR_BYTES => {
                 vec![0; usize::try_from(self.remaining).unwrap_or(0)].into()
             }
             // The snapshot is shorter than its declared length.

@@ -35,8 +35,9 @@ fn merges_consecutive_events_of_one_watcher() {
     outbox.send_control(WatchResponse::default(), Revision::new(3));
     (4..=10).for_each(|revision| send(2, revision));
     let received = from_fn(|| outbox.next().now_or_never()).map(|(item, _)| match item {
-        OutboxItem::Events { watcher, events: changes, revision } => {
-            let revisions = changes.iter().map(|change| change.event.kv.mod_revision.get());
+        OutboxItem::Events { watcher, events, revision } => {
+            let revisions =
+                events.iter().map(|shared_event| shared_event.event.kv.mod_revision.get());
             (watcher, revisions.collect(), revision.get())
         }
         _ => (0, vec![], 0),

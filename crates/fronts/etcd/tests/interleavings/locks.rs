@@ -56,7 +56,7 @@ fn lock_is_exclusive_and_reaches_all_waiters() {
 }
 
 /// Polls a future a random number of times, and drops it if it is still pending.
-async fn abandon<F: Future>(future: F) -> Option<F::Output> {
+async fn cancel_randomly<F: Future>(future: F) -> Option<F::Output> {
     let mut steps = thread_rng().next_u64() % 12;
     let mut future = pin!(future);
     poll_fn(|context| {
@@ -75,7 +75,7 @@ fn cancelled_call_does_not_block_waiters() {
             let (first, second) = (grant(&ctx, 1).await, grant(&ctx, 2).await);
             let other = ctx.clone();
             let other = spawn(async move {
-                if let Some(entry) = abandon(lock(&other, first)).await {
+                if let Some(entry) = cancel_randomly(lock(&other, first)).await {
                     unlock(&other, entry).await;
                 }
             });
@@ -92,19 +92,20 @@ fn retry_keeps_lock_after_first_call_is_cancelled() {
     explore(3000, || {
         block_on(async {
             let ctx = CallContext::start().await.unwrap();
-            let (one, other) = (grant(&ctx, 1).await, grant(&ctx, 2).await);
-            let held = lock(&ctx, one).await;
+            let (holder_lease, waiter_lease) = (grant(&ctx, 1).await, grant(&ctx, 2).await);
+            let held = lock(&ctx, holder_lease).await;
             let (joined_tx, joined_rx) = oneshot::channel();
             let abandoned = ctx.clone();
             let abandoned = spawn(async move {
                 let entry =
-                    QueueEntry::join(&abandoned, b"name", Some(other), Bytes::default()).await;
+                    QueueEntry::join(&abandoned, b"name", Some(waiter_lease), Bytes::default())
+                        .await;
                 joined_tx.send(()).unwrap();
-                abandon(entry.unwrap().wait()).await;
+                cancel_randomly(entry.unwrap().wait()).await;
             });
             joined_rx.await.unwrap();
             let retry = ctx.clone();
-            let retry = spawn(async move { lock(&retry, other).await.key.clone() });
+            let retry = spawn(async move { lock(&retry, waiter_lease).await.key.clone() });
             unlock(&ctx, held).await;
             let key = retry.await.unwrap();
             abandoned.await.unwrap();

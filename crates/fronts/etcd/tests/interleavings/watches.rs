@@ -60,13 +60,13 @@ fn waiters_fail_on_shutdown() {
             let writer = ctx.clone();
             let writer = spawn(async move { put(&writer, "a").await });
             let tasks = ctx.tasks.clone();
-            let end = spawn(async move { tasks.cancel() });
+            let shutdown = spawn(async move { tasks.cancel() });
             for _ in 0..2 {
                 let waiter = ChangeWaiter::new(&ctx.hub);
                 let waiter = waiter.or_deletion(KeyRange::key("a"), ctx.status_cache.revision());
                 assert_eq!(waiter.wait().await, Err(Error::Stopped));
             }
-            end.await.unwrap();
+            shutdown.await.unwrap();
             writer.await.unwrap();
         });
     });

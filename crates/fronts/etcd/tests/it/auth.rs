@@ -128,10 +128,10 @@ async fn revoke_checks_concurrently_attached_keys() {
 async fn watch(secured: &SecuredServer, key: &str, end: &str) -> Streaming<WatchResponse> {
     let connection = secured.server.connect_as("user").await;
     let mut client = WatchClient::with_origin(connection, origin());
-    client.watch(create(key, end)).await.unwrap().into_inner()
+    client.watch(create_watch_request(key, end)).await.unwrap().into_inner()
 }
 
-fn create(key: &str, end: &str) -> impl Stream<Item = WatchRequest> + Send + 'static {
+fn create_watch_request(key: &str, end: &str) -> impl Stream<Item = WatchRequest> + Send + 'static {
     let create =
         WatchCreateRequest { key: bytes(key), range_end: bytes(end), ..Default::default() };
     futures_util::stream::iter([WatchRequest {
@@ -139,7 +139,7 @@ fn create(key: &str, end: &str) -> impl Stream<Item = WatchRequest> + Send + 'st
     }])
 }
 
-async fn next(watch: &mut Streaming<WatchResponse>) -> WatchResponse {
+async fn next_response(watch: &mut Streaming<WatchResponse>) -> WatchResponse {
     let next = tokio::time::timeout(TIMEOUT, watch.message())
         .await
         .expect("timed out waiting for a response");
@@ -154,7 +154,7 @@ async fn watch_requires_read_permission_throughout() {
     secured.add_user("user", "one").await;
     let denied = format!("rpc error: code = PermissionDenied desc = {DENIED}");
     for end in ["\0", "l"] {
-        let rejected = next(&mut watch(&secured, "k", end).await).await;
+        let rejected = next_response(&mut watch(&secured, "k", end).await).await;
         assert_eq!((rejected.canceled, &rejected.cancel_reason), (true, &denied));
     }
     // Two adjacent permissions can be watched as one range.
@@ -163,11 +163,11 @@ async fn watch_requires_read_permission_throughout() {
     let mut root = secured.kv("root").await;
     for (key, end, revoked) in [("k", "", ("k", "")), ("m", "o", ("n", "o"))] {
         let mut stream = watch(&secured, key, end).await;
-        assert!(!next(&mut stream).await.canceled);
+        assert!(!next_response(&mut stream).await.canceled);
         root.put(put(key)).await.unwrap();
-        assert_eq!(next(&mut stream).await.events.len(), 1);
+        assert_eq!(next_response(&mut stream).await.events.len(), 1);
         secured.revoke("one", revoked.0, revoked.1).await;
-        let ended = next(&mut stream).await;
+        let ended = next_response(&mut stream).await;
         assert_eq!((ended.canceled, &ended.cancel_reason), (true, &denied));
     }
 }
@@ -177,9 +177,12 @@ async fn watch_requires_read_permission_throughout() {
 async fn watch_reports_expired_token() {
     let secured = SecuredServer::new().await;
     let mut client = secured.server.watch();
-    let mut rejected =
-        client.watch(with_token("expired", create("k", ""))).await.unwrap().into_inner();
-    let rejected = next(&mut rejected).await;
+    let mut rejected = client
+        .watch(with_token("expired", create_watch_request("k", "")))
+        .await
+        .unwrap()
+        .into_inner();
+    let rejected = next_response(&mut rejected).await;
     assert!(rejected.created && rejected.canceled, "{rejected:?}");
     let text = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     assert_eq!(rejected.cancel_reason, text);

@@ -101,12 +101,12 @@ async fn members_agree_after_toggling_auth_under_load() {
             let (mut kv, should_stop) =
                 (KvClient::with_origin(connection, origin()), should_stop.clone());
             writers.push(tokio::spawn(async move {
-                let (mut done, mut rejected) = (0, 0);
+                let (mut succeeded, mut rejected) = (0, 0);
                 while !should_stop.load(Ordering::Relaxed) {
                     let put = PutRequest { key: bytes(user), ..PutRequest::default() };
-                    *if kv.put(put).await.is_ok() { &mut done } else { &mut rejected } += 1;
+                    *if kv.put(put).await.is_ok() { &mut succeeded } else { &mut rejected } += 1;
                 }
-                (done, rejected)
+                (succeeded, rejected)
             }));
         }
     }
@@ -115,12 +115,12 @@ async fn members_agree_after_toggling_auth_under_load() {
         auth.auth_disable(AuthDisableRequest {}).await.unwrap();
     }
     should_stop.store(true, Ordering::Relaxed);
-    let (mut done, mut rejected) = (0, 0);
+    let (mut succeeded, mut rejected) = (0, 0);
     for writer in writers {
         let counts = writer.await.unwrap();
-        (done, rejected) = (done + counts.0, rejected + counts.1);
+        (succeeded, rejected) = (succeeded + counts.0, rejected + counts.1);
     }
-    assert!(done > 0 && rejected > 0, "{done} done, {rejected} refused");
+    assert!(succeeded > 0 && rejected > 0, "{succeeded} done, {rejected} refused");
     tokio::time::timeout(TIMEOUT, cluster.converge()).await.expect("the members converge");
 }
 

@@ -13,11 +13,11 @@ async fn campaign(server: &EtcdTestServer, lease: i64, value: &str) -> Result<Le
     client.campaign(campaign).await.map(|elected| elected.into_inner().leader.unwrap())
 }
 
-fn name() -> LeaderRequest {
+fn leader_request() -> LeaderRequest {
     LeaderRequest { name: bytes("name") }
 }
 
-fn value(response: LeaderResponse) -> String {
+fn leader_value(response: LeaderResponse) -> String {
     text(&response.kv.unwrap().value)
 }
 
@@ -25,13 +25,20 @@ fn value(response: LeaderResponse) -> String {
 async fn first_candidate_leads_until_it_resigns() {
     let server = EtcdTestServer::new().await;
     let unknown = Code::Unknown;
-    assert_rejected(server.election().leader(name()).await, unknown, "election: no leader");
+    assert_rejected(
+        server.election().leader(leader_request()).await,
+        unknown,
+        "election: no leader",
+    );
     for lease in 1..=3 {
         server.grant(lease).await;
     }
     let first = campaign(&server, 1, "one").await.unwrap();
     assert_eq!((text(&first.key).as_str(), first.rev, first.lease), ("name/1", 2, 1));
-    assert_eq!(value(server.election().leader(name()).await.unwrap().into_inner()), "one");
+    assert_eq!(
+        leader_value(server.election().leader(leader_request()).await.unwrap().into_inner()),
+        "one"
+    );
 
     let (second, third, resigned) = tokio::join!(
         campaign(&server, 2, "two"),
@@ -63,12 +70,12 @@ async fn observer_sees_leaders_and_proclamations() {
     let server = EtcdTestServer::new().await;
     server.grant(1).await;
     server.grant(2).await;
-    let mut stream = server.election().observe(name()).await.unwrap().into_inner();
+    let mut stream = server.election().observe(leader_request()).await.unwrap().into_inner();
     let mut next = async || {
         let next = tokio::time::timeout(TIMEOUT, stream.message())
             .await
             .expect("timed out waiting for an update");
-        value(next.unwrap().unwrap())
+        leader_value(next.unwrap().unwrap())
     };
     let leader = campaign(&server, 1, "one").await.unwrap();
     assert_eq!(next().await, "one");

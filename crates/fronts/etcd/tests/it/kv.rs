@@ -8,8 +8,8 @@ use tonic::Code;
 
 use crate::test_server::{EtcdTestServer, assert_rejected, bytes, text};
 
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
+const COMPACTED_ERROR: &str = "etcdserver: mvcc: required revision has been compacted";
+const FUTURE_REVISION_ERROR: &str = "etcdserver: mvcc: required revision is a future revision";
 
 fn range(key: &str, end: &str) -> RangeRequest {
     RangeRequest { key: bytes(key), range_end: bytes(end), ..RangeRequest::default() }
@@ -97,20 +97,28 @@ async fn old_revisions_are_readable_until_compacted() {
     let server = EtcdTestServer::new().await;
     let first = server.put("key", "1").await;
     let second = server.put("key", "2").await;
-    let at = |revision| RangeRequest { revision, ..range("key", "") };
-    assert_eq!(text(&server.range(at(first)).await.kvs[0].value), "1");
-    assert_rejected(server.kv().range(at(second + 1)).await, Code::OutOfRange, FUTURE);
+    let range_at = |revision| RangeRequest { revision, ..range("key", "") };
+    assert_eq!(text(&server.range(range_at(first)).await.kvs[0].value), "1");
+    assert_rejected(
+        server.kv().range(range_at(second + 1)).await,
+        Code::OutOfRange,
+        FUTURE_REVISION_ERROR,
+    );
 
     let compact = |revision| CompactionRequest { revision, physical: true };
     server.kv().compact(compact(second)).await.unwrap();
-    assert_rejected(server.kv().range(at(first)).await, Code::OutOfRange, COMPACTED);
+    assert_rejected(server.kv().range(range_at(first)).await, Code::OutOfRange, COMPACTED_ERROR);
     assert_eq!(
-        text(&server.range(at(second)).await.kvs[0].value),
+        text(&server.range(range_at(second)).await.kvs[0].value),
         "2",
         "the revision itself stays"
     );
-    assert_rejected(server.kv().compact(compact(second)).await, Code::OutOfRange, COMPACTED);
-    assert_rejected(server.kv().compact(compact(99)).await, Code::OutOfRange, FUTURE);
+    assert_rejected(server.kv().compact(compact(second)).await, Code::OutOfRange, COMPACTED_ERROR);
+    assert_rejected(
+        server.kv().compact(compact(99)).await,
+        Code::OutOfRange,
+        FUTURE_REVISION_ERROR,
+    );
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ fn lock(server: &EtcdTestServer, lease: i64) -> LockTask {
     tokio::spawn(async move { client.lock(request).await.map(tonic::Response::into_inner) })
 }
 
-async fn key(lock: LockTask) -> String {
+async fn acquired_key(lock: LockTask) -> String {
     text(&lock.await.unwrap().unwrap().key)
 }
 
@@ -38,17 +38,17 @@ async fn grants_lock_in_arrival_order() {
     let first = lock(&server, 0xa).await.unwrap().unwrap();
     assert_eq!(text(&first.key), "name/a");
     assert_eq!(first.header.unwrap().revision, 2, "the revision is the fencing token");
-    assert_eq!(key(lock(&server, 0xa)).await, "name/a", "the holder may lock again");
+    assert_eq!(acquired_key(lock(&server, 0xa)).await, "name/a", "the holder may lock again");
     let second = lock(&server, 0x3);
     // Each waiter watches its predecessor's key and its own.
     server.wait_for_watchers(2).await;
     let third = lock(&server, 0x7);
     server.wait_for_watchers(4).await;
     unlock(&server, "name/a").await;
-    assert_eq!(key(second).await, "name/3");
+    assert_eq!(acquired_key(second).await, "name/3");
     assert!(!third.is_finished());
     unlock(&server, "name/3").await;
-    assert_eq!(key(third).await, "name/7");
+    assert_eq!(acquired_key(third).await, "name/7");
 }
 
 /// E15, etcd #11456: the lock was granted to a client whose key was deleted, and to the next client
@@ -59,7 +59,7 @@ async fn revoked_waiter_does_not_get_lock() {
     for lease in 1..=3 {
         server.grant(lease).await;
     }
-    assert_eq!(key(lock(&server, 1)).await, "name/1");
+    assert_eq!(acquired_key(lock(&server, 1)).await, "name/1");
     let second = lock(&server, 2);
     server.wait_for_watchers(2).await;
     let third = lock(&server, 3);
@@ -69,7 +69,7 @@ async fn revoked_waiter_does_not_get_lock() {
     server.wait_for_watchers(2).await;
     assert!(!third.is_finished(), "the first client still holds the lock");
     server.revoke(1).await;
-    assert_eq!(key(third).await, "name/3");
+    assert_eq!(acquired_key(third).await, "name/3");
     let none = lock(&server, 9).await.unwrap();
     assert_rejected(none, Code::NotFound, "etcdserver: requested lease not found");
 }
@@ -79,7 +79,7 @@ async fn cancelled_waiter_leaves_queue() {
     let server = EtcdTestServer::new().await;
     server.grant(1).await;
     server.grant(2).await;
-    assert_eq!(key(lock(&server, 1)).await, "name/1");
+    assert_eq!(acquired_key(lock(&server, 1)).await, "name/1");
     let second = lock(&server, 2);
     server.wait_for_watchers(2).await;
     assert_eq!(server.get("name/2").await.as_deref(), Some(""));
@@ -96,15 +96,15 @@ async fn retry_keeps_position_after_first_call_is_cancelled() {
     let server = EtcdTestServer::new().await;
     server.grant(1).await;
     server.grant(2).await;
-    assert_eq!(key(lock(&server, 1)).await, "name/1");
-    let lost = lock(&server, 2);
+    assert_eq!(acquired_key(lock(&server, 1)).await, "name/1");
+    let first_call = lock(&server, 2);
     server.wait_for_watchers(2).await;
-    let again = lock(&server, 2);
+    let retry = lock(&server, 2);
     server.wait_for_watchers(4).await;
-    lost.abort();
+    first_call.abort();
     server.wait_for_watchers(2).await;
     unlock(&server, "name/1").await;
-    assert_eq!(key(again).await, "name/2");
+    assert_eq!(acquired_key(retry).await, "name/2");
     assert!(server.get("name/2").await.is_some(), "the retry holds the lock");
 }
 
@@ -113,7 +113,7 @@ async fn timed_out_waiter_leaves_queue() {
     let server = EtcdTestServer::new().await;
     server.grant(1).await;
     server.grant(2).await;
-    assert_eq!(key(lock(&server, 1)).await, "name/1");
+    assert_eq!(acquired_key(lock(&server, 1)).await, "name/1");
     let mut request = tonic::Request::new(LockRequest { name: bytes("name"), lease: 2 });
     request.set_timeout(Duration::from_millis(50));
     let result = tokio::time::timeout(TIMEOUT, server.lock().lock(request)).await;
@@ -146,7 +146,7 @@ async fn cancelling_during_join_leaves_no_key() {
 #[tokio::test]
 async fn grants_lease_if_none_is_given() {
     let server = EtcdTestServer::new().await;
-    let key = key(lock(&server, 0)).await;
+    let key = acquired_key(lock(&server, 0)).await;
     let lease = i64::from_str_radix(key.strip_prefix("name/").unwrap(), 16).unwrap();
     server.revoke(lease).await;
     assert_eq!(server.get(&key).await, None);

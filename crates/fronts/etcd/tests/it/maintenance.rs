@@ -61,8 +61,8 @@ async fn no_space_alarm_is_raised_and_clears_itself() {
     let delete = DeleteRangeRequest { key: bytes("a"), ..DeleteRangeRequest::default() };
     server.kv().delete_range(delete).await.unwrap();
     // The deletion event retains the old value until it is compacted too.
-    let past = server.put("e", "").await;
-    let compact = CompactionRequest { revision: past, physical: true };
+    let after_deletion = server.put("e", "").await;
+    let compact = CompactionRequest { revision: after_deletion, physical: true };
     server.kv().compact(compact).await.unwrap();
     assert!(alarms().await.is_empty());
 }

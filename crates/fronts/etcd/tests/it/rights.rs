@@ -72,7 +72,7 @@ async fn check_table(is_json: bool) {
     }
     reset(&secured).await;
     let all_cases: Vec<_> =
-        cases().into_iter().filter(|case| !is_json || case.path.is_some()).collect();
+        cases().into_iter().filter(|case| !is_json || case.json_path.is_some()).collect();
     for case in &all_cases {
         for caller in &mut callers {
             let response = caller.send(case).await;
@@ -88,7 +88,7 @@ async fn check_table(is_json: bool) {
     }
     // The last case disabled authentication, so anonymous calls are now allowed.
     let [anonymous, ..] = &mut callers[..] else { unreachable!("there are six callers") };
-    for case in all_cases.iter().filter(|case| !case.call.ends_with("AuthEnable")) {
+    for case in all_cases.iter().filter(|case| !case.method.ends_with("AuthEnable")) {
         let response = anonymous.send(case).await;
         assert!(
             !AUTH_ERRORS.iter().any(|error| response.contains(error)),
@@ -152,7 +152,7 @@ impl TestCaller {
 
     /// Sends a case's request, and returns the error text or the first response frame.
     async fn send(&mut self, case: &PermissionCase) -> String {
-        let request = match (self.is_json, case.path) {
+        let request = match (self.is_json, case.json_path) {
             (true, Some(path)) => {
                 let request = http::Request::post(format!("http://etcd.test/v3/{path}"));
                 let request = request.header("content-type", "application/json");
@@ -163,8 +163,8 @@ impl TestCaller {
                 request.body(Body::new(Full::from(case.request.to_string())))
             }
             _ => {
-                let request = http::Request::post(format!("http://etcd.test/{}", case.call));
-                let body = framed(&self.method(case.call), &case.request);
+                let request = http::Request::post(format!("http://etcd.test/{}", case.method));
+                let body = encode_grpc_frame(&self.method(case.method), &case.request);
                 let request = request.header("content-type", "application/grpc");
                 request.body(Body::new(Full::new(body)))
             }
@@ -198,7 +198,7 @@ impl TestCaller {
 }
 
 /// Encodes a request as a gRPC frame.
-fn framed(method: &MethodDescriptor, request: &serde_json::Value) -> Bytes {
+fn encode_grpc_frame(method: &MethodDescriptor, request: &serde_json::Value) -> Bytes {
     let message = DynamicMessage::deserialize(method.input(), request).unwrap().encode_to_vec();
     let len = u32::try_from(message.len()).unwrap().to_be_bytes();
     [&[0], &len[..], &message].concat().into()

@@ -45,7 +45,7 @@ pub(crate) struct EtcdTestServer {
     tasks: Tasks,
     connection: GrpcTestConnection,
     /// Metrics of the TCP connections.
-    connections: ConnectionMetrics,
+    connection_metrics: ConnectionMetrics,
     member: Mutex<Option<Member>>,
     directory: TempDir,
 }
@@ -79,7 +79,14 @@ impl EtcdTestServer {
         let front = EtcdFront::new(Arc::new(member.store()), Arc::new(cluster), options, &tasks);
         let front = front.await.unwrap();
         let connection = GrpcTestConnection::open(&front).await;
-        Self { front, tasks, connection, connections, member: Mutex::new(Some(member)), directory }
+        Self {
+            front,
+            tasks,
+            connection,
+            connection_metrics: connections,
+            member: Mutex::new(Some(member)),
+            directory,
+        }
     }
 
     /// Shuts down the member, and leaves the front running.
@@ -123,9 +130,9 @@ impl EtcdTestServer {
     pub(crate) async fn listen(&self) -> SocketAddr {
         let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = listener.address().unwrap();
-        let entry =
+        let front_server =
             FrontServer::new("etcd", [listener], &ConnectionLimit::new(64), self.front.clone());
-        entry.start(&self.connections, &self.tasks);
+        front_server.start(&self.connection_metrics, &self.tasks);
         address
     }
 
@@ -232,13 +239,11 @@ impl EtcdTestServer {
 }
 
 /// Opens a raw connection to `front`, optionally with the name of a client certificate.
-pub(crate) fn dial(front: &EtcdFront, certified: Option<&str>) -> DuplexStream {
+pub(crate) fn dial(front: &EtcdFront, common_name: Option<&str>) -> DuplexStream {
     let (client, server) = tokio::io::duplex(PIPE_CAPACITY);
     let anonymous = synod_serve::FrontConnection::new(ConnectionIo::Pipe(server));
-    let certified = certified.map(Into::into);
-    tokio::spawn(
-        front.clone().serve(synod_serve::FrontConnection { common_name: certified, ..anonymous }),
-    );
+    let common_name = common_name.map(Into::into);
+    tokio::spawn(front.clone().serve(synod_serve::FrontConnection { common_name, ..anonymous }));
     client
 }
 

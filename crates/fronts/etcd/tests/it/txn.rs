@@ -10,8 +10,8 @@ use tonic::{Code, Status};
 
 use crate::test_server::{EtcdTestServer, assert_rejected, bytes, text};
 
-const DUPLICATE: &str = "etcdserver: duplicate key given in txn request";
-const TOO_MANY: &str = "etcdserver: too many operations in txn request";
+const DUPLICATE_KEY_ERROR: &str = "etcdserver: duplicate key given in txn request";
+const TOO_MANY_OPS_ERROR: &str = "etcdserver: too many operations in txn request";
 
 fn put(key: &str, value: &str) -> RequestOp {
     let put = PutRequest { key: bytes(key), value: bytes(value), ..PutRequest::default() };
@@ -35,13 +35,18 @@ fn op(request: Request) -> RequestOp {
     RequestOp { request: Some(request) }
 }
 
-fn when(key: &str, result: CompareResult, target: CompareTarget, with: TargetUnion) -> Compare {
+fn compare_key(
+    key: &str,
+    result: CompareResult,
+    target: CompareTarget,
+    operand: TargetUnion,
+) -> Compare {
     Compare {
         result: result.into(),
         target: target.into(),
         key: bytes(key),
         range_end: bytes(""),
-        target_union: Some(with),
+        target_union: Some(operand),
     }
 }
 
@@ -70,22 +75,28 @@ async fn compares_choose_the_branch() {
     let server = EtcdTestServer::new().await;
     let revision = server.put("key", "value").await;
     for (compare, holds) in [
-        (when("key", Equal, Mod, With::ModRevision(revision)), true),
-        (when("key", Greater, Mod, With::ModRevision(revision)), false),
-        (when("key", Greater, Mod, With::ModRevision(-1)), true),
-        (when("key", Equal, Mod, With::ModRevision(-1)), false),
-        (when("key", NotEqual, Create, With::CreateRevision(0)), true),
-        (when("key", Less, Version, With::Version(2)), true),
-        (when("key", Equal, Lease, With::Lease(0)), true),
-        (when("key", Equal, Value, With::Value(bytes("value"))), true),
-        (when("key", Less, Value, With::Value(bytes("value"))), false),
+        (compare_key("key", Equal, Mod, With::ModRevision(revision)), true),
+        (compare_key("key", Greater, Mod, With::ModRevision(revision)), false),
+        (compare_key("key", Greater, Mod, With::ModRevision(-1)), true),
+        (compare_key("key", Equal, Mod, With::ModRevision(-1)), false),
+        (compare_key("key", NotEqual, Create, With::CreateRevision(0)), true),
+        (compare_key("key", Less, Version, With::Version(2)), true),
+        (compare_key("key", Equal, Lease, With::Lease(0)), true),
+        (compare_key("key", Equal, Value, With::Value(bytes("value"))), true),
+        (compare_key("key", Less, Value, With::Value(bytes("value"))), false),
         // A missing key counts as zeros, and has no value to compare.
-        (when("none", Equal, Create, With::CreateRevision(0)), true),
-        (when("none", Equal, Version, With::Version(0)), true),
-        (when("none", Equal, Value, With::Value(bytes(""))), false),
-        (when("none", NotEqual, Value, With::Value(bytes("x"))), false),
+        (compare_key("none", Equal, Create, With::CreateRevision(0)), true),
+        (compare_key("none", Equal, Version, With::Version(0)), true),
+        (compare_key("none", Equal, Value, With::Value(bytes(""))), false),
+        (compare_key("none", NotEqual, Value, With::Value(bytes("x"))), false),
         // Every key in the range must satisfy the compare.
-        (Compare { range_end: bytes("\0"), ..when("a", Equal, Version, With::Version(1)) }, true),
+        (
+            Compare {
+                range_end: bytes("\0"),
+                ..compare_key("a", Equal, Version, With::Version(1))
+            },
+            true,
+        ),
     ] {
         let description = format!("{compare:?}");
         let txn = TxnRequest { compare: vec![compare], ..TxnRequest::default() };
@@ -102,16 +113,16 @@ async fn writes_share_one_revision() {
     let before = server.put("old", "1").await;
     let ops = vec![get("old"), delete("none", ""), put("a", "1"), get("a"), delete("old", "")];
     let response = run(&server, ops).await.unwrap();
-    let now = before + 1;
-    assert_eq!(response.header.unwrap().revision, now);
-    assert_eq!(revisions(&response), [before, before, now, now, now]);
+    let after = before + 1;
+    assert_eq!(response.header.unwrap().revision, after);
+    assert_eq!(revisions(&response), [before, before, after, after, after]);
     let Some(Response::ResponseRange(read)) = &response.responses[3].response else {
         panic!("a get")
     };
     assert_eq!(text(&read.kvs[0].value), "1", "a transaction sees its own writes");
 
     let nothing = run(&server, vec![delete("none", "")]).await.unwrap();
-    assert_eq!((nothing.header.unwrap().revision, revisions(&nothing)), (now, vec![now]));
+    assert_eq!((nothing.header.unwrap().revision, revisions(&nothing)), (after, vec![after]));
     assert_eq!(nothing.responses.len(), 1);
 }
 
@@ -120,14 +131,14 @@ async fn rejects_duplicate_keys() {
     let server = EtcdTestServer::new().await;
     let invalid = Code::InvalidArgument;
     let rejected = run(&server, vec![put("a", "1"), put("a", "2")]).await;
-    assert_rejected(rejected, invalid, DUPLICATE);
+    assert_rejected(rejected, invalid, DUPLICATE_KEY_ERROR);
     assert_rejected(
         run(&server, vec![put("a/1", "1"), delete("a", "b")]).await,
         invalid,
-        DUPLICATE,
+        DUPLICATE_KEY_ERROR,
     );
     let rejected = run(&server, vec![put("a", "1"), nested(vec![put("a", "2")])]).await;
-    assert_rejected(rejected, invalid, DUPLICATE);
+    assert_rejected(rejected, invalid, DUPLICATE_KEY_ERROR);
     assert_eq!(server.get("a").await, None, "a refused transaction changes nothing");
     // Both branches may write the same key.
     let txn = TxnRequest {
@@ -147,11 +158,11 @@ async fn enforces_operation_limit() {
     assert_eq!(run(&server, gets(128)).await.unwrap().responses.len(), 128);
     let response = run(&server, deletes(128)).await.unwrap();
     assert_eq!((response.responses.len(), response.header.unwrap().revision), (128, 1));
-    assert_rejected(run(&server, gets(129)).await, Code::InvalidArgument, TOO_MANY);
+    assert_rejected(run(&server, gets(129)).await, Code::InvalidArgument, TOO_MANY_OPS_ERROR);
     // A nested transaction shares the limit with the outer list.
     assert!(run(&server, vec![nested(deletes(127))]).await.is_ok());
     let rejected = run(&server, vec![nested(gets(128))]).await;
-    assert_rejected(rejected, Code::InvalidArgument, TOO_MANY);
+    assert_rejected(rejected, Code::InvalidArgument, TOO_MANY_OPS_ERROR);
 }
 
 #[tokio::test]

@@ -43,15 +43,15 @@ async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PbftMember>, EtcdFron
         options.replica.machine.segment_bytes = 8 << 20;
         PbftMember::open(options).unwrap()
     };
-    let parties: Vec<_> = roster.members().iter().zip(1..).map(open).collect();
-    let (store, cluster) = (Arc::new(parties[0].store()), Arc::new(parties[0].cluster()));
-    (parties, EtcdFront::new(store, cluster, EtcdFrontOptions::default(), tasks).await.unwrap())
+    let members: Vec<_> = roster.members().iter().zip(1..).map(open).collect();
+    let (store, cluster) = (Arc::new(members[0].store()), Arc::new(members[0].cluster()));
+    (members, EtcdFront::new(store, cluster, EtcdFrontOptions::default(), tasks).await.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pbft_member_marks_responses_unverified() {
     let (directory, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
-    let (_parties, front) = start(&directory, &tasks).await;
+    let (_members, front) = start(&directory, &tasks).await;
     let connection = GrpcTestConnection::open(&front).await;
     let mut maintenance = MaintenanceClient::with_origin(connection.clone(), origin());
     let (headers, status, _) = maintenance.status(StatusRequest {}).await.unwrap().into_parts();
@@ -74,7 +74,7 @@ async fn pbft_member_marks_responses_unverified() {
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_store_rejects_unverified_by_default() {
     let (directory, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
-    let (_parties, front) = start(&directory, &tasks).await;
+    let (_members, front) = start(&directory, &tasks).await;
     let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
     let options =
         synod_etcd_store::EtcdStoreOptions::new([listener.address().unwrap().to_string()]);
@@ -82,7 +82,7 @@ async fn etcd_store_rejects_unverified_by_default() {
         .start(&ConnectionMetrics::default(), &tasks);
     let rejected = EtcdStore::connect(options.clone()).await.unwrap_err();
     assert!(
-        matches!(&rejected, Error::Unsupported { feature: what } if what.contains("Apps cannot run"))
+        matches!(&rejected, Error::Unsupported { feature } if feature.contains("Apps cannot run"))
     );
     EtcdStore::connect(synod_etcd_store::EtcdStoreOptions { allow_unverified: true, ..options })
         .await

@@ -34,9 +34,10 @@ struct TestWatchStream {
 impl TestWatchStream {
     fn open(server: &EtcdTestServer) -> Self {
         let (requests, receiver) = mpsc::unbounded_channel();
-        let sent = unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver)));
+        let request_stream =
+            unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver)));
         let mut client = server.watch();
-        let opening = tokio::spawn(async move { client.watch(Box::pin(sent)).await });
+        let opening = tokio::spawn(async move { client.watch(Box::pin(request_stream)).await });
         Self { requests, opening: Some(opening), responses: None }
     }
 
@@ -100,12 +101,12 @@ fn format_event(event: &Event) -> String {
     }
 }
 
-fn key(key: &str) -> WatchCreateRequest {
+fn watch_key(key: &str) -> WatchCreateRequest {
     WatchCreateRequest { key: bytes(key), ..WatchCreateRequest::default() }
 }
 
-fn all() -> WatchCreateRequest {
-    WatchCreateRequest { range_end: bytes("\0"), ..key("\0") }
+fn watch_all() -> WatchCreateRequest {
+    WatchCreateRequest { range_end: bytes("\0"), ..watch_key("\0") }
 }
 
 fn put_op(key: &str) -> RequestOp {
@@ -140,10 +141,10 @@ async fn multiplexes_watchers_on_one_stream() {
     let server = EtcdTestServer::new().await;
     server.put("a", "before").await;
     let mut stream = TestWatchStream::open(&server);
-    assert_eq!(stream.create_watcher(key("a")).await, 0);
-    let prefix = WatchCreateRequest { range_end: bytes("b0"), watch_id: 7, ..key("b/") };
+    assert_eq!(stream.create_watcher(watch_key("a")).await, 0);
+    let prefix = WatchCreateRequest { range_end: bytes("b0"), watch_id: 7, ..watch_key("b/") };
     assert_eq!(stream.create_watcher(prefix).await, 7);
-    assert_eq!(stream.create_watcher(key("c")).await, 1);
+    assert_eq!(stream.create_watcher(watch_key("c")).await, 1);
     assert_eq!(server.put("a", "1").await, 3);
     assert_eq!(stream.next_events(0, 1).await, ["3 a=1"]);
     server.put("b/x", "2").await;
@@ -161,10 +162,11 @@ async fn replays_history_before_new_events() {
         expected.push(format!("{revision} {}=v", n % 10));
     }
     let mut stream = TestWatchStream::open(&server);
-    let id = stream.create_watcher(WatchCreateRequest { start_revision: 2, ..all() }).await;
+    let id = stream.create_watcher(WatchCreateRequest { start_revision: 2, ..watch_all() }).await;
     expected.push(format!("{} x=new", server.put("x", "new").await));
     assert_eq!(stream.next_events(id, expected.len()).await, expected);
-    let id = stream.create_watcher(WatchCreateRequest { start_revision: 2, ..key("3") }).await;
+    let id =
+        stream.create_watcher(WatchCreateRequest { start_revision: 2, ..watch_key("3") }).await;
     let key_events: Vec<_> =
         expected.iter().filter(|line| line.ends_with(" 3=v")).cloned().collect();
     assert_eq!(stream.next_events(id, key_events.len()).await, key_events);
@@ -176,7 +178,7 @@ async fn replays_history_before_new_events() {
 async fn waits_for_future_start_revision() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    let id = stream.create_watcher(WatchCreateRequest { start_revision: 4, ..all() }).await;
+    let id = stream.create_watcher(WatchCreateRequest { start_revision: 4, ..watch_all() }).await;
     // A watcher gets no progress notification before its start revision.
     stream.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     for n in 2..6 {
@@ -204,7 +206,7 @@ async fn catch_up_during_writes_delivers_each_event_once() {
     let mut readers = Vec::new();
     while !writer.is_finished() && readers.len() < 40 {
         let mut stream = TestWatchStream::open(&server);
-        stream.create_watcher(WatchCreateRequest { start_revision: 2, ..all() }).await;
+        stream.create_watcher(WatchCreateRequest { start_revision: 2, ..watch_all() }).await;
         readers.push(tokio::spawn(async move { stream.next_events(0, 1001).await }));
     }
     let mut expected = writer.await.unwrap();
@@ -218,7 +220,7 @@ async fn catch_up_during_writes_delivers_each_event_once() {
 async fn sends_txn_in_one_response() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(all()).await;
+    stream.create_watcher(watch_all()).await;
     let success = (0..50).map(|n| put_op(&n.to_string())).collect();
     let txn = TxnRequest { success, ..TxnRequest::default() };
     server.kv().txn(txn).await.unwrap();
@@ -229,15 +231,18 @@ async fn sends_txn_in_one_response() {
 async fn rejects_invalid_watchers() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(WatchCreateRequest { watch_id: 7, ..key("a") }).await;
+    stream.create_watcher(WatchCreateRequest { watch_id: 7, ..watch_key("a") }).await;
     let duplicate = "mvcc: duplicate watch ID provided on the WatchStream";
     for (create, reason) in [
         (
-            WatchCreateRequest { start_revision: -1, ..key("a") },
+            WatchCreateRequest { start_revision: -1, ..watch_key("a") },
             "etcdserver: mvcc: required revision has been compacted",
         ),
-        (WatchCreateRequest { watch_id: 7, ..key("b") }, duplicate),
-        (WatchCreateRequest { range_end: bytes("a"), ..key("b") }, "mvcc: watcher range is empty"),
+        (WatchCreateRequest { watch_id: 7, ..watch_key("b") }, duplicate),
+        (
+            WatchCreateRequest { range_end: bytes("a"), ..watch_key("b") },
+            "mvcc: watcher range is empty",
+        ),
     ] {
         stream.send_create(create);
         let rejected = stream.next().await;
@@ -250,14 +255,17 @@ async fn rejects_invalid_watchers() {
 async fn cancel_stops_events_and_frees_id() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    let id = stream.create_watcher(WatchCreateRequest { watch_id: 7, ..key("a") }).await;
+    let id = stream.create_watcher(WatchCreateRequest { watch_id: 7, ..watch_key("a") }).await;
     let cancel = |watch_id| RequestUnion::CancelRequest(WatchCancelRequest { watch_id });
     stream.send(cancel(99));
     stream.send(cancel(id));
     let canceled = stream.next().await;
     assert!(canceled.canceled && !canceled.created && canceled.watch_id == id, "{canceled:?}");
     server.put("a", "1").await;
-    assert_eq!(stream.create_watcher(WatchCreateRequest { watch_id: 7, ..key("b") }).await, 7);
+    assert_eq!(
+        stream.create_watcher(WatchCreateRequest { watch_id: 7, ..watch_key("b") }).await,
+        7
+    );
     server.put("b", "2").await;
     assert_eq!(stream.next_events(7, 1).await, ["3 b=2"]);
 }
@@ -271,21 +279,27 @@ async fn cancels_watch_of_compacted_revision() {
     let compact = CompactionRequest { revision: 5, physical: false };
     server.kv().compact(compact).await.unwrap();
     let mut stream = TestWatchStream::open(&server);
-    let lost = stream.create_watcher(WatchCreateRequest { start_revision: 4, ..key("key") }).await;
+    let compacted_watcher =
+        stream.create_watcher(WatchCreateRequest { start_revision: 4, ..watch_key("key") }).await;
     let canceled = stream.next().await;
-    assert_eq!((canceled.watch_id, canceled.canceled, canceled.created), (lost, true, false));
+    assert_eq!(
+        (canceled.watch_id, canceled.canceled, canceled.created),
+        (compacted_watcher, true, false)
+    );
     assert_eq!(canceled.compact_revision, 5);
     // The compaction revision itself is still available.
-    let whole = stream.create_watcher(WatchCreateRequest { start_revision: 5, ..key("key") }).await;
-    assert_eq!(stream.next_events(whole, 2).await, ["5 key=3", "6 key=4"]);
+    let valid_watcher =
+        stream.create_watcher(WatchCreateRequest { start_revision: 5, ..watch_key("key") }).await;
+    assert_eq!(stream.next_events(valid_watcher, 2).await, ["5 key=3", "6 key=4"]);
 }
 
 #[tokio::test]
 async fn sends_prev_kv_on_request() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    let with = stream.create_watcher(WatchCreateRequest { prev_kv: true, ..key("key") }).await;
-    let without = stream.create_watcher(key("key")).await;
+    let with_prev =
+        stream.create_watcher(WatchCreateRequest { prev_kv: true, ..watch_key("key") }).await;
+    let without_prev = stream.create_watcher(watch_key("key")).await;
     server.put("key", "1").await;
     server.put("key", "2").await;
     delete(&server, "key").await;
@@ -295,11 +309,11 @@ async fn sends_prev_kv_on_request() {
         seen.extend(events(&response).into_iter().map(|event| (response.watch_id, event)));
     }
     let prev = |id: i64| -> Vec<_> {
-        let own = seen.iter().filter(|(watch_id, _)| *watch_id == id);
-        own.map(|(_, event)| event.prev_kv.as_ref().map(|kv| text(&kv.value))).collect()
+        let watcher_events = seen.iter().filter(|(watch_id, _)| *watch_id == id);
+        watcher_events.map(|(_, event)| event.prev_kv.as_ref().map(|kv| text(&kv.value))).collect()
     };
-    assert_eq!(prev(with), [None, Some("1".into()), Some("2".into())]);
-    assert_eq!(prev(without), [None, None, None]);
+    assert_eq!(prev(with_prev), [None, Some("1".into()), Some("2".into())]);
+    assert_eq!(prev(without_prev), [None, None, None]);
 }
 
 #[tokio::test]
@@ -307,8 +321,8 @@ async fn filtered_events_are_not_sent() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
     let filters = |filter: FilterType| vec![filter.into()];
-    let puts = WatchCreateRequest { filters: filters(FilterType::Nodelete), ..key("a") };
-    let deletes = WatchCreateRequest { filters: filters(FilterType::Noput), ..key("b") };
+    let puts = WatchCreateRequest { filters: filters(FilterType::Nodelete), ..watch_key("a") };
+    let deletes = WatchCreateRequest { filters: filters(FilterType::Noput), ..watch_key("b") };
     let (puts, deletes) = (stream.create_watcher(puts).await, stream.create_watcher(deletes).await);
     server.put("b", "1").await;
     server.put("a", "1").await;
@@ -326,7 +340,9 @@ async fn fragments_large_responses_on_request() {
         server.put(&n.to_string(), &"v".repeat(3000)).await;
     }
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(WatchCreateRequest { start_revision: 2, fragment: true, ..all() }).await;
+    stream
+        .create_watcher(WatchCreateRequest { start_revision: 2, fragment: true, ..watch_all() })
+        .await;
     let mut parts = Vec::new();
     while parts.iter().map(|part: &WatchResponse| part.events.len()).sum::<usize>() < 10 {
         parts.push(stream.next().await);
@@ -334,7 +350,7 @@ async fn fragments_large_responses_on_request() {
     let (last, others) = parts.split_last().unwrap();
     assert!(!last.fragment && others.len() == 3 && others.iter().all(|part| part.fragment));
     assert!(parts.iter().all(|part| part.encoded_len() <= 10_000));
-    stream.create_watcher(WatchCreateRequest { start_revision: 2, ..all() }).await;
+    stream.create_watcher(WatchCreateRequest { start_revision: 2, ..watch_all() }).await;
     assert_eq!(stream.next().await.events.len(), 10, "responses are not fragmented by default");
 }
 
@@ -342,7 +358,7 @@ async fn fragments_large_responses_on_request() {
 async fn progress_follows_earlier_events() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    let id = stream.create_watcher(key("mine")).await;
+    let id = stream.create_watcher(watch_key("mine")).await;
     server.put("mine", "1").await;
     let newest = server.put("other", "2").await;
     assert_eq!(stream.next_events(id, 1).await, ["2 mine=1"]);
@@ -355,7 +371,7 @@ async fn progress_follows_earlier_events() {
 async fn progress_is_never_ahead_of_events() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(all()).await;
+    stream.create_watcher(watch_all()).await;
     // Overflow the outbox while the client is not reading.
     let value = "v".repeat(1 << 20);
     for _ in 0..20 {
@@ -385,7 +401,7 @@ async fn reports_progress_after_empty_catch_up() {
     let server = EtcdTestServer::new().await;
     let newest = server.put("other", "1").await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(WatchCreateRequest { start_revision: 2, ..key("silent") }).await;
+    stream.create_watcher(WatchCreateRequest { start_revision: 2, ..watch_key("silent") }).await;
     assert_eq!(wait_for_progress(&mut stream, newest).await.watch_id, -1);
 }
 
@@ -397,9 +413,10 @@ async fn notifies_idle_watchers_of_progress() {
     };
     let server = EtcdTestServer::with_options(options).await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(key("silent")).await;
-    let id =
-        stream.create_watcher(WatchCreateRequest { progress_notify: true, ..key("mine") }).await;
+    stream.create_watcher(watch_key("silent")).await;
+    let id = stream
+        .create_watcher(WatchCreateRequest { progress_notify: true, ..watch_key("mine") })
+        .await;
     let newest = server.put("other", "1").await;
     loop {
         let response = stream.next().await;
@@ -416,9 +433,9 @@ async fn notifies_idle_watchers_of_progress() {
 async fn slow_client_catches_up_without_blocking_others() {
     let server = EtcdTestServer::new().await;
     let mut slow = TestWatchStream::open(&server);
-    let slow_id = slow.create_watcher(all()).await;
+    let slow_id = slow.create_watcher(watch_all()).await;
     let mut quick = TestWatchStream::open(&server);
-    let quick_id = quick.create_watcher(all()).await;
+    let quick_id = quick.create_watcher(watch_all()).await;
     // Overflow the slow client's outbox.
     let value = "v".repeat(1 << 20);
     for revision in 2..22 {
@@ -438,7 +455,7 @@ async fn slow_client_catches_up_without_blocking_others() {
 async fn compaction_leaves_no_gap_for_slow_client() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(all()).await;
+    stream.create_watcher(watch_all()).await;
     let value = "v".repeat(1 << 20);
     for _ in 0..20 {
         server.put("key", &value).await;
@@ -465,9 +482,9 @@ async fn disconnects_leak_no_watchers() {
     let server = EtcdTestServer::new().await;
     for n in 0..300 {
         let mut stream = TestWatchStream::open(&server);
-        let from = i64::from(n % 3);
+        let start_revision = i64::from(n % 3);
         (0..10)
-            .for_each(|_| stream.send_create(WatchCreateRequest { start_revision: from, ..all() }));
+            .for_each(|_| stream.send_create(WatchCreateRequest { start_revision, ..watch_all() }));
         match n % 5 {
             0 => {}
             1 => drop(stream.next().await),
@@ -486,7 +503,7 @@ async fn disconnects_leak_no_watchers() {
 async fn watch_ends_on_disconnect_or_store_shutdown() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(all()).await;
+    stream.create_watcher(watch_all()).await;
     // Drop the sender, which ends the request stream. Events must still arrive.
     stream.requests = mpsc::unbounded_channel().0;
     server.put("key", "value").await;
@@ -495,7 +512,7 @@ async fn watch_ends_on_disconnect_or_store_shutdown() {
     server.wait_for_watchers(0).await;
 
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(all()).await;
+    stream.create_watcher(watch_all()).await;
     server.stop_member().await;
     assert_eq!(stream.message().await.unwrap_err().message(), "etcdserver: server stopped");
 }
@@ -504,7 +521,7 @@ async fn watch_ends_on_disconnect_or_store_shutdown() {
 async fn streams_end_on_shutdown() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(all()).await;
+    stream.create_watcher(watch_all()).await;
     let mut health = HealthClient::with_origin(server.connect().await, origin());
     let mut health = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
     assert_eq!(health.message().await.unwrap().unwrap().status, 1);
@@ -526,7 +543,7 @@ async fn streams_end_on_shutdown() {
 async fn counts_stream_as_handled_when_it_ends() {
     let server = EtcdTestServer::new().await;
     let mut stream = TestWatchStream::open(&server);
-    stream.create_watcher(all()).await;
+    stream.create_watcher(watch_all()).await;
     let labels = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
     let page = fetch(&server, "GET", "/metrics").await;
     assert!(page.contains(&format!("grpc_server_started_total{{{labels}}} 1\n")), "{page}");

@@ -65,7 +65,7 @@ fn table_covers_every_method_and_field() {
     for service in DescriptorPool::decode(DESCRIPTORS).unwrap().services() {
         for method in service.methods() {
             let call = format!("{}/{}", service.full_name(), method.name());
-            let cases: Vec<_> = cases.iter().filter(|case| case.call == call).collect();
+            let cases: Vec<_> = cases.iter().filter(|case| case.method == call).collect();
             if cases.is_empty() {
                 missing.push(call);
             } else if cases.iter().any(|case| case.required != RequiredPermission::Root) {

@@ -24,9 +24,9 @@ use RequiredPermission::{AnyUser, OnlyUser, Public, Read, ReadWrite, Root, Write
 #[derive(Clone, Debug)]
 pub(super) struct PermissionCase {
     /// The gRPC method, as `service/method`.
-    pub(super) call: &'static str,
+    pub(super) method: &'static str,
     /// The JSON API path, if the method has one.
-    pub(super) path: Option<&'static str>,
+    pub(super) json_path: Option<&'static str>,
     /// The request as JSON.
     pub(super) request: Value,
     pub(super) required: RequiredPermission,
@@ -90,20 +90,20 @@ pub(super) fn cases() -> Vec<PermissionCase> {
         (json!({"name": b64("a/q"), "lease": 1}), ReadWrite),
         (json!({"name": b64("a/q"), "lease": 2}), Root),
     ];
-    let observed = || -> MethodCases {
+    let observer_cases = || -> MethodCases {
         vec![(json!({"name": b64("a/e")}), Read), (json!({"name": b64("z/e")}), Root)]
     };
     let leader = |key, lease| json!({"leader": {"key": b64(key), "rev": 1, "lease": lease}});
-    let named = |field: &str| {
+    let own_name_cases = |field: &str| {
         vec![
             (json!({field: "reads"}), OnlyUser("reads")),
             (json!({field: "writes"}), OnlyUser("writes")),
         ]
     };
-    let all = |required| vec![(json!({}), required)];
+    let empty_request = |required| vec![(json!({}), required)];
 
     let calls: Vec<(&str, &str, MethodCases)> = vec![
-        ("etcdserverpb.KV/Compact", "kv/compaction", all(Root)),
+        ("etcdserverpb.KV/Compact", "kv/compaction", empty_request(Root)),
         ("etcdserverpb.KV/DeleteRange", "kv/deleterange", deletes),
         ("etcdserverpb.KV/Put", "kv/put", puts),
         ("etcdserverpb.KV/Range", "kv/range", reads()),
@@ -113,7 +113,7 @@ pub(super) fn cases() -> Vec<PermissionCase> {
         ("etcdserverpb.Lease/LeaseGrant", "lease/grant", vec![(json!({"TTL": 60}), AnyUser)]),
         // As in etcd, any user may renew a lease.
         ("etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", vec![(json!({"ID": 2}), AnyUser)]),
-        ("etcdserverpb.Lease/LeaseLeases", "lease/leases", all(AnyUser)),
+        ("etcdserverpb.Lease/LeaseLeases", "lease/leases", empty_request(AnyUser)),
         (
             "etcdserverpb.Lease/LeaseRevoke",
             "lease/revoke",
@@ -128,11 +128,11 @@ pub(super) fn cases() -> Vec<PermissionCase> {
                 (json!({"ID": 2, "keys": true}), Root),
             ],
         ),
-        ("etcdserverpb.Cluster/MemberAdd", "cluster/member/add", all(Root)),
-        ("etcdserverpb.Cluster/MemberList", "cluster/member/list", all(AnyUser)),
-        ("etcdserverpb.Cluster/MemberPromote", "cluster/member/promote", all(Root)),
-        ("etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", all(Root)),
-        ("etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", all(Root)),
+        ("etcdserverpb.Cluster/MemberAdd", "cluster/member/add", empty_request(Root)),
+        ("etcdserverpb.Cluster/MemberList", "cluster/member/list", empty_request(AnyUser)),
+        ("etcdserverpb.Cluster/MemberPromote", "cluster/member/promote", empty_request(Root)),
+        ("etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", empty_request(Root)),
+        ("etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", empty_request(Root)),
         (
             "etcdserverpb.Maintenance/Alarm",
             "maintenance/alarm",
@@ -142,13 +142,17 @@ pub(super) fn cases() -> Vec<PermissionCase> {
                 (json!({"action": "DEACTIVATE"}), Root),
             ],
         ),
-        ("etcdserverpb.Maintenance/Defragment", "maintenance/defragment", all(Root)),
-        ("etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", all(Root)),
-        ("etcdserverpb.Maintenance/Hash", "maintenance/hash", all(Root)),
-        ("etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", all(Root)),
-        ("etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", all(Root)),
-        ("etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", all(Root)),
-        ("etcdserverpb.Maintenance/Status", "maintenance/status", all(AnyUser)),
+        ("etcdserverpb.Maintenance/Defragment", "maintenance/defragment", empty_request(Root)),
+        ("etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", empty_request(Root)),
+        ("etcdserverpb.Maintenance/Hash", "maintenance/hash", empty_request(Root)),
+        ("etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", empty_request(Root)),
+        (
+            "etcdserverpb.Maintenance/MoveLeader",
+            "maintenance/transfer-leadership",
+            empty_request(Root),
+        ),
+        ("etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", empty_request(Root)),
+        ("etcdserverpb.Maintenance/Status", "maintenance/status", empty_request(AnyUser)),
         ("v3lockpb.Lock/Lock", "lock/lock", queues.clone()),
         (
             "v3lockpb.Lock/Unlock",
@@ -156,8 +160,8 @@ pub(super) fn cases() -> Vec<PermissionCase> {
             vec![(json!({"key": b64("a/1")}), Write), (json!({"key": b64("z")}), Root)],
         ),
         ("v3electionpb.Election/Campaign", "election/campaign", queues),
-        ("v3electionpb.Election/Leader", "election/leader", observed()),
-        ("v3electionpb.Election/Observe", "election/observe", observed()),
+        ("v3electionpb.Election/Leader", "election/leader", observer_cases()),
+        ("v3electionpb.Election/Observe", "election/observe", observer_cases()),
         (
             "v3electionpb.Election/Proclaim",
             "election/proclaim",
@@ -172,36 +176,36 @@ pub(super) fn cases() -> Vec<PermissionCase> {
             "election/resign",
             vec![(leader("a/1", 2), ReadWrite), (leader("z", 2), Root)],
         ),
-        ("grpc.health.v1.Health/Check", "", all(Public)),
-        ("grpc.health.v1.Health/Watch", "", all(Public)),
-        ("etcdserverpb.Auth/Authenticate", "auth/authenticate", all(Public)),
-        ("etcdserverpb.Auth/AuthEnable", "auth/enable", all(Root)),
-        ("etcdserverpb.Auth/AuthStatus", "auth/status", all(Root)),
-        ("etcdserverpb.Auth/RoleAdd", "auth/role/add", all(Root)),
-        ("etcdserverpb.Auth/RoleDelete", "auth/role/delete", all(Root)),
-        ("etcdserverpb.Auth/RoleGet", "auth/role/get", named("role")),
-        ("etcdserverpb.Auth/RoleGrantPermission", "auth/role/grant", all(Root)),
-        ("etcdserverpb.Auth/RoleList", "auth/role/list", all(Root)),
-        ("etcdserverpb.Auth/RoleRevokePermission", "auth/role/revoke", all(Root)),
+        ("grpc.health.v1.Health/Check", "", empty_request(Public)),
+        ("grpc.health.v1.Health/Watch", "", empty_request(Public)),
+        ("etcdserverpb.Auth/Authenticate", "auth/authenticate", empty_request(Public)),
+        ("etcdserverpb.Auth/AuthEnable", "auth/enable", empty_request(Root)),
+        ("etcdserverpb.Auth/AuthStatus", "auth/status", empty_request(Root)),
+        ("etcdserverpb.Auth/RoleAdd", "auth/role/add", empty_request(Root)),
+        ("etcdserverpb.Auth/RoleDelete", "auth/role/delete", empty_request(Root)),
+        ("etcdserverpb.Auth/RoleGet", "auth/role/get", own_name_cases("role")),
+        ("etcdserverpb.Auth/RoleGrantPermission", "auth/role/grant", empty_request(Root)),
+        ("etcdserverpb.Auth/RoleList", "auth/role/list", empty_request(Root)),
+        ("etcdserverpb.Auth/RoleRevokePermission", "auth/role/revoke", empty_request(Root)),
         (
             "etcdserverpb.Auth/UserAdd",
             "auth/user/add",
             vec![(json!({"name": "new", "options": {"no_password": true}}), Root)],
         ),
-        ("etcdserverpb.Auth/UserChangePassword", "auth/user/changepw", all(Root)),
-        ("etcdserverpb.Auth/UserDelete", "auth/user/delete", all(Root)),
-        ("etcdserverpb.Auth/UserGet", "auth/user/get", named("name")),
-        ("etcdserverpb.Auth/UserGrantRole", "auth/user/grant", all(Root)),
-        ("etcdserverpb.Auth/UserList", "auth/user/list", all(Root)),
-        ("etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", all(Root)),
+        ("etcdserverpb.Auth/UserChangePassword", "auth/user/changepw", empty_request(Root)),
+        ("etcdserverpb.Auth/UserDelete", "auth/user/delete", empty_request(Root)),
+        ("etcdserverpb.Auth/UserGet", "auth/user/get", own_name_cases("name")),
+        ("etcdserverpb.Auth/UserGrantRole", "auth/user/grant", empty_request(Root)),
+        ("etcdserverpb.Auth/UserList", "auth/user/list", empty_request(Root)),
+        ("etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", empty_request(Root)),
         // This must come last, because root's call disables authentication.
-        ("etcdserverpb.Auth/AuthDisable", "auth/disable", all(Root)),
+        ("etcdserverpb.Auth/AuthDisable", "auth/disable", empty_request(Root)),
     ];
     let cases = calls.into_iter().flat_map(|(call, path, requests)| {
         let path = Some(path).filter(|path| !path.is_empty());
         requests.into_iter().map(move |(request, required)| PermissionCase {
-            call,
-            path,
+            method: call,
+            json_path: path,
             request,
             required,
         })
