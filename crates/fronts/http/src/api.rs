@@ -44,11 +44,11 @@ pub struct AdminDependencies {
     pub cluster: ClusterApi,
     pub daemon_info: DaemonInfo,
     /// Returns the configuration objects that the gateway currently rejects.
-    pub rejected: Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync>,
+    pub rejected_objects: Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync>,
     /// Returns per-service request statistics since the daemon started.
     pub request_stats: Arc<dyn Fn() -> TrafficTotals + Send + Sync>,
     /// Reads the instances' resource usage.
-    pub usages: UsageReader,
+    pub usage_reader: UsageReader,
     /// Connection metrics of all fronts.
     pub connections: ConnectionMetrics,
     /// Whether the daemon honours requests to exit after its last app is removed.
@@ -60,7 +60,7 @@ pub struct AdminDependencies {
 /// The admin API. Clones share state.
 #[derive(Clone)]
 pub struct AdminApi {
-    shared: Arc<AdminState>,
+    state: Arc<AdminState>,
 }
 
 struct AdminState {
@@ -86,62 +86,62 @@ impl AdminApi {
             tasks.clone(),
         );
         let (shutdown, is_exiting) = Default::default();
-        Self { shared: Arc::new(AdminState { deps, tasks, app, shutdown, is_exiting }) }
+        Self { state: Arc::new(AdminState { deps, tasks, app, shutdown, is_exiting }) }
     }
 
     /// Waits until a client requests shutdown. Cancel safe.
     pub async fn shutdown_requested(&self) {
-        self.shared.shutdown.notified().await;
+        self.state.shutdown.notified().await;
     }
 
     /// Returns the app API, whose routes this API also serves.
     #[must_use]
     pub fn app_api(&self) -> &AppApi {
-        &self.shared.app
+        &self.state.app
     }
 
     pub(crate) fn deps(&self) -> &AdminDependencies {
-        &self.shared.deps
+        &self.state.deps
     }
 
     pub(crate) fn request_shutdown(&self) {
-        self.shared.shutdown.notify_one();
+        self.state.shutdown.notify_one();
     }
 
     pub(crate) fn is_exiting(&self) -> &RwLock<bool> {
-        &self.shared.is_exiting
+        &self.state.is_exiting
     }
 
     pub(crate) fn addresses(&self) -> &AddressStore {
-        &self.shared.deps.addresses
+        &self.state.deps.addresses
     }
 
-    pub(crate) fn rejected(&self) -> Vec<RejectedObject> {
-        (self.shared.deps.rejected)()
+    pub(crate) fn rejected_objects(&self) -> Vec<RejectedObject> {
+        (self.state.deps.rejected_objects)()
     }
 
     pub(crate) fn request_stats(&self) -> TrafficTotals {
-        (self.shared.deps.request_stats)()
+        (self.state.deps.request_stats)()
     }
 
-    pub(crate) fn usages(&self) -> &UsageReader {
-        &self.shared.deps.usages
+    pub(crate) fn usage_reader(&self) -> &UsageReader {
+        &self.state.deps.usage_reader
     }
 
     pub(crate) fn connections(&self) -> &ConnectionMetrics {
-        &self.shared.deps.connections
+        &self.state.deps.connections
     }
 
     pub(crate) fn cluster(&self) -> &dyn Cluster {
-        self.shared.deps.cluster.cluster()
+        self.state.deps.cluster.cluster()
     }
 
     pub(crate) fn exits_when_idle(&self) -> bool {
-        self.shared.deps.exits_when_idle
+        self.state.deps.exits_when_idle
     }
 
     pub(crate) fn store(&self) -> &dyn Store {
-        &*self.shared.deps.store
+        &*self.state.deps.store
     }
 
     pub(crate) fn keyspaces(&self) -> &AppKeyspaces {
@@ -157,48 +157,52 @@ impl AdminApi {
     }
 
     pub(crate) fn jobs(&self) -> &Jobs {
-        &self.shared.deps.jobs
+        &self.state.deps.jobs
     }
 
     pub(crate) fn subscriptions(&self) -> &Subscriptions {
-        &self.shared.deps.subscriptions
+        &self.state.deps.subscriptions
     }
 
     pub(crate) fn sagas(&self) -> &Sagas {
-        &self.shared.deps.sagas
+        &self.state.deps.sagas
     }
 
     pub(crate) fn environments(&self) -> &EnvironmentStore {
-        &self.shared.deps.environments
+        &self.state.deps.environments
     }
 
     /// Returns a `Jobs` handle that uses the caller's environment, if the request included one.
-    pub(crate) fn jobs_for(&self, caller: Option<SuppliedEnvironment>) -> Result<Jobs, Problem> {
-        let Some(environment) = caller else {
+    pub(crate) fn jobs_for(
+        &self,
+        caller_env: Option<SuppliedEnvironment>,
+    ) -> Result<Jobs, Problem> {
+        let Some(environment) = caller_env else {
             return Ok(self.jobs().on_node(&self.daemon_info().node));
         };
-        let call = self.environments().caller(&self.daemon_info().node, environment);
-        let call = call.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
-        Ok(self.jobs().with_caller(Arc::new(call)))
+        let caller = self.environments().caller(&self.daemon_info().node, environment);
+        let caller =
+            caller.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
+        Ok(self.jobs().with_caller(Arc::new(caller)))
     }
 
     pub(crate) fn registry(&self) -> &Registry {
-        &self.shared.deps.registry
+        &self.state.deps.registry
     }
 
     pub(crate) fn logs(&self) -> &LogReader {
-        &self.shared.deps.logs
+        &self.state.deps.logs
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
-        &self.shared.deps.telemetry
+        &self.state.deps.telemetry
     }
 
     pub(crate) fn daemon_info(&self) -> &DaemonInfo {
-        &self.shared.deps.daemon_info
+        &self.state.deps.daemon_info
     }
 
     pub(crate) fn tasks(&self) -> &Tasks {
-        &self.shared.tasks
+        &self.state.tasks
     }
 }

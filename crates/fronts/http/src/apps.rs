@@ -29,20 +29,20 @@ async fn validate_apply(
     api: &AdminApi,
     body: ApplyBody,
 ) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
-    let (apply, caller) = app_body::validate(body, api.environments().daemon_environment())?;
+    let (apply, caller_env) = app_body::validate(body, api.environments().daemon_environment())?;
     let checked = check_users(&apply.app)
         .await
         .and_then(|()| api.subscriptions().check_store_support(&apply.app));
     checked.map_err(|reason| Problem::new(ProblemKind::Unsupported, reason))?;
-    Ok((apply, caller))
+    Ok((apply, caller_env))
 }
 
 pub(crate) async fn plan(
     State(api): State<AdminApi>,
     JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
-    let (apply, caller) = validate_apply(&api, body).await?;
-    let mut plan = api.jobs_for(caller)?.plan(&apply).await?;
+    let (apply, caller_env) = validate_apply(&api, body).await?;
+    let mut plan = api.jobs_for(caller_env)?.plan(&apply).await?;
     plan.notes = notes(&api, &apply.app).await;
     Ok(Json(plan))
 }
@@ -55,7 +55,7 @@ pub(crate) async fn apply(
     State(api): State<AdminApi>,
     JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
-    let (apply, caller) = validate_apply(&api, body).await?;
+    let (apply, caller_env) = validate_apply(&api, body).await?;
     let is_exiting = api.is_exiting().read().await;
     if *is_exiting {
         // Respond only once a new daemon can be started, so that the client's retry works.
@@ -74,7 +74,7 @@ pub(crate) async fn apply(
         }
     }
     let notes = notes(&api, &apply.app).await;
-    let plan = ApplyPlan { notes, ..api.jobs_for(caller)?.apply(&apply).await? };
+    let plan = ApplyPlan { notes, ..api.jobs_for(caller_env)?.apply(&apply).await? };
     // Start new subscriptions before responding, so that they receive every event published
     // afterwards.
     api.subscriptions().activate(&apply.app).await?;

@@ -10,7 +10,7 @@ use synod_task::TaskKind;
 use crate::api::AdminApi;
 
 pub(crate) async fn health(State(api): State<AdminApi>) -> Json<DaemonHealth> {
-    Json(DaemonHealth { info: api.daemon_info().clone(), rejected: api.rejected() })
+    Json(DaemonHealth { info: api.daemon_info().clone(), rejected: api.rejected_objects() })
 }
 
 pub(crate) async fn version(State(api): State<AdminApi>) -> Json<VersionResponse> {

@@ -16,9 +16,9 @@ use crate::usage;
 
 pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Problem> {
     let mut page = MetricsPage::default();
-    let served = api.request_stats();
-    let usage = usage::read(&api, None, &served).await?;
-    write_requests(&mut page, &served.services);
+    let traffic = api.request_stats();
+    let usage = usage::read(&api, None, &traffic).await?;
+    write_requests(&mut page, &traffic.services);
     write_instances(&mut page, &usage);
     work::write(&mut page, &api, &usage).await;
     write_store(&mut page, &api).await?;
@@ -27,10 +27,10 @@ pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Proble
     Ok(([(CONTENT_TYPE, MetricsPage::CONTENT_TYPE)], page.into_text()).into_response())
 }
 
-fn write_requests(page: &mut MetricsPage, served: &[RouteStats]) {
+fn write_requests(page: &mut MetricsPage, traffic: &[RouteStats]) {
     let name = "synod_requests_total";
     page.family(name, "counter", "Requests through the gateway and services' addresses.");
-    for stats in served {
+    for stats in traffic {
         for (status, count) in &stats.responses {
             let status = match status % 100 {
                 // A status of x99 stands for all statuses of its class that have no counter of
@@ -43,7 +43,7 @@ fn write_requests(page: &mut MetricsPage, served: &[RouteStats]) {
     }
     let name = "synod_request_duration_seconds";
     page.family(name, "histogram", "Time until the start of the response.");
-    for stats in served {
+    for stats in traffic {
         let bounds = LATENCY_BOUNDS_US.map(seconds);
         page.histogram(name, &labels(stats), bounds, &stats.latencies, seconds(stats.sum_us));
     }
@@ -51,9 +51,9 @@ fn write_requests(page: &mut MetricsPage, served: &[RouteStats]) {
 
 /// Returns the labels. App and service are empty for requests that reached no service, and the
 /// route is empty for requests to a service address.
-fn labels(served: &RouteStats) -> [(&'static str, &str); 3] {
-    let (app, service) = served.service.split_once('/').unwrap_or_default();
-    [("app", app), ("service", service), ("route", &served.route)]
+fn labels(traffic: &RouteStats) -> [(&'static str, &str); 3] {
+    let (app, service) = traffic.service.split_once('/').unwrap_or_default();
+    [("app", app), ("service", service), ("route", &traffic.route)]
 }
 
 fn write_instances(page: &mut MetricsPage, usage: &UsageSnapshot) {
@@ -107,8 +107,8 @@ async fn write_store(page: &mut MetricsPage, api: &AdminApi) -> Result<(), Error
     page.gauge("synod_store_keys", "Number of Synod's internal keys.", stats.keys);
     let bytes = stats.live_bytes + stats.history_bytes;
     page.gauge("synod_store_bytes", "Size of the internal keys and their history.", bytes);
-    if let Some(measured) = cluster.metrics() {
-        let (name, syncs) = ("synod_store_sync_duration_seconds", measured.log_syncs);
+    if let Some(metrics) = cluster.metrics() {
+        let (name, syncs) = ("synod_store_sync_duration_seconds", metrics.log_syncs);
         page.family(name, "histogram", "Duration of log syncs.");
         let bounds = DurationHistogram::BOUNDS.map(|bound| bound.as_secs_f64());
         page.histogram(name, &[], bounds, &syncs.counts, syncs.sum.as_secs_f64());

@@ -70,10 +70,10 @@ fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     let mut all: Vec<_> = admin.iter().flat_map(|table| table(schemas)).collect();
     for operation in synod_app::operations(schemas) {
         all.push(operation.clone().nested("/v1/apps/{app}", "admin_"));
-        let mut own = operation.nested("/v1", "");
-        own.set("servers", server("The app API, at `$SYNOD_URL`.", "http://127.0.0.1"));
-        own.set("security", json!([{ "instanceToken": [] }]));
-        all.push(own);
+        let mut app_operation = operation.nested("/v1", "");
+        app_operation.set("servers", server("The app API, at `$SYNOD_URL`.", "http://127.0.0.1"));
+        app_operation.set("security", json!([{ "instanceToken": [] }]));
+        all.push(app_operation);
     }
     all
 }

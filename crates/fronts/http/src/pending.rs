@@ -37,9 +37,9 @@ pub async fn change_notes(
     sagas: &Sagas,
     app: &App,
 ) -> Vec<String> {
-    let before = jobs.app(&app.name).await.ok();
-    let events = subscriptions.update_notes(before.as_ref(), app).await;
-    let sagas = affected_sagas(subscriptions, sagas, before.as_ref(), app).await;
+    let old_app = jobs.app(&app.name).await.ok();
+    let events = subscriptions.update_notes(old_app.as_ref(), app).await;
+    let sagas = affected_sagas(subscriptions, sagas, old_app.as_ref(), app).await;
     [
         events.unwrap_or_else(|error| vec![format!("cannot check for pending events: {error}")]),
         sagas.unwrap_or_else(|error| vec![format!("cannot check for unfinished sagas: {error}")]),
@@ -50,23 +50,23 @@ pub async fn change_notes(
 async fn affected_sagas(
     subscriptions: &Subscriptions,
     sagas: &Sagas,
-    before: Option<&App>,
-    now: &App,
+    old_app: Option<&App>,
+    new_app: &App,
 ) -> Result<Vec<String>, SagaError> {
     // Most deploys affect no saga, and need not read them all.
-    let is_harmless = before.is_some_and(|before| {
-        before.services.keys().all(|name| now.services.contains_key(name))
-            && before.sagas.iter().all(|(name, saga)| now.sagas.get(name) == Some(saga))
+    let is_harmless = old_app.is_some_and(|old_app| {
+        old_app.services.keys().all(|name| new_app.services.contains_key(name))
+            && old_app.sagas.iter().all(|(name, saga)| new_app.sagas.get(name) == Some(saga))
     });
     let keyspaces = subscriptions.keyspaces();
-    if is_harmless || !keyspaces.exists(&now.name).await? {
+    if is_harmless || !keyspaces.exists(&new_app.name).await? {
         return Ok(Vec::new());
     }
-    let keyspace = keyspaces.get_or_create(&now.name).await?;
+    let keyspace = keyspaces.get_or_create(&new_app.name).await?;
     let (running, backlog) = (sagas.running(keyspace).await?, sagas.backlog(keyspace).await?);
-    let mut notes = saga_notes::missing_services(&running, &backlog, now);
-    if let Some(before) = before {
-        notes.extend(saga_notes::changed_definitions(&running, &backlog, before, now));
+    let mut notes = saga_notes::missing_services(&running, &backlog, new_app);
+    if let Some(old_app) = old_app {
+        notes.extend(saga_notes::changed_definitions(&running, &backlog, old_app, new_app));
     }
     Ok(notes)
 }

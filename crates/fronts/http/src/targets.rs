@@ -56,8 +56,8 @@ fn http_endpoints(instance: &Registration) -> Vec<(Registration, SocketAddr)> {
 }
 
 async fn probe((instance, address): (Registration, SocketAddr)) -> Option<PrometheusTarget> {
-    let offers = tokio::time::timeout(PROBE_TIMEOUT, serves_metrics(address)).await;
-    (offers == Ok(Some(true))).then(|| PrometheusTarget::new(&instance, address))
+    let has_metrics = tokio::time::timeout(PROBE_TIMEOUT, serves_metrics(address)).await;
+    (has_metrics == Ok(Some(true))).then(|| PrometheusTarget::new(&instance, address))
 }
 
 impl PrometheusTarget {

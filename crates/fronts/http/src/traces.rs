@@ -58,7 +58,7 @@ pub(crate) async fn show(
         let query = LogQuery { trace: Some(id), limit: TRACE_LOGS_MAX, ..LogQuery::default() };
         Ok(Some((trace, telemetry.logs(&query)?.logs)))
     });
-    let TelemetryJson(TelemetryResult { data, retained: kept }) = found.await?;
+    let TelemetryJson(TelemetryResult { data, retained }) = found.await?;
     let Some((trace, logs)) = data else {
         let detail =
             format!("there is no trace {id}: it has no span yet, was not sampled, or has expired");
@@ -67,10 +67,7 @@ pub(crate) async fn show(
     let printed = synod_correlate::trace_lines(api.logs(), &trace).await.map_err(|error| {
         Problem::new(ProblemKind::Internal, format!("failed to read the logs: {error}"))
     })?;
-    Ok(TelemetryJson(TelemetryResult {
-        data: TraceDetails { trace, logs, printed },
-        retained: kept,
-    }))
+    Ok(TelemetryJson(TelemetryResult { data: TraceDetails { trace, logs, printed }, retained }))
 }
 
 pub(crate) async fn logs(
@@ -118,7 +115,7 @@ pub(crate) async fn timeline(
 /// Runs `query` on a blocking thread, since it reads from disk.
 async fn run_query<T: Send + 'static>(
     api: &AdminApi,
-    share: SignalKind,
+    signal: SignalKind,
     query: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
 ) -> Result<TelemetryJson<T>, Problem> {
     let permit = api.app_api().wait_permit()?;
@@ -127,7 +124,7 @@ async fn run_query<T: Send + 'static>(
         let _permit = permit;
         Ok(TelemetryResult {
             data: query(&telemetry)?,
-            retained: telemetry.usage_with_oldest_of(share),
+            retained: telemetry.usage_with_oldest_of(signal),
         })
     });
     match task.await {

@@ -23,9 +23,9 @@ pub(crate) async fn usage(
 pub(crate) async fn read(
     api: &AdminApi,
     app_filter: Option<&str>,
-    served: &TrafficTotals,
+    traffic: &TrafficTotals,
 ) -> Result<UsageSnapshot, Problem> {
-    let reader = api.usages().clone();
+    let reader = api.usage_reader().clone();
     let read = tokio::task::spawn_blocking(move || reader.read()).await;
     let (sampled_at, running) = read.map_err(std::io::Error::other).flatten().map_err(|error| {
         Problem::new(ProblemKind::Internal, format!("failed to read instance usage: {error}"))
@@ -47,14 +47,14 @@ pub(crate) async fn read(
             let name = format!("{app}/{}", service.name);
             let latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
             let mut sum = RouteStats { latencies, ..RouteStats::default() };
-            served
+            traffic
                 .services
                 .iter()
                 .filter(|entry| entry.service == name)
                 .for_each(|entry| sum.add(entry));
             let instances = service.instances.iter().filter(|report| is_alive(report));
             let instances = instances.map(|report| {
-                instance_use(report, running.get(&(&*app, &*report.instance.id)).copied())
+                instance_usage(report, running.get(&(&*app, &*report.instance.id)).copied())
             });
             services.push(ServiceUsage {
                 requests: sum.requests(),
@@ -70,13 +70,13 @@ pub(crate) async fn read(
         at_ms: since_epoch_ms(
             SystemTime::now().checked_sub(sampled_at.elapsed()).unwrap_or(UNIX_EPOCH),
         ),
-        counted_ms: since_epoch_ms(served.updated_at),
+        counted_ms: since_epoch_ms(traffic.updated_at),
         latency_bounds_us: LATENCY_BOUNDS_US.to_vec(),
         services,
     })
 }
 
-fn instance_use(report: &InstanceReport, running: Option<&InstanceUsage>) -> InstanceUsageReport {
+fn instance_usage(report: &InstanceReport, running: Option<&InstanceUsage>) -> InstanceUsageReport {
     let usage = running.map(|running| running.usage);
     InstanceUsageReport {
         instance: report.instance.id.clone(),

@@ -19,9 +19,8 @@ fn checked_member((id, checked): (MemberId, HealthCheckResult)) -> CheckedMember
 }
 
 fn member_health(health: synod_store::MemberHealth, clock_offset_ms: i64) -> MemberHealthReport {
-    let end = |synod_store::CertificateExpiry { purpose, expires_at: ends }| CertificateExpiry {
-        purpose,
-        expires_at: ends,
+    let to_api_expiry = |synod_store::CertificateExpiry { purpose, expires_at }| {
+        CertificateExpiry { purpose, expires_at }
     };
     MemberHealthReport {
         version: health.version,
@@ -39,7 +38,7 @@ fn member_health(health: synod_store::MemberHealth, clock_offset_ms: i64) -> Mem
             size_bytes: disk.size,
             needed_bytes: disk.needed,
         }),
-        certificates: health.certificates.into_iter().map(end).collect(),
+        certificates: health.certificates.into_iter().map(to_api_expiry).collect(),
         has_authority: health.has_authority,
         refused: health.rejected.iter().map(ToString::to_string).collect(),
         diverged: health.diverged.iter().map(ToString::to_string).collect(),

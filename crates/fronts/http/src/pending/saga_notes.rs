@@ -21,11 +21,11 @@ pub(super) fn pending(running: &[RunningSaga], backlog: &TriggerBacklog) -> Vec<
 pub(super) fn missing_services(
     running: &[RunningSaga],
     backlog: &TriggerBacklog,
-    now: &App,
+    new_app: &App,
 ) -> Vec<String> {
     let needed = running.iter().map(|saga| &saga.services).chain(backlog.services.values());
     let missing: BTreeSet<_> =
-        needed.flatten().filter(|name| !now.services.contains_key(*name)).collect();
+        needed.flatten().filter(|name| !new_app.services.contains_key(*name)).collect();
     let note = |service: &String| {
         let callers = running.iter().filter(|saga| saga.services.contains(service));
         let calls =
@@ -43,11 +43,11 @@ pub(super) fn missing_services(
 pub(super) fn changed_definitions(
     running: &[RunningSaga],
     backlog: &TriggerBacklog,
-    before: &App,
-    now: &App,
+    old_app: &App,
+    new_app: &App,
 ) -> Vec<String> {
-    let notes = before.sagas.iter().filter_map(|(name, old)| {
-        let (change, is_trigger_retired) = match now.sagas.get(name) {
+    let notes = old_app.sagas.iter().filter_map(|(name, old)| {
+        let (change, is_trigger_retired) = match new_app.sagas.get(name) {
             None => ("removed", true),
             Some(new) if new != old => ("changed", new.on != old.on),
             Some(_) => return None,

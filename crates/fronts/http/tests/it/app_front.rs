@@ -22,10 +22,10 @@ async fn caller_app(request: AxumRequest) -> String {
 async fn serves_http2_and_authenticates_extra_routes() {
     let fixture = ApiFixture::new().await;
     fixture.apply_shop().await;
-    let passes =
+    let tokens =
         TokenRegistry::new(fixture.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
-    let token = passes.app_variables("shop").remove("SYNOD_TOKEN").expect("a token");
-    let front = fixture.api.app_api().front(passes, Router::new().route("/who", get(caller_app)));
+    let token = tokens.app_variables("shop").remove("SYNOD_TOKEN").expect("a token");
+    let front = fixture.api.app_api().front(tokens, Router::new().route("/who", get(caller_app)));
     let (client, server) = tokio::io::duplex(4096);
     tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));
     let connected = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;

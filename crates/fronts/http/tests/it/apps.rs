@@ -138,8 +138,8 @@ async fn shutdown_aborts_watch() {
     fixture.apply_shop().await;
     let mut watch = fixture.open(empty_request(Method::GET, "/v1/apps/shop/watch")).await;
     watch.next_json().await.expect("initial status");
-    let overdue = fixture.shutdown().await;
-    assert_eq!(overdue.0, Vec::<&str>::new());
+    let aborted_tasks = fixture.shutdown().await;
+    assert_eq!(aborted_tasks.0, Vec::<&str>::new());
     assert_eq!(watch.next_json().await, Err(BodyEnd::Aborted));
 }
 

@@ -38,8 +38,8 @@ async fn adds_and_removes_members() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_invalid_membership_changes() {
     let fixture = ApiFixture::new().await;
-    let own = members(&fixture).await[0]["id"].as_str().expect("an id").to_owned();
-    let last = fixture.send(Method::DELETE, &format!("/v1/members/{own}")).await;
+    let own_id = members(&fixture).await[0]["id"].as_str().expect("an id").to_owned();
+    let last = fixture.send(Method::DELETE, &format!("/v1/members/{own_id}")).await;
     last.problem(409, "SYN-0013");
     let invalid_id = fixture.send(Method::DELETE, "/v1/members/x").await;
     invalid_id.problem(404, "member-not-found");

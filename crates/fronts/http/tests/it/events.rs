@@ -14,7 +14,7 @@ use synod_store::{Position, Store};
 
 use crate::fixture::{ApiFixture, BufferedResponse, StreamingResponse};
 
-const EVENT: &str = "application/cloudevents+json";
+const EVENT_CONTENT_TYPE: &str = "application/cloudevents+json";
 
 async fn shop_fixture() -> ApiFixture {
     let fixture = ApiFixture::new().await;
@@ -49,7 +49,13 @@ async fn call(
 }
 
 async fn publish(fixture: &ApiFixture, to: &str, event: &Value) -> BufferedResponse {
-    call(fixture, &format!("POST {to}"), &[("content-type", EVENT)], &event.to_string()).await
+    call(
+        fixture,
+        &format!("POST {to}"),
+        &[("content-type", EVENT_CONTENT_TYPE)],
+        &event.to_string(),
+    )
+    .await
 }
 
 /// Returns the ids of the events in a response.
@@ -85,7 +91,7 @@ async fn publishes_in_all_modes_and_filters() {
         (&all["events"][1]["data"], &all["events"][1]["position"]),
         (&json!("hello"), &json!("2"))
     );
-    for (query, found, position) in [
+    for (query, expected_ids, position) in [
         ("?type=order.*", &["1", "2"][..], 3),
         ("?type=order.placed,stock.low", &["1", "3"], 3),
         ("?tag=order-7", &["1", "2"], 3),
@@ -97,7 +103,7 @@ async fn publishes_in_all_modes_and_filters() {
         let response = get(query).await.json();
         assert_eq!(
             (ids(&response), &response["position"]),
-            (found.to_vec(), &json!(position)),
+            (expected_ids.to_vec(), &json!(position)),
             "{query}"
         );
     }
@@ -116,25 +122,26 @@ async fn publishes_in_all_modes_and_filters() {
 #[tokio::test]
 async fn rejects_reused_event_id() {
     let fixture = shop_fixture().await;
-    let with = |mut event: Value, name: &str, value: Value| {
+    let with_attribute = |mut event: Value, name: &str, value: Value| {
         event[name] = value;
         event
     };
-    let placed = with(event("1", "order.placed", "order-7"), "data", json!({ "total": 12 }));
+    let placed =
+        with_attribute(event("1", "order.placed", "order-7"), "data", json!({ "total": 12 }));
     assert_eq!(publish(&fixture, "/events", &placed).await.json(), json!({ "position": 1 }));
     // A retry may rebuild the event with a new timestamp.
-    let again = with(placed.clone(), "time", json!("2026-01-31T08:30:00Z"));
-    let known = json!({ "position": 1, "duplicate": true });
-    assert_eq!(publish(&fixture, "/events", &again).await.json(), known);
+    let again = with_attribute(placed.clone(), "time", json!("2026-01-31T08:30:00Z"));
+    let duplicate_response = json!({ "position": 1, "duplicate": true });
+    assert_eq!(publish(&fixture, "/events", &again).await.json(), duplicate_response);
     for (name, value) in [
         ("type", json!("order.paid")),
         ("subject", json!("order-8")),
         ("data", json!({ "total": 13 })),
         ("notbefore", json!("2999-01-01T00:00:00Z")),
     ] {
-        let other = with(placed.clone(), name, value);
-        let taken = publish(&fixture, "/events", &other).await.problem(409, "event-id-taken");
-        assert_eq!(taken["position"], 1, "{name}");
+        let other = with_attribute(placed.clone(), name, value);
+        let conflict = publish(&fixture, "/events", &other).await.problem(409, "event-id-taken");
+        assert_eq!(conflict["position"], 1, "{name}");
     }
     // A batch is atomic, even if it contains duplicates.
     let batch = async |events: Vec<Value>| {
@@ -142,11 +149,13 @@ async fn rejects_reused_event_id() {
         call(&fixture, "POST /events", &headers, &json!(events).to_string()).await
     };
     let new = |id: &str| event(id, "t", "x");
-    let other = with(placed.clone(), "data", json!(0));
+    let other = with_attribute(placed.clone(), "data", json!(0));
     batch(vec![new("2"), new("3"), other.clone()]).await.problem(409, "event-id-taken");
-    batch(vec![new("2"), with(new("2"), "data", json!(1))]).await.problem(400, "invalid-event");
-    let some = batch(vec![placed.clone(), new("2"), new("3"), placed]).await;
-    assert_eq!(some.json(), json!({ "positions": [1, 2, 3, 1] }));
+    batch(vec![new("2"), with_attribute(new("2"), "data", json!(1))])
+        .await
+        .problem(400, "invalid-event");
+    let partly_duplicate = batch(vec![placed.clone(), new("2"), new("3"), placed]).await;
+    assert_eq!(partly_duplicate.json(), json!({ "positions": [1, 2, 3, 1] }));
     let tx = json!({ "ops": [{ "append": other }, { "put": { "key": "a", "value": 1 } }] });
     let headers = [("content-type", "application/json")];
     call(&fixture, "POST /tx", &headers, &tx.to_string()).await.problem(409, "event-id-taken");
@@ -286,15 +295,16 @@ async fn stream_append_checks_revision() {
 #[tokio::test]
 async fn deduplicates_after_events_expire() {
     let fixture = shop_fixture().await;
-    let keyed = [("content-type", EVENT), ("idempotency-key", "k")];
-    let once = async |id: &str| {
+    let keyed = [("content-type", EVENT_CONTENT_TYPE), ("idempotency-key", "k")];
+    let publish_idempotent = async |id: &str| {
         call(&fixture, "POST /events", &keyed, &event(id, "placed", "a").to_string()).await.json()
     };
-    assert_eq!(once("1").await, json!({ "position": 1 }));
-    let take = json!({ "ops": [{ "taken": { "by": "mail", "id": "7" } }] }).to_string();
-    let take =
-        async || call(&fixture, "POST /tx", &[("content-type", "application/json")], &take).await;
-    assert!(take().await.status.is_success());
+    assert_eq!(publish_idempotent("1").await, json!({ "position": 1 }));
+    let mark_taken = json!({ "ops": [{ "taken": { "by": "mail", "id": "7" } }] }).to_string();
+    let mark_taken = async || {
+        call(&fixture, "POST /tx", &[("content-type", "application/json")], &mark_taken).await
+    };
+    assert!(mark_taken().await.status.is_success());
     publish(&fixture, "/events", &event("2", "placed", "b")).await.json();
 
     let keyspaces = synod_events::AppKeyspaces::new(Arc::new(fixture.store.clone()));
@@ -303,8 +313,8 @@ async fn deduplicates_after_events_expire() {
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
     fixture.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
 
-    assert_eq!(once("new").await, json!({ "position": null, "duplicate": true }));
-    assert_eq!(take().await.problem(409, "message-taken")["position"], 3);
+    assert_eq!(publish_idempotent("new").await, json!({ "position": null, "duplicate": true }));
+    assert_eq!(mark_taken().await.problem(409, "message-taken")["position"], 3);
     let stream = call(&fixture, "GET /streams/a", &[], "").await.json();
     assert_eq!(stream, json!({ "events": [], "revision": 1, "position": 4 }));
     call(&fixture, "GET /streams/a?after=0", &[], "").await.problem(410, "events-gone");
@@ -314,16 +324,16 @@ async fn deduplicates_after_events_expire() {
     let paid = publish(&fixture, "/streams/a?revision=1", &new).await.json();
     assert_eq!(paid, json!({ "position": 5, "revision": 2 }));
     call(&fixture, "GET /streams/a?after=0", &[], "").await.problem(410, "events-gone");
-    let left = call(&fixture, "GET /streams/a?after=1", &[], "").await.json();
-    assert_eq!(left["revision"], 2);
+    let remaining = call(&fixture, "GET /streams/a?after=1", &[], "").await.json();
+    assert_eq!(remaining["revision"], 2);
 }
 
 #[tokio::test]
 async fn key_writes_check_etag() {
     let fixture = shop_fixture().await;
     call(&fixture, "GET /keys/a/b", &[], "").await.problem(404, "key-not-found");
-    let made = call(&fixture, "PUT /keys/a/b", &[("if-none-match", "*")], r#"{"n": 1}"#).await;
-    let etag = made.headers["etag"].to_str().unwrap().to_owned();
+    let created = call(&fixture, "PUT /keys/a/b", &[("if-none-match", "*")], r#"{"n": 1}"#).await;
+    let etag = created.headers["etag"].to_str().unwrap().to_owned();
     call(&fixture, "PUT /keys/a/b", &[("if-none-match", "*")], "2")
         .await
         .problem(412, "precondition-failed");
@@ -344,12 +354,12 @@ async fn key_writes_check_etag() {
 #[tokio::test]
 async fn accepts_concurrent_identical_timers() {
     let fixture = shop_fixture().await;
-    for nth in 0..10 {
-        let later = event(&format!("later-{nth}"), "reminder", "a");
+    for round in 0..10 {
+        let delayed_event = event(&format!("later-{round}"), "reminder", "a");
         let tx = async |client: &str| {
-            let own = event(&format!("{client}-{nth}"), "placed", client);
-            let timer = json!({ "at": "2999-01-01T00:00:00Z", "event": later });
-            let ops = json!({ "ops": [{ "append": own }, { "timer": timer }] });
+            let client_event = event(&format!("{client}-{round}"), "placed", client);
+            let timer = json!({ "at": "2999-01-01T00:00:00Z", "event": delayed_event });
+            let ops = json!({ "ops": [{ "append": client_event }, { "timer": timer }] });
             let json = [("content-type", "application/json")];
             call(&fixture, "POST /tx", &json, &ops.to_string()).await.json()["positions"][0].clone()
         };
@@ -404,7 +414,7 @@ async fn idempotency_key_replays_response() {
     tx("", taken).await.problem(409, "message-taken");
     assert!(tx("", json!({ "ops": [{ "position": {} }] })).await.status.is_client_error());
 
-    let headers = [("content-type", EVENT), ("idempotency-key", "k5")];
+    let headers = [("content-type", EVENT_CONTENT_TYPE), ("idempotency-key", "k5")];
     let publish = async |id| {
         call(&fixture, "POST /events", &headers, &event(id, "t", "o").to_string()).await.json()
     };

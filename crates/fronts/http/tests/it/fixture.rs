@@ -93,24 +93,19 @@ impl ApiFixture {
                 api_port: None,
                 started_ms: 1,
             },
-            rejected: Arc::new(|| {
+            rejected_objects: Arc::new(|| {
                 let (object, reason) = ("route shop/web".into(), "its host is taken".into());
                 vec![RejectedObject { object, reason }]
             }),
             request_stats: Arc::new(|| {
-                let statuses = [(200, 2), (499, 1), (503, 1)].into();
+                let responses = [(200, 2), (499, 1), (503, 1)].into();
                 let latencies = vec![1, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
                 let (service, route) = ("shop/web".into(), "site".into());
-                let served = RouteStats {
-                    service,
-                    route,
-                    responses: statuses,
-                    latencies,
-                    sum_us: 12_500_000,
-                };
-                TrafficTotals { services: vec![served], updated_at: UNIX_EPOCH }
+                let route_stats =
+                    RouteStats { service, route, responses, latencies, sum_us: 12_500_000 };
+                TrafficTotals { services: vec![route_stats], updated_at: UNIX_EPOCH }
             }),
-            usages: UsageReader::new(&dir.path().join("data")),
+            usage_reader: UsageReader::new(&dir.path().join("data")),
             connections: ConnectionMetrics::default(),
             exits_when_idle,
             extra_routes: Router::new().route("/api/greeting", get("hello")),
@@ -123,8 +118,8 @@ impl ApiFixture {
         let token = AdminToken::new(SECRET).expect("long enough");
         let limit = ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
         for (listener, front) in [(unix, api.unix_front()), (tcp, api.token_front(token))] {
-            let entry = FrontServer::new("api", [listener], &limit, front);
-            entry.start(&ConnectionMetrics::default(), &tasks);
+            let server = FrontServer::new("api", [listener], &limit, front);
+            server.start(&ConnectionMetrics::default(), &tasks);
         }
         Self {
             dir,

@@ -113,7 +113,7 @@ async fn apps(checker: &mut ContractChecker<'_>) {
 
 async fn telemetry(checker: &mut ContractChecker<'_>) {
     traces::fill(&checker.fixture);
-    let from =
+    let source =
         TelemetrySource { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
     let logs = json!([{ "scopeLogs": [{ "logRecords": [{
         "timeUnixNano": "1000000000", "severityNumber": 9, "body": { "stringValue": "placed" },
@@ -126,7 +126,7 @@ async fn telemetry(checker: &mut ContractChecker<'_>) {
     let logs = OtlpBatch::Logs(serde_json::from_value(logs).expect("OTLP"));
     let metrics = OtlpBatch::Metrics(serde_json::from_value(metrics).expect("OTLP"));
     for batch in [logs, metrics] {
-        assert_eq!(telemetry.ingest(Some(&from), batch).rejected, 0);
+        assert_eq!(telemetry.ingest(Some(&source), batch).rejected, 0);
     }
     telemetry.record_event(TimelineEvent {
         at_us: 5,
@@ -148,11 +148,11 @@ async fn telemetry(checker: &mut ContractChecker<'_>) {
 }
 
 async fn cluster(checker: &mut ContractChecker<'_>) {
-    let own = checker.call("GET /status", 200).await["id"].take();
+    let own_id = checker.call("GET /status", 200).await["id"].take();
     checker.call("GET /watchers", 200).await;
     checker.call("GET /checkup", 200).await;
     checker.call("GET /snapshot", 200).await;
-    checker.send("POST /leader", json!({ "to": own }), 200).await;
+    checker.send("POST /leader", json!({ "to": own_id }), 200).await;
     checker.call("POST /invitations", 422).await;
     checker.send("POST /revision", json!({ "past": 1000 }), 422).await;
     let peer = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -258,9 +258,9 @@ impl<'a> ContractChecker<'a> {
         let fixture = ApiFixture::new().await;
         let accepted =
             || PushResult::Response { status: 204, retry_after: None, text: String::new() };
-        let post: synod_events::PushTransport =
+        let transport: synod_events::PushTransport =
             Arc::new(move |_| Box::pin(std::future::ready(accepted())));
-        let mut deliveries = fixture.subscriptions.delivery_service("here", post);
+        let mut deliveries = fixture.subscriptions.delivery_service("here", transport);
         deliveries.extension =
             fixture.sagas.app_extension(Arc::new(|_, _, _| Box::pin(std::future::pending())));
         tokio::spawn(deliveries.run(fixture.tasks.child()));
@@ -273,10 +273,10 @@ impl<'a> ContractChecker<'a> {
     }
 
     fn switch_to_app_api(&mut self) {
-        let passes = TokenRegistry::new(self.fixture.dir.path(), "http://127.0.0.1:1".into())
+        let tokens = TokenRegistry::new(self.fixture.dir.path(), "http://127.0.0.1:1".into())
             .expect("a key");
-        self.token = passes.app_variables("bank").remove("SYNOD_TOKEN").expect("a token");
-        self.app_front = Some(self.fixture.api.app_api().front(passes, Router::new()));
+        self.token = tokens.app_variables("bank").remove("SYNOD_TOKEN").expect("a token");
+        self.app_front = Some(self.fixture.api.app_api().front(tokens, Router::new()));
     }
 
     async fn call(&mut self, line: &str, status: u16) -> Value {
@@ -284,8 +284,8 @@ impl<'a> ContractChecker<'a> {
     }
 
     async fn send(&mut self, line: &str, body: Value, status: u16) -> Value {
-        let (found, response) = self.exchange(line, &body).await;
-        assert_eq!(found, status, "{line}: {response}");
+        let (actual_status, response) = self.exchange(line, &body).await;
+        assert_eq!(actual_status, status, "{line}: {response}");
         response
     }
 

@@ -99,9 +99,9 @@ async fn shutdown_cancels_blocking_query() {
         }
         fixture.shutdown().await
     };
-    let (response, overdue) = tokio::join!(waiting, ending);
+    let (response, aborted_tasks) = tokio::join!(waiting, ending);
     response.read_to_end().await.problem(503, "busy");
-    assert_eq!(overdue.0, Vec::<&str>::new());
+    assert_eq!(aborted_tasks.0, Vec::<&str>::new());
 }
 
 #[tokio::test]

@@ -25,9 +25,9 @@ async fn tcp_checks_token_host_and_origin() {
     let fixture = ApiFixture::new().await;
     let (bearer, port) = (format!("Bearer {SECRET}"), fixture.port);
     let token = ("authorization", bearer.as_str());
-    let ours = format!("localhost:{port}");
-    let host = ("host", ours.as_str());
-    let origin = format!("http://{ours}");
+    let local_authority = format!("localhost:{port}");
+    let host = ("host", local_authority.as_str());
+    let origin = format!("http://{local_authority}");
     let expected = |status: u16, code: &str| (status, code.to_owned());
     assert_eq!(tcp_status(&fixture, &[host, token]).await, expected(200, ""));
     assert_eq!(tcp_status(&fixture, &[host, token, ("origin", &origin)]).await, expected(200, ""));
@@ -84,8 +84,8 @@ async fn unix_socket_checks_host_and_origin() {
     };
     assert_eq!(send(&[("host", "localhost")]).await.status.as_u16(), 200);
     send(&[("host", "evil.example")]).await.problem(403, "host-not-allowed");
-    let foreign = [("host", "localhost"), ("origin", "null")];
-    send(&foreign).await.problem(403, "origin-not-allowed");
+    let cross_origin = [("host", "localhost"), ("origin", "null")];
+    send(&cross_origin).await.problem(403, "origin-not-allowed");
 }
 
 #[tokio::test]

@@ -17,10 +17,10 @@ pub(crate) fn fill(fixture: &ApiFixture) {
         "startTimeUnixNano": "1000000000", "endTimeUnixNano": "1002000000", "status": { "code": 2 },
         "attributes": [{ "key": "user", "value": { "stringValue": "anna & bert" } }],
     }] }] }]);
-    let from =
+    let source =
         TelemetrySource { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
     let spans = serde_json::from_value(spans).expect("OTLP");
-    assert_eq!(fixture.telemetry.ingest(Some(&from), OtlpBatch::Traces(spans)).rejected, 0);
+    assert_eq!(fixture.telemetry.ingest(Some(&source), OtlpBatch::Traces(spans)).rejected, 0);
 }
 
 #[tokio::test]

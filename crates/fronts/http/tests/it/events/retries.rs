@@ -17,12 +17,12 @@ async fn tx(fixture: &ApiFixture, key: &str, ops: &str) -> BufferedResponse {
     call(fixture, "POST /tx", &headers, &format!(r#"{{"ops":[{ops}]}}"#)).await
 }
 
-fn event(id: &str, members: &str) -> String {
-    format!(r#"{{"specversion":"1.0","id":"{id}","source":"/web","type":"paid",{members}}}"#)
+fn event(id: &str, fields: &str) -> String {
+    format!(r#"{{"specversion":"1.0","id":"{id}","source":"/web","type":"paid",{fields}}}"#)
 }
 
-fn append(id: &str, members: &str) -> String {
-    format!(r#"{{"append":{}}}"#, event(id, members))
+fn append(id: &str, fields: &str) -> String {
+    format!(r#"{{"append":{}}}"#, event(id, fields))
 }
 
 #[tokio::test]
@@ -43,10 +43,10 @@ async fn idempotency_key_compares_event_data() {
     tx(&fixture, "k", &append("1", r#""data":{"a":1,"b":2}"#)).await.json();
     let retry = tx(&fixture, "k", &append("2", r#""data":{"b": 2, "a": 1}"#)).await.json();
     assert_eq!(retry["duplicate"], true);
-    for members in
+    for fields in
         [r#""data":{"a":2,"b":1}"#, r#""data":{"a":1,"b":2},"notbefore":"2999-01-01T00:00:00Z""#]
     {
-        tx(&fixture, "k", &append("3", members)).await.problem(422, "idempotency-key-reused");
+        tx(&fixture, "k", &append("3", fields)).await.problem(422, "idempotency-key-reused");
     }
 }
 
