@@ -24,7 +24,7 @@ pub(crate) struct Dependency {
 /// milliseconds.
 pub(crate) fn parse_query(parameters: &[(String, String)]) -> Result<TraceQuery, JaegerError> {
     let read = |name: &str| {
-        let given = parameters.iter().find(|(known, value)| known == name && !value.is_empty());
+        let given = parameters.iter().find(|(key, value)| key == name && !value.is_empty());
         given.map(|(name, value)| parse_number(name, value)).transpose()
     };
     let (end, lookback) = (read("endTs")?, read("lookback")?);

@@ -51,7 +51,7 @@ pub fn router(telemetry: Telemetry) -> Router {
         .route("/api/services", get(services))
         .route("/api/services/{service}/operations", get(operations))
         .route("/api/traces", get(search))
-        .route("/api/traces/{trace}", get(show))
+        .route("/api/traces/{trace}", get(get_trace))
         .route("/api/dependencies", get(dependencies))
         .with_state(JaegerState {
             telemetry,
@@ -105,7 +105,7 @@ async fn search(
     state.query(find).await
 }
 
-async fn show(
+async fn get_trace(
     State(state): State<JaegerState>,
     Path(trace): Path<String>,
 ) -> Result<JaegerResponse<JaegerTrace>, JaegerError> {

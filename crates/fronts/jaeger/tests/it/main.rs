@@ -47,9 +47,9 @@ fn record_failed_request(telemetry: &Telemetry) {
             "events": [{ "timeUnixNano": "1000700000", "name": "retried", "attributes": [] }],
         }] }] }]);
         let [app, instance] = ["shop".to_owned(), format!("{service}-0-1")];
-        let from = TelemetrySource { app, service: service.to_owned(), instance };
+        let source = TelemetrySource { app, service: service.to_owned(), instance };
         let spans = serde_json::from_value(spans).expect("OTLP");
-        assert_eq!(telemetry.ingest(Some(&from), OtlpBatch::Traces(spans)).rejected, 0);
+        assert_eq!(telemetry.ingest(Some(&source), OtlpBatch::Traces(spans)).rejected, 0);
     }
 }
 
@@ -143,9 +143,9 @@ async fn encodes_links_and_large_integers() {
         },
         { "traceId": other, "spanId": "00f067aa0ba902b8" },
     ] }] }]);
-    let from = TelemetrySource { service: "web".into(), ..TelemetrySource::default() };
+    let source = TelemetrySource { service: "web".into(), ..TelemetrySource::default() };
     let spans = serde_json::from_value(spans).expect("OTLP");
-    assert_eq!(telemetry.ingest(Some(&from), OtlpBatch::Traces(spans)).rejected, 0);
+    assert_eq!(telemetry.ingest(Some(&source), OtlpBatch::Traces(spans)).rejected, 0);
     let router = synod_jaeger::router(telemetry);
     let by_id = get(&router, &format!("/api/traces/{TRACE}")).await.1;
     let span = &by_id["data"][0]["spans"][0];
