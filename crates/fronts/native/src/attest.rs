@@ -3,23 +3,23 @@
 use synod_remote::wire::{KeyStatement, SignedStatement};
 use synod_store::{Bytes, Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision};
 
-use crate::shared::NativeFrontState;
+use crate::state::NativeFrontState;
 
 /// Signs the value of `key` at `revision`, or its latest value.
 pub(crate) async fn attest(
-    shared: &NativeFrontState,
+    state: &NativeFrontState,
     keyspace: KeyspaceId,
     key: Bytes,
     revision: Option<Revision>,
 ) -> Result<SignedStatement, Error> {
-    let Some(signer) = &shared.signer else {
-        let what = "receipts: start the member with `synod server --signing-key FILE`";
-        return Err(Error::Unsupported { feature: what.into() });
+    let Some(signer) = &state.signer else {
+        let feature = "receipts: start the member with `synod server --signing-key FILE`";
+        return Err(Error::Unsupported { feature: feature.into() });
     };
     let request =
         RangeRequest { revision, ..RangeRequest::new(keyspace, KeyRange::key(key.clone())) };
-    let read = shared.store.range(request, Consistency::Linearizable).await?;
-    let found = read.kvs.first().map(|kv| (kv.value.clone(), kv.mod_revision));
-    let revision = revision.unwrap_or(read.revision);
-    Ok(KeyStatement { cluster: shared.id, keyspace, key, revision, found }.sign(&**signer))
+    let response = state.store.range(request, Consistency::Linearizable).await?;
+    let found = response.kvs.first().map(|kv| (kv.value.clone(), kv.mod_revision));
+    let revision = revision.unwrap_or(response.revision);
+    Ok(KeyStatement { cluster: state.cluster_id, keyspace, key, revision, found }.sign(&**signer))
 }

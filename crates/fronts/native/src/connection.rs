@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::dispatch::{NativeResponse, dispatch};
-use crate::shared::NativeFrontState;
+use crate::state::NativeFrontState;
 use crate::stream::{OutgoingStream, StreamHandle, StreamPart, split_batch};
 
 /// Maximum number of in-flight calls per connection, twice the native client's limit. The
@@ -62,7 +62,7 @@ enum CallCompletion {
         response: NativeResponse,
     },
     /// The client cancelled the stream or long poll.
-    Closed,
+    Cancelled,
     StreamPart {
         id: u64,
         stream: OutgoingStream,
@@ -73,9 +73,9 @@ enum CallCompletion {
 
 /// The in-flight calls and streams of one client.
 pub(crate) struct NativeServerConnection {
-    shared: Arc<NativeFrontState>,
+    state: Arc<NativeFrontState>,
     in_flight: FuturesUnordered<Pin<Box<dyn Future<Output = CallCompletion> + Send>>>,
-    calls: usize,
+    call_count: usize,
     calls_bytes: usize,
     streams: HashMap<u64, StreamHandle>,
     /// Not counted in `calls`, so that long polls do not block other calls.
@@ -96,11 +96,11 @@ impl Drop for LongPollHandle {
 }
 
 impl NativeServerConnection {
-    pub(crate) fn new(shared: Arc<NativeFrontState>) -> Self {
+    pub(crate) fn new(state: Arc<NativeFrontState>) -> Self {
         Self {
-            shared,
+            state,
             in_flight: FuturesUnordered::new(),
-            calls: 0,
+            call_count: 0,
             calls_bytes: 0,
             streams: HashMap::new(),
             long_polls: HashMap::new(),
@@ -125,15 +125,15 @@ impl NativeServerConnection {
         let mut step = self.handle_frames(&mut inbox);
         while step.is_ok() {
             let is_full = outbox.is_full();
-            let is_busy = self.calls >= CALLS_MAX || self.calls_bytes >= CALLS_BYTES_MAX;
+            let is_busy = self.call_count >= CALLS_MAX || self.calls_bytes >= CALLS_BYTES_MAX;
             step = tokio::select! {
                 // Poll the writer first, so that queued frames are sent immediately. Completions
                 // come before new calls, because they free capacity.
                 biased;
                 error = &mut sending => return error.to_string(),
                 () = &mut cancelled => Err("the member is shutting down".into()),
-                done = self.next_completions(), if !is_full => {
-                    outbox.put(|out| done.into_iter().for_each(|completion| self.on_completion(completion, out)));
+                completions = self.next_completions(), if !is_full => {
+                    outbox.put(|out| completions.into_iter().for_each(|completion| self.on_completion(completion, out)));
                     Ok(())
                 }
                 received = inbox.fill(&mut reader), if !is_full && !is_busy => {
@@ -149,7 +149,7 @@ impl NativeServerConnection {
         }
         let reason = step.expect_err("the loop exits only on an error");
         let closing = ToClient::Closing { reason: reason.clone() };
-        outbox.put(|out| push(out, &closing)).expect("the message fits in a frame");
+        outbox.put(|out| push_message(out, &closing)).expect("the message fits in a frame");
         let close = async {
             tokio::select! {
                 _ = &mut sending => {}
@@ -167,15 +167,15 @@ impl NativeServerConnection {
     /// share one socket write. The calls' submissions to the store are batched too. Cancel safe.
     async fn next_completions(&mut self) -> Vec<CallCompletion> {
         poll_fn(|context| {
-            let mut done = Vec::new();
+            let mut completions = Vec::new();
             batch_requests(|| {
-                while done.len() < COMPLETIONS_MAX
+                while completions.len() < COMPLETIONS_MAX
                     && let Poll::Ready(Some(completion)) = self.in_flight.poll_next_unpin(context)
                 {
-                    done.push(completion);
+                    completions.push(completion);
                 }
             });
-            if done.is_empty() { Poll::Pending } else { Poll::Ready(done) }
+            if completions.is_empty() { Poll::Pending } else { Poll::Ready(completions) }
         })
         .await
     }
@@ -197,7 +197,7 @@ impl NativeServerConnection {
                 self.start_long_poll(id, call, len)
             }
             ToMember::Call { id, call } => {
-                self.calls += 1;
+                self.call_count += 1;
                 self.calls_bytes += len;
                 self.start_call(id, call, len);
             }
@@ -216,9 +216,9 @@ impl NativeServerConnection {
     }
 
     fn start_call(&self, id: u64, call: NativeCall, len: usize) {
-        let shared = Arc::clone(&self.shared);
+        let state = Arc::clone(&self.state);
         self.in_flight.push(Box::pin(async move {
-            let response = dispatch(&shared, call).await;
+            let response = dispatch(&state, call).await;
             CallCompletion::Call { id, len, response }
         }));
     }
@@ -227,18 +227,18 @@ impl NativeServerConnection {
         // Reusing an id cancels the earlier call.
         self.remove_long_poll(id);
         let (abort, registration) = AbortHandle::new_pair();
-        let shared = Arc::clone(&self.shared);
+        let state = Arc::clone(&self.state);
         let has_capacity = self.has_capacity() && self.long_poll_bytes + len <= LONG_POLL_BYTES_MAX;
         let call = has_capacity.then_some(call);
         let future = async move {
             match call {
-                Some(call) => dispatch(&shared, call).await,
+                Some(call) => dispatch(&state, call).await,
                 None => NativeResponse { reply: Err(Error::Busy.into()), stream: None },
             }
         };
         let future = Abortable::new(future, registration);
         self.in_flight.push(Box::pin(async move {
-            future.await.map_or(CallCompletion::Closed, |response| CallCompletion::LongPoll {
+            future.await.map_or(CallCompletion::Cancelled, |response| CallCompletion::LongPoll {
                 id,
                 response,
             })
@@ -249,19 +249,22 @@ impl NativeServerConnection {
 
     /// Cancels a long poll. Returns whether it existed.
     fn remove_long_poll(&mut self, id: u64) -> bool {
-        self.long_polls.remove(&id).inspect(|wait| self.long_poll_bytes -= wait.len).is_some()
+        self.long_polls
+            .remove(&id)
+            .inspect(|long_poll| self.long_poll_bytes -= long_poll.len)
+            .is_some()
     }
 
     /// Returns whether the client may start another stream or long poll.
     fn has_capacity(&self) -> bool {
-        let max = self.shared.pbft.as_ref().map_or(STREAMS_MAX, |_| PUBLIC_LONG_POLLS_MAX);
+        let max = self.state.pbft.as_ref().map_or(STREAMS_MAX, |_| PUBLIC_LONG_POLLS_MAX);
         self.streams.len() + self.long_polls.len() < max
     }
 
-    fn on_completion(&mut self, done: CallCompletion, out: &mut Vec<u8>) {
-        match done {
+    fn on_completion(&mut self, completion: CallCompletion, out: &mut Vec<u8>) {
+        match completion {
             CallCompletion::Call { id, len, response: NativeResponse { reply, stream } } => {
-                self.calls -= 1;
+                self.call_count -= 1;
                 self.calls_bytes -= len;
                 let reply = match stream {
                     Some(stream) => self.start_stream(id, stream).and(reply),
@@ -274,7 +277,7 @@ impl NativeServerConnection {
                     push_response(out, id, response.reply);
                 }
             }
-            CallCompletion::Closed => {}
+            CallCompletion::Cancelled => {}
             // The stream was closed after this part had been produced.
             CallCompletion::StreamPart { id, credit, .. } if !self.is_open(id, &credit) => {}
             CallCompletion::StreamPart { id, stream, credit, part } => {
@@ -284,7 +287,7 @@ impl NativeServerConnection {
                     StreamPart::End(error) => (vec![ToClient::Ended { id, error }], false),
                 };
                 for message in messages {
-                    push(out, &message).expect("parts fit in a frame");
+                    push_message(out, &message).expect("parts fit in a frame");
                 }
                 match continues {
                     true => self.schedule_next_part(id, stream, credit),
@@ -304,7 +307,8 @@ impl NativeServerConnection {
             }
         };
         let next = Abortable::new(next, registration);
-        self.in_flight.push(Box::pin(async move { next.await.unwrap_or(CallCompletion::Closed) }));
+        self.in_flight
+            .push(Box::pin(async move { next.await.unwrap_or(CallCompletion::Cancelled) }));
         self.streams.insert(id, StreamHandle { credit, abort });
     }
 
@@ -325,14 +329,15 @@ impl NativeServerConnection {
 }
 
 fn push_response(out: &mut Vec<u8>, id: u64, result: Result<NativeReply, ClusterChangeError>) {
-    if let Err(OversizedFrameError { len }) = push(out, &ToClient::Response { id, result }) {
-        let what = format!("responses of {len} bytes; read less at a time");
-        let error = Error::Unsupported { feature: what.into() };
+    if let Err(OversizedFrameError { len }) = push_message(out, &ToClient::Response { id, result })
+    {
+        let feature = format!("responses of {len} bytes; read less at a time");
+        let error = Error::Unsupported { feature: feature.into() };
         let result = ToClient::Response { id, result: Err(error.into()) };
-        push(out, &result).expect("the message fits in a frame");
+        push_message(out, &result).expect("the message fits in a frame");
     }
 }
 
-fn push(out: &mut Vec<u8>, message: &ToClient) -> Result<(), OversizedFrameError> {
+fn push_message(out: &mut Vec<u8>, message: &ToClient) -> Result<(), OversizedFrameError> {
     push_frame(out, RESPONSE_BYTES_MAX, message)
 }

@@ -6,7 +6,7 @@ use synod_store::{ClusterChangeError, Error};
 
 use crate::attest::attest;
 use crate::pbft;
-use crate::shared::NativeFrontState;
+use crate::state::NativeFrontState;
 use crate::stream::OutgoingStream;
 
 pub(crate) struct NativeResponse {
@@ -15,24 +15,24 @@ pub(crate) struct NativeResponse {
     pub(crate) stream: Option<OutgoingStream>,
 }
 
-pub(crate) async fn dispatch(shared: &NativeFrontState, call: NativeCall) -> NativeResponse {
-    if let Some(pbft) = shared.pbft.as_deref() {
-        let reply = pbft::dispatch(pbft, &*shared.store, call).await;
+pub(crate) async fn dispatch(state: &NativeFrontState, call: NativeCall) -> NativeResponse {
+    if let Some(pbft) = state.pbft.as_deref() {
+        let reply = pbft::dispatch(pbft, &*state.store, call).await;
         return NativeResponse { reply: reply.map_err(ClusterChangeError::Store), stream: None };
     }
     let stream = match call {
         NativeCall::Watch(request) => {
-            let started = shared.store.watch(request).await;
+            let started = state.store.watch(request).await;
             started
                 .map(|watch| (NativeReply::Watching(watch.start()), OutgoingStream::Watch(watch)))
         }
         NativeCall::Snapshot => {
-            let started = shared.cluster.snapshot().await;
+            let started = state.cluster.snapshot().await;
             started.map(|snapshot| {
                 (NativeReply::Snapshot(snapshot.len), OutgoingStream::Snapshot(snapshot.parts))
             })
         }
-        call => return NativeResponse { reply: dispatch_unary(shared, call).await, stream: None },
+        call => return NativeResponse { reply: dispatch_unary(state, call).await, stream: None },
     };
     match stream {
         Ok((reply, stream)) => NativeResponse { reply: Ok(reply), stream: Some(stream) },
@@ -41,10 +41,10 @@ pub(crate) async fn dispatch(shared: &NativeFrontState, call: NativeCall) -> Nat
 }
 
 async fn dispatch_unary(
-    shared: &NativeFrontState,
+    state: &NativeFrontState,
     call: NativeCall,
 ) -> Result<NativeReply, ClusterChangeError> {
-    let (store, cluster) = (&shared.store, &shared.cluster);
+    let (store, cluster) = (&state.store, &state.cluster);
     Ok(match call {
         NativeCall::Apply(origin, command) => {
             check_command(&command)?;
@@ -82,11 +82,11 @@ async fn dispatch_unary(
             NativeReply::Transferred(cluster.transfer_leadership(to).await?)
         }
         NativeCall::Attest { keyspace, key, revision } => {
-            NativeReply::Attested(attest(shared, keyspace, key, revision).await?)
+            NativeReply::Attested(attest(state, keyspace, key, revision).await?)
         }
         NativeCall::WaitForRevision(..) | NativeCall::Order(_) | NativeCall::Overview(_) => {
-            let what = "PBFT calls: it runs Raft, so connect without a roster";
-            return Err(Error::Unsupported { feature: what.into() }.into());
+            let feature = "PBFT calls: it runs Raft, so connect without a roster";
+            return Err(Error::Unsupported { feature: feature.into() }.into());
         }
         NativeCall::Snapshot | NativeCall::Watch(_) => {
             unreachable!("`dispatch` handles streaming calls")

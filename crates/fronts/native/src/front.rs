@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::connection::NativeServerConnection;
 use crate::pbft;
-use crate::shared::NativeFrontState;
+use crate::state::NativeFrontState;
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,7 +26,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Serves a store over the native protocol. Clones share their state.
 #[derive(Clone)]
 pub struct NativeFront {
-    shared: Arc<NativeFrontState>,
+    state: Arc<NativeFrontState>,
     tasks: Tasks,
 }
 
@@ -66,22 +66,22 @@ impl NativeFront {
         tasks: &Tasks,
     ) -> Result<Self, Error> {
         let status = cluster.status().await?;
-        let shared = NativeFrontState {
+        let state = NativeFrontState {
             capabilities: pbft.as_ref().map_or_else(|| store.capabilities(), |_| SIGNED_ONLY),
             pbft,
             signer: None,
             store,
             cluster,
-            id: status.cluster,
+            cluster_id: status.cluster,
             member: status.id,
         };
-        Ok(Self { shared: Arc::new(shared), tasks: tasks.child() })
+        Ok(Self { state: Arc::new(state), tasks: tasks.child() })
     }
 
     /// Sets the key that signs statements for receipts. Only a Raft store needs it.
     #[must_use]
     pub fn with_signer(mut self, key: impl Signer + 'static) -> Self {
-        Arc::make_mut(&mut self.shared).signer = Some(Arc::new(key));
+        Arc::make_mut(&mut self.state).signer = Some(Arc::new(key));
         self
     }
 
@@ -105,15 +105,17 @@ impl NativeFront {
         let hello: NativeHello =
             synod_base::decode_all(&hello).map_err(|error| error.to_string())?;
         self.check_hello(&hello)?;
-        inbox.set_limit(self.shared.pbft.as_ref().map_or(REQUEST_BYTES_MAX, |_| pbft::frame_max()));
-        let NativeFrontState { id, member, capabilities, .. } = *self.shared;
-        let welcome = HelloResponse::Accepted { cluster: id, member, capabilities };
-        write(stream, &welcome).await.map_err(lost)?;
+        inbox.set_limit(
+            self.state.pbft.as_ref().map_or(REQUEST_BYTES_MAX, |_| pbft::frame_bytes_max()),
+        );
+        let NativeFrontState { cluster_id, member, capabilities, .. } = *self.state;
+        let hello_response = HelloResponse::Accepted { cluster: cluster_id, member, capabilities };
+        send_hello_response(stream, &hello_response).await.map_err(lost)?;
         Ok(inbox)
     }
 
     fn check_hello(&self, hello: &NativeHello) -> Result<(), String> {
-        let (version, id) = (hello.version, self.shared.id);
+        let (version, cluster_id) = (hello.version, self.state.cluster_id);
         if version != VERSION {
             return Err(format!(
                 "the client speaks version {version} of the protocol and this member version \
@@ -121,11 +123,11 @@ impl NativeFront {
             ));
         }
         match hello.cluster {
-            Some(wanted) if wanted != id => {
+            Some(expected) if expected != cluster_id => {
                 // The client may have state that the backup lacks, and must not mistake another
                 // cluster's apps for its own.
                 Err(format!(
-                    "this is cluster {id}, but the client expects {wanted}; if it was restored \
+                    "this is cluster {cluster_id}, but the client expects {expected}; if it was restored \
                      from a backup, run `synod daemon restart` to accept the new cluster"
                 ))
             }
@@ -149,7 +151,7 @@ impl NativeFront {
         };
         match handshake {
             Ok(Ok(inbox)) => {
-                let connection = NativeServerConnection::new(Arc::clone(&self.shared));
+                let connection = NativeServerConnection::new(Arc::clone(&self.state));
                 let reason = connection.run(stream, inbox, self.tasks.cancelled()).await;
                 tracing::debug!(reason, "a client's connection ended");
             }
@@ -162,9 +164,12 @@ impl NativeFront {
     }
 }
 
-async fn write(stream: &mut (impl AsyncWrite + Unpin), welcome: &HelloResponse) -> io::Result<()> {
+async fn send_hello_response(
+    stream: &mut (impl AsyncWrite + Unpin),
+    hello_response: &HelloResponse,
+) -> io::Result<()> {
     let mut out = Vec::new();
-    push_frame(&mut out, HELLO_BYTES_MAX, welcome).expect("a welcome is short");
+    push_frame(&mut out, HELLO_BYTES_MAX, hello_response).expect("a welcome is short");
     stream.write_all(&out).await?;
     stream.flush().await
 }
@@ -172,7 +177,7 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), welcome: &HelloResponse) 
 /// Sends the rejection and waits for the client to close. Closing with unread data would reset the
 /// connection and could discard the message.
 async fn reject(mut stream: impl AsyncRead + AsyncWrite + Unpin, reason: String) -> io::Result<()> {
-    write(&mut stream, &HelloResponse::Rejected { reason }).await?;
+    send_hello_response(&mut stream, &HelloResponse::Rejected { reason }).await?;
     stream.shutdown().await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }

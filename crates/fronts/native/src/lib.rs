@@ -13,7 +13,7 @@ mod connection;
 mod dispatch;
 mod front;
 mod pbft;
-mod shared;
+mod state;
 mod stream;
 
 pub use front::NativeFront;

@@ -8,7 +8,7 @@ use synod_store::{
 
 /// Returns the largest frame that a PBFT member accepts: a request that fills a batch, plus the
 /// call header.
-pub(crate) fn frame_max() -> usize {
+pub(crate) fn frame_bytes_max() -> usize {
     synod_pbft::PbftOptions::default().batch_bytes_max + 64
 }
 
@@ -30,8 +30,8 @@ pub(crate) async fn dispatch(
             Ok(NativeReply::Report(Box::new(PbftMemberReport::new(overview, &epochs, known))))
         }
         _ => {
-            let what = "unsigned calls: it runs PBFT and accepts only signed requests";
-            Err(Error::Unsupported { feature: what.into() })
+            let feature = "unsigned calls: it runs PBFT and accepts only signed requests";
+            Err(Error::Unsupported { feature: feature.into() })
         }
     }
 }
@@ -41,17 +41,17 @@ pub(crate) async fn dispatch(
 async fn wait_for_revision(
     store: &dyn Store,
     keyspace: KeyspaceId,
-    known: Revision,
+    known_revision: Revision,
 ) -> Result<Revision, Error> {
     // Any key will do: the response has the keyspace's revision.
     let probe =
         RangeRequest { count_only: true, ..RangeRequest::new(keyspace, KeyRange::key("?")) };
     let mut newest = store.range(probe, Consistency::Serializable).await?.revision;
-    if newest <= known {
+    if newest <= known_revision {
         let from = Some(newest.next());
         let mut watch =
             store.watch(WatchRequest { keyspace, range: KeyRange::all(), from }).await?;
-        while newest <= known {
+        while newest <= known_revision {
             newest = watch.next().await?.revision;
         }
     }

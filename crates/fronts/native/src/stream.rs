@@ -72,7 +72,7 @@ pub(crate) fn split_batch(id: u64, batch: WatchBatch) -> Vec<ToClient> {
     let mut messages = Vec::new();
     let (mut part, mut bytes) = (Vec::new(), 0);
     for event in events {
-        bytes += weight(&event);
+        bytes += event_bytes(&event);
         part.push(event);
         if bytes >= EVENTS_BYTES {
             messages.push(ToClient::Events {
@@ -87,7 +87,7 @@ pub(crate) fn split_batch(id: u64, batch: WatchBatch) -> Vec<ToClient> {
     messages
 }
 
-fn weight(event: &Event) -> usize {
+fn event_bytes(event: &Event) -> usize {
     let weight = event.kv.weight() + event.prev.as_ref().map_or(0, |prev| prev.weight());
     usize::try_from(weight).expect("an in-memory size fits in usize")
 }

@@ -36,17 +36,24 @@ fn text(bytes: &[u8]) -> String {
 #[tokio::test]
 async fn rejects_invalid_handshake_with_reason() {
     let server = NativeTestServer::start().await;
-    let http = text(&send_and_read_to_end(&server, b"GET / HTTP/1.1\r\n\r\n").await);
-    assert!(http.contains("native protocol only"), "{http:?}");
-    let later = text(&send_and_read_to_end(&server, &hello_bytes(VERSION + 1, None)).await);
-    assert!(later.contains("version 2") && later.contains("same release"), "{later:?}");
-    let other =
+    let http_response = text(&send_and_read_to_end(&server, b"GET / HTTP/1.1\r\n\r\n").await);
+    assert!(http_response.contains("native protocol only"), "{http_response:?}");
+    let version_response =
+        text(&send_and_read_to_end(&server, &hello_bytes(VERSION + 1, None)).await);
+    assert!(
+        version_response.contains("version 2") && version_response.contains("same release"),
+        "{version_response:?}"
+    );
+    let cluster_response =
         text(&send_and_read_to_end(&server, &hello_bytes(VERSION, Some(ClusterId::new(1)))).await);
-    assert!(other.contains("the client expects 0000000000000001"), "{other:?}");
-    let mut long = PREFACE.to_vec();
-    u32::MAX.encode(&mut long);
-    let long = text(&send_and_read_to_end(&server, &long).await);
-    assert!(long.contains("4294967295 bytes"), "{long:?}");
+    assert!(
+        cluster_response.contains("the client expects 0000000000000001"),
+        "{cluster_response:?}"
+    );
+    let mut oversized = PREFACE.to_vec();
+    u32::MAX.encode(&mut oversized);
+    let oversized = text(&send_and_read_to_end(&server, &oversized).await);
+    assert!(oversized.contains("4294967295 bytes"), "{oversized:?}");
 }
 
 #[tokio::test]
@@ -84,8 +91,8 @@ async fn stalled_client_does_not_block_others() {
     }
     // The stalled client still receives every response once it starts reading.
     let mut inbox = FrameBuffer::new(2 * VALUE_BYTES);
-    let welcome = inbox.receive(&mut stalled).await.unwrap();
-    assert!(matches!(decode_all(&welcome), Ok(HelloResponse::Accepted { .. })));
+    let hello_response = inbox.receive(&mut stalled).await.unwrap();
+    assert!(matches!(decode_all(&hello_response), Ok(HelloResponse::Accepted { .. })));
     for _ in 0..100 {
         let response = decode_all(&inbox.receive(&mut stalled).await.unwrap()).unwrap();
         let ToClient::Response { result: Ok(NativeReply::Range(range)), .. } = response else {

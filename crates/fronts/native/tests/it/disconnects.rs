@@ -44,37 +44,37 @@ async fn writes_apply_once_across_disconnects() {
 async fn watch_has_no_gaps_or_duplicates_across_disconnects() {
     const WRITES: usize = 400;
     let server = NativeTestServer::start().await;
-    let other = serve(&server.member, &server.tasks).await;
-    let one = FlakyProxy::start(server.address, 4_000, 2, &server.tasks).await;
-    let two = FlakyProxy::start(other, 4_000, 3, &server.tasks).await;
-    let store = connect([one.address, two.address]).await;
+    let second_front = serve(&server.member, &server.tasks).await;
+    let first_proxy = FlakyProxy::start(server.address, 4_000, 2, &server.tasks).await;
+    let second_proxy = FlakyProxy::start(second_front, 4_000, 3, &server.tasks).await;
+    let store = connect([first_proxy.address, second_proxy.address]).await;
     let request = WatchRequest { keyspace: SYNOD, range: KeyRange::key("key"), from: None };
     let mut watch = store.watch(request).await.unwrap();
     // The watch alone keeps the client alive.
     drop(store);
-    let direct = server.member.store();
+    let local_store = server.member.store();
     // Limit the writer's lead: the backlog must fit into the bytes between two disconnects.
-    let ahead = Arc::new(Semaphore::new(8));
-    let permits = Arc::clone(&ahead);
+    let write_permits = Arc::new(Semaphore::new(8));
+    let permits = Arc::clone(&write_permits);
     let writer = tokio::spawn(async move {
         for n in 0..WRITES {
             permits.acquire().await.unwrap().forget();
-            direct.txn(put("key", n)).await.unwrap();
+            local_store.txn(put("key", n)).await.unwrap();
         }
     });
-    let mut seen = Vec::new();
-    while seen.len() < WRITES {
+    let mut received = Vec::new();
+    while received.len() < WRITES {
         let batch = watch.next().await.unwrap();
-        ahead.add_permits(batch.events.len());
-        seen.extend(batch.events.iter().map(|event| event.kv.value.to_text_lossy()));
+        write_permits.add_permits(batch.events.len());
+        received.extend(batch.events.iter().map(|event| event.kv.value.to_text_lossy()));
     }
     writer.await.unwrap();
     let expected: Vec<_> = (0..WRITES).map(|n| n.to_string()).collect();
-    assert_eq!(seen, expected);
+    assert_eq!(received, expected);
     assert!(
-        one.disconnects() > 3 && two.disconnects() > 3,
+        first_proxy.disconnects() > 3 && second_proxy.disconnects() > 3,
         "{} and {} disconnects",
-        one.disconnects(),
-        two.disconnects()
+        first_proxy.disconnects(),
+        second_proxy.disconnects()
     );
 }

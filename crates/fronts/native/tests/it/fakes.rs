@@ -25,13 +25,13 @@ use synod_task::Tasks;
 use synod_testkit::MemoryStore;
 use tokio::sync::watch;
 
-use crate::fixtures::{self, WRITER, key, listen, member, options, roster};
+use crate::fixtures::{self, WRITER_SEED, key, listen, member, options, roster};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FakeBehavior {
     Honest,
     /// Signs a false failure result.
-    Lying,
+    WrongResult,
     /// Sends a false result in the name of this other member.
     Impersonating(u8),
     Rejecting(PbftRequestError),
@@ -61,7 +61,7 @@ pub(crate) struct FakePbftMember {
     backend: Arc<FakeBackend>,
     behavior: watch::Sender<FakeBehavior>,
     /// The number of requests held while silent.
-    held: watch::Sender<usize>,
+    held_requests: watch::Sender<usize>,
     pub(crate) evidence: Arc<Mutex<Vec<Evidence>>>,
     pub(crate) address: SocketAddr,
     pub(crate) tasks: Tasks,
@@ -83,7 +83,7 @@ impl FakePbftCluster {
                 epochs: epochs.clone(),
                 backend: Arc::clone(&backend),
                 behavior: watch::Sender::new(behavior),
-                held: watch::Sender::new(0),
+                held_requests: watch::Sender::new(0),
                 evidence: Arc::default(),
                 address,
                 tasks: Tasks::new(),
@@ -95,15 +95,17 @@ impl FakePbftCluster {
     }
 
     pub(crate) async fn client(&self) -> PbftClient {
-        PbftClient::connect(options(&self.epochs, WRITER)).await.unwrap()
+        PbftClient::connect(options(&self.epochs, WRITER_SEED)).await.unwrap()
     }
 
     /// Returns a client for calls that are expected to time out.
     pub(crate) async fn short_timeout_client(&self) -> PbftClient {
         let timeout = Duration::from_millis(500);
         loop {
-            let options =
-                synod_pbft_client::PbftClientOptions { timeout, ..options(&self.epochs, WRITER) };
+            let options = synod_pbft_client::PbftClientOptions {
+                timeout,
+                ..options(&self.epochs, WRITER_SEED)
+            };
             if let Ok(client) = PbftClient::connect(options).await {
                 return client;
             }
@@ -156,7 +158,7 @@ impl FakePbftMember {
 
     /// Waits until the member holds exactly `count` requests.
     pub(crate) async fn wait_for_held(&self, count: usize) {
-        self.held.subscribe().wait_for(|held| *held == count).await.unwrap();
+        self.held_requests.subscribe().wait_for(|held| *held == count).await.unwrap();
     }
 
     pub(crate) async fn serve(&mut self, listener: FrontListener) {
@@ -168,11 +170,22 @@ impl FakePbftMember {
         id(self.seed)
     }
 
-    fn sign(&self, by: u8, request: Hash, (sequence, result): (Sequence, Bytes)) -> SignedReply {
+    fn sign(
+        &self,
+        claimed_signer: u8,
+        request: Hash,
+        (sequence, result): (Sequence, Bytes),
+    ) -> SignedReply {
         // Add a second result, so that the reply has a Merkle path.
         let results = vec![(request, result), (Hash::ZERO, Bytes::default())];
-        SignedReply::sign_all(&key(self.seed), self.epochs.current(), id(by), sequence, results)
-            .remove(0)
+        SignedReply::sign_all(
+            &key(self.seed),
+            self.epochs.current(),
+            id(claimed_signer),
+            sequence,
+            results,
+        )
+        .remove(0)
     }
 
     async fn wait_while_silent(&self) -> FakeBehavior {
@@ -182,8 +195,8 @@ impl FakePbftMember {
                 self.0.send_modify(|held| *held -= 1);
             }
         }
-        self.held.send_modify(|held| *held += 1);
-        let _held = HeldRequestGuard(&self.held);
+        self.held_requests.send_modify(|held| *held += 1);
+        let _held = HeldRequestGuard(&self.held_requests);
         *self
             .behavior
             .subscribe()
@@ -207,17 +220,18 @@ impl PbftService for FakePbftMember {
             if let FakeBehavior::Rejecting(reason) = behavior {
                 return Ok(Err(reason));
             }
-            let (digest, truth) = (request.digest(), self.backend.execute(&request).await);
-            let lie = PbftResponse::Results(vec![CallResult::Failed(PbftCallError::ReadOnly)]);
-            let lie = (truth.0, encode_to_vec(&lie).into());
+            let (digest, correct_result) = (request.digest(), self.backend.execute(&request).await);
+            let wrong_result =
+                PbftResponse::Results(vec![CallResult::Failed(PbftCallError::ReadOnly)]);
+            let wrong_result = (correct_result.0, encode_to_vec(&wrong_result).into());
             Ok(Ok(match behavior {
-                FakeBehavior::Lying => self.sign(self.seed, digest, lie),
-                FakeBehavior::Impersonating(other) => self.sign(other, digest, lie),
+                FakeBehavior::WrongResult => self.sign(self.seed, digest, wrong_result),
+                FakeBehavior::Impersonating(other) => self.sign(other, digest, wrong_result),
                 FakeBehavior::Replaying => {
                     let first = self.backend.requests.lock().unwrap()[0].clone();
                     self.sign(self.seed, first.digest(), self.backend.execute(&first).await)
                 }
-                _ => self.sign(self.seed, digest, truth),
+                _ => self.sign(self.seed, digest, correct_result),
             }))
         })
     }

@@ -14,9 +14,11 @@ use synod_serve::FrontListener;
 use synod_store::{ClusterChangeError, Consistency, Error, KeyRange, RangeRequest, SYNOD, Store};
 use tokio::io::AsyncWriteExt;
 
-use crate::fakes::FakeBehavior::{Honest, Impersonating, Lying, Rejecting, Replaying, Silent};
+use crate::fakes::FakeBehavior::{
+    Honest, Impersonating, Rejecting, Replaying, Silent, WrongResult,
+};
 use crate::fakes::FakePbftCluster;
-use crate::fixtures::{WRITER, member, options, put, roster};
+use crate::fixtures::{WRITER_SEED, member, options, put, roster};
 use crate::server::NativeTestServer;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,7 +29,7 @@ fn range(key: &str) -> RangeRequest {
 
 #[tokio::test]
 async fn outvotes_and_reports_faulty_member() {
-    let fakes = FakePbftCluster::start([Lying, Honest, Honest, Honest]).await;
+    let fakes = FakePbftCluster::start([WrongResult, Honest, Honest, Honest]).await;
     let client = fakes.client().await;
     client.txn(put("key", "value")).await.unwrap();
     let read = client.call_and_collect_all(PbftCall::Range(range("key")), TIMEOUT).await.unwrap();
@@ -43,18 +45,20 @@ async fn reports_late_conflicting_reply() {
     let client = fakes.client().await;
     client.txn(put("key", "value")).await.unwrap();
     assert!(client.faulty_members().is_empty());
-    fakes.members[0].set_behavior(Lying);
-    let named = async {
+    fakes.members[0].set_behavior(WrongResult);
+    let wait_until_reported = async {
         while client.faulty_members() != ["m1"] {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, named).await.unwrap();
+    tokio::time::timeout(TIMEOUT, wait_until_reported).await.unwrap();
 }
 
 #[tokio::test]
 async fn requires_f_plus_1_signatures() {
-    for behaviors in [[Honest, Lying, Silent, Silent], [Lying, Impersonating(3), Silent, Silent]] {
+    for behaviors in
+        [[Honest, WrongResult, Silent, Silent], [WrongResult, Impersonating(3), Silent, Silent]]
+    {
         let client = FakePbftCluster::start(behaviors).await.short_timeout_client().await;
         let error = client.txn(put("key", "value")).await.unwrap_err();
         let has_detail = error.to_string().contains("m3: no response");
@@ -99,13 +103,13 @@ async fn denies_only_on_permanent_rejection_by_quorum() {
 async fn retries_after_rejection() {
     let fakes = FakePbftCluster::start([Honest, Silent, Silent, Silent]).await;
     let (client, member) = (fakes.client().await, &fakes.members[1]);
-    let refuse_once = async {
+    let reject_once = async {
         member.wait_for_held(1).await;
         member.set_behavior(Rejecting(PbftRequestError::Busy));
         member.wait_for_held(0).await;
         member.set_behavior(Honest);
     };
-    tokio::join!(client.txn(put("key", "value")), refuse_once).0.unwrap();
+    tokio::join!(client.txn(put("key", "value")), reject_once).0.unwrap();
 }
 
 #[tokio::test]
@@ -132,7 +136,7 @@ async fn cancels_calls_at_silent_member() {
     // Dropping the client before it has a result also cancels the call.
     fakes.members.iter().for_each(|member| member.set_behavior(Silent));
     tokio::select! {
-        done = client.txn(put("key", "value")) => panic!("{done:?}"),
+        result = client.txn(put("key", "value")) => panic!("{result:?}"),
         () = member.wait_for_held(1) => {}
     }
     drop(client);
@@ -144,7 +148,7 @@ async fn batches_concurrent_calls_within_size_limit() {
     let fakes = FakePbftCluster::start([Silent, Honest, Honest, Honest]).await;
     let (client, value) = (fakes.client().await, "v".repeat(50_000));
     let puts = join_all((0..100).map(|n| client.txn(put(&format!("key{n}"), &value)))).await;
-    let revisions: Vec<_> = puts.into_iter().map(|done| done.unwrap().changed[0].1).collect();
+    let revisions: Vec<_> = puts.into_iter().map(|result| result.unwrap().changed[0].1).collect();
     assert!(revisions.is_sorted_by(|one, next| one < next), "each caller gets its own result");
     let requests = fakes.backend.requests.lock().unwrap().clone();
     assert!((3..10).contains(&requests.len()), "{}", requests.len());
@@ -168,10 +172,10 @@ async fn retries_oversized_read_unbatched() {
 async fn pbft_member_rejects_unsigned_calls() {
     let fakes = FakePbftCluster::start([Honest; 4]).await;
     let address = fakes.members[0].address.to_string();
-    let refused =
+    let error =
         RemoteStore::connect(synod_remote::RemoteOptions::new([&address])).await.unwrap_err();
     assert!(
-        matches!(&refused, Error::Unsupported { feature: what } if what.contains("Apps cannot run"))
+        matches!(&error, Error::Unsupported { feature } if feature.contains("Apps cannot run"))
     );
     let mut connection = dial(&address, &RemoteSecurity::Plain, None).await.unwrap();
     for call in [
@@ -203,13 +207,15 @@ async fn detects_roster_of_other_store() {
         (FakePbftCluster::start([Honest; 4]).await, NativeTestServer::start().await);
     let connect = async |address| {
         let members = (5..9).map(|seed| member(seed, address, address)).collect();
-        PbftClient::connect(options(&EpochChain::new(roster(members)), WRITER)).await.unwrap_err()
+        PbftClient::connect(options(&EpochChain::new(roster(members)), WRITER_SEED))
+            .await
+            .unwrap_err()
     };
     let error = connect(fakes.members[0].address).await;
     assert!(error.to_string().contains("founded with another roster"), "{error}");
     let error = connect(raft.address).await;
     assert!(
-        matches!(&error, Error::Unsupported { feature: what } if what.contains("runs Raft")),
+        matches!(&error, Error::Unsupported { feature } if feature.contains("runs Raft")),
         "{error}"
     );
 }

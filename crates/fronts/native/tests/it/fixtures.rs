@@ -14,8 +14,8 @@ use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer
 use synod_store::{Op, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;
 
-pub(crate) const READER: u8 = 101;
-pub(crate) const WRITER: u8 = 102;
+pub(crate) const READER_SEED: u8 = 101;
+pub(crate) const WRITER_SEED: u8 = 102;
 
 pub(crate) fn key(seed: u8) -> SigningKey {
     SigningKey::from_seed([seed; 32])
@@ -40,7 +40,8 @@ pub(crate) fn roster(members: Vec<RosterMember>) -> Roster {
         key: Signer::public_key(&key(seed)),
         access,
     };
-    let clients = [("reader", READER, AccessLevel::Read), ("writer", WRITER, AccessLevel::Write)];
+    let clients =
+        [("reader", READER_SEED, AccessLevel::Read), ("writer", WRITER_SEED, AccessLevel::Write)];
     Roster::new("test".into(), members, clients.map(client).into()).unwrap()
 }
 

@@ -17,7 +17,7 @@ use synod_testkit::conformance;
 use tempfile::TempDir;
 
 use crate::fixtures::{
-    READER, WRITER, key, listen, member, options, put, roster, roster_file, serve,
+    READER_SEED, WRITER_SEED, key, listen, member, options, put, roster, roster_file, serve,
 };
 use crate::proofs::{from_base64, to_base64};
 
@@ -31,17 +31,17 @@ struct RealPbftCluster {
 
 struct RunningPbftMember {
     member: PbftMember,
-    front: Tasks,
+    front_tasks: Tasks,
 }
 
 impl Drop for RunningPbftMember {
     fn drop(&mut self) {
-        self.front.cancel();
+        self.front_tasks.cancel();
     }
 }
 
 /// Returns a new member's roster entry and the listener for its native port.
-async fn candidate(seed: u8) -> (RosterMember, FrontListener) {
+async fn prepare_member(seed: u8) -> (RosterMember, FrontListener) {
     let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
     let (listener, native) = listen().await;
     (member(seed, peer, native), listener)
@@ -51,7 +51,7 @@ impl RealPbftCluster {
     async fn start() -> Self {
         let mut founders = Vec::new();
         for seed in 1..=4 {
-            founders.push(candidate(seed).await);
+            founders.push(prepare_member(seed).await);
         }
         let epochs = EpochChain::new(roster(founders.iter().map(|(it, _)| it.clone()).collect()));
         let directory = tempfile::tempdir().unwrap();
@@ -68,9 +68,9 @@ impl RealPbftCluster {
         let mut options = PbftMemberOptions::new(dir, key(seed), epochs.clone(), peer.unwrap());
         // Default segments would take 64 MiB of disk for a log of a few entries.
         options.replica.machine.segment_bytes = 8 << 20;
-        let (member, front) = (PbftMember::open(options).unwrap(), Tasks::new());
-        serve(listener, member.store(), member.cluster(), &front).await;
-        self.running.push(RunningPbftMember { member, front });
+        let (member, front_tasks) = (PbftMember::open(options).unwrap(), Tasks::new());
+        serve(listener, member.store(), member.cluster(), &front_tasks).await;
+        self.running.push(RunningPbftMember { member, front_tasks });
     }
 
     /// Connects a client that knows only the founders.
@@ -80,8 +80,8 @@ impl RealPbftCluster {
 
     /// Replaces `leaving` with a new member through three endorsements, then stops `leaving`.
     async fn replace(&mut self, leaving: u8, seed: u8, endorsers: [u8; 3]) {
-        let (new, listener) = candidate(seed).await;
-        let mut epochs = self.client(READER).await.epochs();
+        let (new, listener) = prepare_member(seed).await;
+        let mut epochs = self.client(READER_SEED).await.epochs();
         let mut members = epochs.current().roster.members().to_vec();
         members.retain(|member| member.name != format!("m{leaving}"));
         members.push(new);
@@ -102,14 +102,14 @@ async fn pbft_client_passes_conformance() {
     for case in conformance::cases() {
         println!("conformance: {}", case.name);
         let pbft = RealPbftCluster::start().await;
-        case.check(Arc::new(pbft.client(WRITER).await)).await;
+        case.check(Arc::new(pbft.client(WRITER_SEED).await)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsigned_front_rejects_pbft_member() {
     let pbft = RealPbftCluster::start().await;
-    let RunningPbftMember { member, front: tasks } = &pbft.running[0];
+    let RunningPbftMember { member, front_tasks: tasks } = &pbft.running[0];
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
     let front = synod_native::NativeFront::new(store, cluster, tasks).await;
     assert!(matches!(front, Err(Error::Unsupported { .. })));
@@ -118,7 +118,7 @@ async fn unsigned_front_rejects_pbft_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn enforces_roster_access() {
     let pbft = RealPbftCluster::start().await;
-    let (reader, unknown_key) = (pbft.client(READER).await, pbft.client(99).await);
+    let (reader, unknown_key) = (pbft.client(READER_SEED).await, pbft.client(99).await);
     let read = || RangeRequest::new(SYNOD, KeyRange::all());
     reader.range(read(), Consistency::Linearizable).await.unwrap();
     let written = reader.txn(put("key", "value")).await;
@@ -130,7 +130,7 @@ async fn enforces_roster_access() {
 #[tokio::test(flavor = "multi_thread")]
 async fn largest_call_fits_in_batch() {
     let pbft = RealPbftCluster::start().await;
-    let client = pbft.client(WRITER).await;
+    let client = pbft.client(WRITER_SEED).await;
     let read = |len| PbftCall::Range(RangeRequest::new(SYNOD, KeyRange::key(vec![b'k'; len])));
     let Err(Error::TooLarge { max, .. }) = client.call(read(2 << 20)).await else { panic!() };
     client.call(read(max - encode_to_vec(&read(0)).len())).await.unwrap();
@@ -139,16 +139,22 @@ async fn largest_call_fits_in_batch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_ignores_false_hint() {
     let pbft = RealPbftCluster::start().await;
-    let (liar, ahead) = (&pbft.running[3], MemoryStore::new());
+    let (faulty, advanced_store) = (&pbft.running[3], MemoryStore::new());
     for _ in 0..100 {
-        ahead.txn(put("key", "value")).await.unwrap();
+        advanced_store.txn(put("key", "value")).await.unwrap();
     }
-    let _ = liar.front.shutdown(TIMEOUT).await;
+    let _ = faulty.front_tasks.shutdown(TIMEOUT).await;
     let address = pbft.epochs.current().roster.members()[3].client_address.parse().unwrap();
     let tasks = Tasks::new();
-    serve(FrontListener::tcp(address).await.unwrap(), ahead, liar.member.cluster(), &tasks).await;
+    serve(
+        FrontListener::tcp(address).await.unwrap(),
+        advanced_store,
+        faulty.member.cluster(),
+        &tasks,
+    )
+    .await;
 
-    let client = pbft.client(WRITER).await;
+    let client = pbft.client(WRITER_SEED).await;
     let all = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
     let mut watch = client.watch(all).await.unwrap();
     for value in ["1", "2", "3"] {
@@ -163,7 +169,7 @@ async fn watch_ignores_false_hint() {
 #[tokio::test(flavor = "multi_thread")]
 async fn client_and_receipts_follow_roster_changes() {
     let mut pbft = RealPbftCluster::start().await;
-    let client = pbft.client(WRITER).await;
+    let client = pbft.client(WRITER_SEED).await;
     client.txn(put("key", "old")).await.unwrap();
     let old = receipt::get(&client, SYNOD, "key".into()).await.unwrap();
     for (leaving, new, endorsers) in [(1, 5, [2, 3, 4]), (2, 6, [3, 4, 5]), (3, 7, [4, 5, 6])] {
@@ -187,12 +193,20 @@ async fn client_and_receipts_follow_roster_changes() {
     let mut json: serde_json::Value = serde_json::from_str(&old.to_json()).unwrap();
     let replies = &mut json["proof"]["pbft"]["replies"];
     let SignedReply { request, result, .. } = from_base64(&replies[0]);
-    let late = status.epochs.current().start.next();
+    let later_sequence = status.epochs.current().start.next();
     *replies = [1, 2]
         .map(|seed| {
-            let (by, results) =
+            let (signer, results) =
                 (RosterMember::id_of(&format!("m{seed}")), vec![(request, result.clone())]);
-            to_base64(&SignedReply::sign_all(&key(seed), pbft.epochs.first(), by, late, results)[0])
+            to_base64(
+                &SignedReply::sign_all(
+                    &key(seed),
+                    pbft.epochs.first(),
+                    signer,
+                    later_sequence,
+                    results,
+                )[0],
+            )
         })
         .into();
     let forged =

@@ -23,7 +23,7 @@ use synod_remote::RemoteSecurity;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontServer};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
-use crate::fakes::FakeBehavior::{Honest, Lying, Silent};
+use crate::fakes::FakeBehavior::{Honest, Silent, WrongResult};
 use crate::fakes::FakePbftCluster;
 use crate::fixtures::{key, listen, put, roster_file};
 use crate::server::NativeTestServer;
@@ -76,18 +76,21 @@ fn assert_tamper_evident(receipt: &Receipt, roster: &RosterFile) {
 
 #[tokio::test]
 async fn receipt_proves_value_or_absence_despite_faulty_member() {
-    let fakes = FakePbftCluster::start([Lying, Honest, Silent, Honest]).await;
+    let fakes = FakePbftCluster::start([WrongResult, Honest, Silent, Honest]).await;
     let (client, roster) = (fakes.client().await, roster_file(&fakes.epochs));
-    let written = client.txn(put("key", "value")).await.unwrap().changed[0].1;
+    let write_revision = client.txn(put("key", "value")).await.unwrap().changed[0].1;
     let receipt = receipt::get(&client, SYNOD, "key".into()).await.unwrap();
     assert!(receipt.to_json().contains(r#""value": "value""#));
     let verified = verify_edited(&receipt, &roster, |_| {}).unwrap();
-    assert_eq!((verified.value, verified.modified), (Some("value".into()), Some(written)));
+    assert_eq!((verified.value, verified.modified), (Some("value".into()), Some(write_revision)));
     assert_eq!((verified.position, verified.signers), (2, vec!["m2".into(), "m4".into()]));
     assert_tamper_evident(&receipt, &roster);
     let absent = receipt::get(&client, SYNOD, b"\xff".into()).await.unwrap();
     let verified = verify_edited(&absent, &roster, |_| {}).unwrap();
-    assert_eq!((verified.key, verified.value, verified.revision), (b"\xff".into(), None, written));
+    assert_eq!(
+        (verified.key, verified.value, verified.revision),
+        (b"\xff".into(), None, write_revision)
+    );
 }
 
 #[tokio::test]
@@ -96,14 +99,14 @@ async fn rejects_invalid_pbft_proofs() {
     let (client, roster) = (fakes.client().await, roster_file(&fakes.epochs));
     client.txn(put("key", "value")).await.unwrap();
     let receipt = receipt::get(&client, SYNOD, "key".into()).await.unwrap();
-    let twice = |json: &mut Value| {
+    let duplicate_reply = |json: &mut Value| {
         json["proof"]["pbft"]["replies"][1] = json["proof"]["pbft"]["replies"][0].clone();
     };
-    assert_rejected(verify_edited(&receipt, &roster, twice), "needs 2 signers and has 1");
-    let none = |json: &mut Value| json["proof"]["pbft"]["replies"] = json!([]);
-    assert_rejected(verify_edited(&receipt, &roster, none), "needs 2 signers and has 0");
-    let other = roster_file(&FakePbftCluster::start([Honest; 4]).await.epochs);
-    assert_rejected(receipt.verify(&other), "not signed for this cluster");
+    assert_rejected(verify_edited(&receipt, &roster, duplicate_reply), "needs 2 signers and has 1");
+    let remove_replies = |json: &mut Value| json["proof"]["pbft"]["replies"] = json!([]);
+    assert_rejected(verify_edited(&receipt, &roster, remove_replies), "needs 2 signers and has 0");
+    let other_roster = roster_file(&FakePbftCluster::start([Honest; 4]).await.epochs);
+    assert_rejected(receipt.verify(&other_roster), "not signed for this cluster");
 
     // Honest members also sign a count-only read, whose result contains no key.
     let count = RangeRequest { count_only: true, ..RangeRequest::new(SYNOD, KeyRange::key("key")) };
@@ -113,20 +116,24 @@ async fn rejects_invalid_pbft_proofs() {
     for member in &fakes.members[..2] {
         replies.push(to_base64(&member.order(request.clone()).await.unwrap().unwrap()));
     }
-    let swapped = |json: &mut Value| json["proof"]["pbft"]["replies"] = replies.clone().into();
-    assert_rejected(verify_edited(&receipt, &roster, swapped), "do not match its request");
-    let counted = |json: &mut Value| {
-        swapped(json);
+    let replace_replies =
+        |json: &mut Value| json["proof"]["pbft"]["replies"] = replies.clone().into();
+    assert_rejected(verify_edited(&receipt, &roster, replace_replies), "do not match its request");
+    let replace_request_and_replies = |json: &mut Value| {
+        replace_replies(json);
         json["proof"]["pbft"]["request"] = to_base64(&request);
     };
-    assert_rejected(verify_edited(&receipt, &roster, counted), "not a plain read of one key");
+    assert_rejected(
+        verify_edited(&receipt, &roster, replace_request_and_replies),
+        "not a plain read of one key",
+    );
 }
 
 /// Simulates three members with three fronts of one member. Each signs with the key of its seed, if
 /// any.
 async fn raft_roster(server: &NativeTestServer, seeds: [Option<u8>; 3]) -> RosterFile {
     let mut text = "cluster = \"raft\"\n".to_owned();
-    for (seed, listed) in seeds.into_iter().zip(1..) {
+    for (seed, roster_seed) in seeds.into_iter().zip(1..) {
         let (store, cluster) = (server.member.store(), server.member.cluster());
         let mut front =
             NativeFront::new(Arc::new(store), Arc::new(cluster), &server.tasks).await.unwrap();
@@ -136,9 +143,9 @@ async fn raft_roster(server: &NativeTestServer, seeds: [Option<u8>; 3]) -> Roste
         let (listener, address) = listen().await;
         FrontServer::new("native", [listener], &ConnectionLimit::new(8), front)
             .start(&ConnectionMetrics::default(), &server.tasks);
-        let key = to_hex(&key(listed).public_key());
+        let key = to_hex(&key(roster_seed).public_key());
         text += &format!(
-            "[member.m{listed}]\nkey = '{key}'\npeer = '{address}'\nclient = '{address}'\n"
+            "[member.m{roster_seed}]\nkey = '{key}'\npeer = '{address}'\nclient = '{address}'\n"
         );
     }
     RosterFile::parse(Path::new("roster.toml"), &text).unwrap()
@@ -161,21 +168,24 @@ async fn raft_receipt_needs_majority() {
     assert_eq!(verified.signers, ["m1", "m3"]);
     assert_tamper_evident(&receipt, &roster);
     assert_eq!(get(&roster, "other").await.unwrap().verify(&roster).unwrap().value, None);
-    let alone = |json: &mut Value| {
+    let remove_signature = |json: &mut Value| {
         json["proof"]["raft"]["signatures"].as_object_mut().unwrap().remove("m1");
     };
-    assert_rejected(verify_edited(&receipt, &roster, alone), "needs 2 signers and has 1");
-    let copied = |json: &mut Value| {
+    assert_rejected(
+        verify_edited(&receipt, &roster, remove_signature),
+        "needs 2 signers and has 1",
+    );
+    let copy_signature = |json: &mut Value| {
         json["proof"]["raft"]["signatures"]["m2"] =
             json["proof"]["raft"]["signatures"]["m1"].clone();
     };
     assert_rejected(
-        verify_edited(&receipt, &roster, copied),
+        verify_edited(&receipt, &roster, copy_signature),
         "\"m2\" does not match a member's key",
     );
 
-    let short = raft_roster(&server, [Some(1), None, Some(9)]).await;
-    let error = get(&short, "key").await.unwrap_err().to_string();
+    let one_valid_signer = raft_roster(&server, [Some(1), None, Some(9)]).await;
+    let error = get(&one_valid_signer, "key").await.unwrap_err().to_string();
     assert!(
         error.contains("--signing-key") && error.contains("m3: its signing key does not match")
     );
@@ -209,8 +219,8 @@ async fn collects_only_valid_evidence_and_verifies_it_offline() {
     let json = evidence::to_json(&status.evidence[0], &status.epochs);
     let verified = evidence::verify(&json, &fakes.epochs).unwrap();
     assert_eq!((&*verified.member, verified.sequence.get()), ("m1", 7));
-    let framed = evidence::verify(&json.replace("\"m1\"", "\"m2\""), &fakes.epochs);
-    assert_eq!(framed, Err(EvidenceError::Altered { field: "member".into() }));
+    let false_accusation = evidence::verify(&json.replace("\"m1\"", "\"m2\""), &fakes.epochs);
+    assert_eq!(false_accusation, Err(EvidenceError::Altered { field: "member".into() }));
     let forged = evidence::verify(&evidence::to_json(&forged, &fakes.epochs), &fakes.epochs);
     assert_eq!(forged, Err(EvidenceError::Unproven));
 }

@@ -13,7 +13,7 @@ pub(crate) struct NativeFrontState {
     /// Set under PBFT, where only signed requests are served.
     pub(crate) pbft: Option<Arc<dyn PbftService>>,
     pub(crate) signer: Option<Arc<dyn Signer>>,
-    pub(crate) id: ClusterId,
+    pub(crate) cluster_id: ClusterId,
     pub(crate) member: MemberId,
     pub(crate) capabilities: StoreCapabilities,
 }
