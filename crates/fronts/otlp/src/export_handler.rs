@@ -40,7 +40,7 @@ impl ExportHandler {
         &self,
         signal: OtlpSignal,
         format: PayloadFormat,
-        from: Option<TelemetrySource>,
+        source: Option<TelemetrySource>,
         body: Body,
         extract: impl FnOnce(Bytes) -> Result<Bytes, ExportError> + Send + 'static,
     ) -> Result<IngestResult, ExportError> {
@@ -55,11 +55,11 @@ impl ExportHandler {
             let _permit = decode_permit;
             let mut batch =
                 signal.decode(format, &extract(received)?).map_err(ExportError::Malformed)?;
-            let from = from.map(|from| identify(&mut batch, from));
+            let source = source.map(|source| apply_source(&mut batch, source));
             if let Some(forwarder) = forwarder {
                 forwarder.forward(&batch);
             }
-            Ok(telemetry.ingest(from.as_ref(), batch))
+            Ok(telemetry.ingest(source.as_ref(), batch))
         };
         spawn_blocking(decode_and_store).await.unwrap_or(Err(ExportError::Internal))
     }
@@ -67,33 +67,34 @@ impl ExportHandler {
 
 /// Overwrites the batch's resource attributes with the authenticated sender. A command with an
 /// app-wide token has no service, so it keeps the name that it claims.
-fn identify(batch: &mut OtlpBatch, mut from: TelemetrySource) -> TelemetrySource {
+fn apply_source(batch: &mut OtlpBatch, mut source: TelemetrySource) -> TelemetrySource {
     let mut resources: Vec<&mut Option<Resource>> = match batch {
         OtlpBatch::Logs(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
         OtlpBatch::Metrics(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
         OtlpBatch::Traces(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
     };
-    if from.service.is_empty() {
+    if source.service.is_empty() {
         let claimed = resources.first().and_then(|resource| resource.as_ref());
-        from.service =
+        source.service =
             claimed.and_then(|it| string_attribute(it, "service.name")).unwrap_or("command").into();
     }
-    let known = [
-        ("service.namespace", &from.app),
-        ("service.name", &from.service),
-        ("service.instance.id", &from.instance),
+    let source_attributes = [
+        ("service.namespace", &source.app),
+        ("service.name", &source.service),
+        ("service.instance.id", &source.instance),
     ];
-    let known = known.into_iter().filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>();
+    let source_attributes =
+        source_attributes.into_iter().filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>();
     for resource in &mut resources {
         let attributes = &mut resource.get_or_insert_default().attributes;
-        attributes.retain(|claimed| known.iter().all(|(name, _)| claimed.key != *name));
-        attributes.extend(known.iter().map(|(name, value)| KeyValue {
+        attributes.retain(|claimed| source_attributes.iter().all(|(name, _)| claimed.key != *name));
+        attributes.extend(source_attributes.iter().map(|(name, value)| KeyValue {
             key: (*name).to_owned(),
             value: Some(AnyValue { value: Some(Value::StringValue((*value).clone())) }),
             ..KeyValue::default()
         }));
     }
-    from
+    source
 }
 
 fn string_attribute<'a>(resource: &'a Resource, name: &str) -> Option<&'a str> {

@@ -26,11 +26,11 @@ pub(crate) async fn handle(
     signal: OtlpSignal,
     mut request: Request,
 ) -> Response {
-    let from = request.extensions_mut().remove::<TelemetrySource>();
+    let source = request.extensions_mut().remove::<TelemetrySource>();
     let encoding = request.headers_mut().remove("grpc-encoding");
     let extract = move |bytes| extract_message(bytes, encoding.as_ref());
     let result =
-        handler.ingest(signal, PayloadFormat::Protobuf, from, request.into_body(), extract).await;
+        handler.ingest(signal, PayloadFormat::Protobuf, source, request.into_body(), extract).await;
     match result {
         Ok(result) => respond(&signal.encode_response(PayloadFormat::Protobuf, &result)),
         Err(error) => Status::from(error).into_http(),

@@ -66,9 +66,9 @@ async fn ingest(
         "gzip" => true,
         other => return Err(ExportError::UnsupportedEncoding(other.to_owned())),
     };
-    let from = request.extensions_mut().remove::<TelemetrySource>();
+    let source = request.extensions_mut().remove::<TelemetrySource>();
     let extract = move |bytes: Bytes| if is_compressed { gunzip(&bytes) } else { Ok(bytes) };
-    handler.ingest(signal, format, from, request.into_body(), extract).await
+    handler.ingest(signal, format, source, request.into_body(), extract).await
 }
 
 fn request_format(headers: &HeaderMap) -> Result<PayloadFormat, ExportError> {

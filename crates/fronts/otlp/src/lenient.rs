@@ -76,13 +76,15 @@ struct FieldTranscoder<'a> {
 }
 
 impl FieldTranscoder<'_> {
-    fn integer<E: Error>(self, integer: i128) -> Result<(), E> {
+    fn write_integer<E: Error>(self, integer: i128) -> Result<(), E> {
         let Self { number, kind, message } = self;
         // Negative numbers are written in two's complement.
         let bits = u64::try_from(integer).or_else(|_| i64::try_from(integer).map(|it| it as u64));
         let bits = bits.map_err(E::custom)?;
         match kind {
-            FieldType::Double => return Self { number, kind, message }.double(integer as f64),
+            FieldType::Double => {
+                return Self { number, kind, message }.write_double(integer as f64);
+            }
             FieldType::Fixed32 => {
                 wire::put_key(message, number, FIXED_32);
                 message.extend(u32::try_from(integer).map_err(E::custom)?.to_le_bytes());
@@ -110,13 +112,13 @@ impl FieldTranscoder<'_> {
         Ok(())
     }
 
-    fn double<E: Error>(self, double: f64) -> Result<(), E> {
+    fn write_double<E: Error>(self, double: f64) -> Result<(), E> {
         if self.kind == FieldType::Double {
             wire::put_key(self.message, self.number, FIXED_64);
             self.message.extend(double.to_le_bytes());
             Ok(())
         } else if double.fract() == 0.0 {
-            self.integer(double as i128)
+            self.write_integer(double as i128)
         } else {
             Err(E::custom("unexpected fraction"))
         }
@@ -151,19 +153,19 @@ impl<'de> Visitor<'de> for FieldTranscoder<'_> {
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
-        self.integer(value.into())
+        self.write_integer(value.into())
     }
 
     fn visit_i64<E: Error>(self, integer: i64) -> Result<(), E> {
-        self.integer(integer.into())
+        self.write_integer(integer.into())
     }
 
     fn visit_u64<E: Error>(self, integer: u64) -> Result<(), E> {
-        self.integer(integer.into())
+        self.write_integer(integer.into())
     }
 
     fn visit_f64<E: Error>(self, double: f64) -> Result<(), E> {
-        self.double(double)
+        self.write_double(double)
     }
 
     fn visit_bytes<E: Error>(self, text: &[u8]) -> Result<(), E> {
@@ -179,7 +181,7 @@ impl<'de> Visitor<'de> for FieldTranscoder<'_> {
                 self.message.extend(value.map_err(E::custom)?.encode_to_vec());
                 Ok(())
             }
-            FieldType::Double => self.double(text.parse().map_err(E::custom)?),
+            FieldType::Double => self.write_double(text.parse().map_err(E::custom)?),
             // Omit an invalid id, so that only its span is rejected later.
             FieldType::Id => {
                 if let Ok(TraceId(id)) = text.parse() {
@@ -190,8 +192,8 @@ impl<'de> Visitor<'de> for FieldTranscoder<'_> {
                 Ok(())
             }
             _ => match enum_value(text) {
-                Some(value) => self.integer(value.into()),
-                None => self.integer(text.parse().map_err(E::custom)?),
+                Some(value) => self.write_integer(value.into()),
+                None => self.write_integer(text.parse().map_err(E::custom)?),
             },
         }
     }

@@ -9,11 +9,11 @@ pub(super) fn app_and_service(name: &str) -> (&str, &str) {
     name.split_once('/').unwrap_or(("", "gateway"))
 }
 
-pub(super) fn text(key: &str, value: &str) -> KeyValue {
+pub(super) fn string_attribute(key: &str, value: &str) -> KeyValue {
     attribute(key, Value::StringValue(value.to_owned()))
 }
 
-pub(super) fn number(key: &str, value: u64) -> KeyValue {
+pub(super) fn int_attribute(key: &str, value: u64) -> KeyValue {
     attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
 }
 

@@ -12,7 +12,7 @@ use synod_otlp_proto::metrics::v1::{
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats};
 use synod_telemetry::{OtlpBatch, Telemetry, TelemetrySource};
 
-use super::attributes::{app_and_service, number, text};
+use super::attributes::{app_and_service, int_attribute, string_attribute};
 
 /// Records request counts and latencies that have accumulated since `start`. The routes of a service
 /// must be adjacent.
@@ -37,30 +37,33 @@ pub fn record_usage(telemetry: &Telemetry, usage: &InstanceUsage) {
 }
 
 fn store_metrics(telemetry: &Telemetry, [app, service, instance]: [&str; 3], metrics: Vec<Metric>) {
-    let from =
+    let source =
         TelemetrySource { app: app.into(), service: service.into(), instance: instance.into() };
     let scope = ScopeMetrics { metrics, ..Default::default() };
     let all = ResourceMetrics { scope_metrics: vec![scope], ..Default::default() };
     // The telemetry store counts dropped records itself.
-    let _ = telemetry.ingest(Some(&from), OtlpBatch::Metrics(vec![all]));
+    let _ = telemetry.ingest(Some(&source), OtlpBatch::Metrics(vec![all]));
 }
 
 /// Builds a service's request count and latency metrics, per route.
 fn request_metrics(routes: &[RouteStats], start_ns: u64, now_ns: u64) -> Vec<Metric> {
-    let responses = routes.iter().flat_map(|served| {
-        served.responses.iter().map(|(status, count)| NumberDataPoint {
-            attributes: vec![text("route", &served.route), number("status", (*status).into())],
+    let responses = routes.iter().flat_map(|route_stats| {
+        route_stats.responses.iter().map(|(status, count)| NumberDataPoint {
+            attributes: vec![
+                string_attribute("route", &route_stats.route),
+                int_attribute("status", (*status).into()),
+            ],
             start_time_unix_nano: start_ns,
             ..point(now_ns, *count)
         })
     });
-    let latencies = routes.iter().map(|served| HistogramDataPoint {
-        attributes: vec![text("route", &served.route)],
+    let latencies = routes.iter().map(|route_stats| HistogramDataPoint {
+        attributes: vec![string_attribute("route", &route_stats.route)],
         start_time_unix_nano: start_ns,
         time_unix_nano: now_ns,
-        count: served.latencies.iter().sum(),
-        sum: Some(served.sum_us as f64 / 1e6),
-        bucket_counts: served.latencies.clone(),
+        count: route_stats.latencies.iter().sum(),
+        sum: Some(route_stats.sum_us as f64 / 1e6),
+        bucket_counts: route_stats.latencies.clone(),
         explicit_bounds: LATENCY_BOUNDS_US.map(|bound| bound as f64 / 1e6).into(),
         ..Default::default()
     });
@@ -130,7 +133,7 @@ mod tests {
         let telemetry = telemetry.expect("open telemetry store");
         let mut latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
         latencies[0] = 3;
-        let served = RouteStats {
+        let route_stats = RouteStats {
             service: "shop/web".into(),
             route: "site".into(),
             responses: [(200, 2), (503, 1)].into(),
@@ -138,7 +141,7 @@ mod tests {
             sum_us: 900,
         };
         let now = now_ns();
-        store_metrics(&telemetry, ["shop", "web", ""], request_metrics(&[served], now, now));
+        store_metrics(&telemetry, ["shop", "web", ""], request_metrics(&[route_stats], now, now));
         let query = MetricQuery { service: Some("web".into()), ..MetricQuery::default() };
         let series = telemetry.metrics(&query).expect("query telemetry");
         let found: Vec<_> = series.iter().map(|one| (&*one.name, one.points[0].value)).collect();

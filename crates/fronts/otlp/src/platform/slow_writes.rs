@@ -4,7 +4,7 @@ use synod_otlp_proto::trace::v1::span::SpanKind;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use synod_telemetry::{OtlpBatch, Telemetry, TelemetrySource};
 
-use super::attributes::text;
+use super::attributes::string_attribute;
 
 /// Shorter phases get no span.
 const PHASE_US_MIN: u64 = 1000;
@@ -23,23 +23,23 @@ pub struct WriteTimings {
 
 /// Records one trace for each write. `member` is empty for a store in the same process.
 pub fn record_slow_writes(telemetry: &Telemetry, member: &str, writes: &[WriteTimings]) {
-    let spans: Vec<_> = writes.iter().filter_map(|write| spans(member, write)).collect();
+    let spans: Vec<_> = writes.iter().filter_map(|write| write_spans(member, write)).collect();
     if !spans.is_empty() {
         store_spans(telemetry, spans.concat());
     }
 }
 
 fn store_spans(telemetry: &Telemetry, spans: Vec<Span>) {
-    let from = TelemetrySource { service: "store".to_owned(), ..TelemetrySource::default() };
+    let source = TelemetrySource { service: "store".to_owned(), ..TelemetrySource::default() };
     let scope_spans = vec![ScopeSpans { spans, ..Default::default() }];
     let batch = vec![ResourceSpans { scope_spans, ..Default::default() }];
     // The telemetry store counts dropped records itself.
-    let _ = telemetry.ingest(Some(&from), OtlpBatch::Traces(batch));
+    let _ = telemetry.ingest(Some(&source), OtlpBatch::Traces(batch));
 }
 
 /// Builds a root span for the write and consecutive child spans for its phases. Returns `None` if
 /// random ids are unavailable.
-fn spans(member: &str, write: &WriteTimings) -> Option<Vec<Span>> {
+fn write_spans(member: &str, write: &WriteTimings) -> Option<Vec<Span>> {
     let WriteTimings { ended_us, queued_us, disk_us, members_us } = *write;
     let trace = synod_sys::random::bytes::<16>().ok()?;
     let root = synod_sys::random::bytes::<8>().ok()?;
@@ -55,7 +55,7 @@ fn spans(member: &str, write: &WriteTimings) -> Option<Vec<Span>> {
     };
     let mut spans = vec![span(root, "write", at_us, ended_us)];
     if !member.is_empty() {
-        spans[0].attributes.push(text("synod.member", member));
+        spans[0].attributes.push(string_attribute("synod.member", member));
     }
     for (name, duration_us) in
         [("wait for its turn", queued_us), ("disk", disk_us), ("other members", members_us)]
@@ -87,7 +87,7 @@ mod tests {
             disk_us: 200_000,
             members_us: 300_000,
         };
-        store_spans(&telemetry, spans("7f", &write).expect("randomness"));
+        store_spans(&telemetry, write_spans("7f", &write).expect("randomness"));
         let query = TraceQuery { service: Some("store".into()), ..TraceQuery::default() };
         let found = telemetry.traces(&query).expect("query telemetry").traces;
         assert_eq!((found[0].operation.as_str(), found[0].duration_us), ("write", 500_010));

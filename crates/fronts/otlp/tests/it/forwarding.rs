@@ -95,8 +95,8 @@ async fn combines_batches_up_to_one_megabyte() {
 
 #[tokio::test]
 async fn splits_oversized_requests() {
-    let (large, fine): (ScriptedResponse, ScriptedResponse) = ((413, &[]), (200, &[]));
-    let mut backend = RecordingBackend::start(&[large, large, large, fine, fine]).await;
+    let (too_large, ok): (ScriptedResponse, ScriptedResponse) = ((413, &[]), (200, &[]));
+    let mut backend = RecordingBackend::start(&[too_large, too_large, too_large, ok, ok]).await;
     let tasks = Tasks::new();
     let forwarder = backend.forwarder(&tasks);
     forwarder.forward(&large_batch(0..2));

@@ -32,7 +32,7 @@ fn replaced(bytes: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
 
 /// Sends `message` with its `caf#` strings replaced by invalid UTF-8, and its 0.25 values by quoted
 /// or non-finite numbers.
-async fn check<M: Message + DeserializeOwned>(path: &str, message: &Value) {
+async fn assert_accepts_odd_values<M: Message + DeserializeOwned>(path: &str, message: &Value) {
     let encoded = |text: &str| {
         let json = message.to_string().replace("caf#", text);
         serde_json::from_str::<M>(&json).unwrap().encode_to_vec()
@@ -102,7 +102,7 @@ async fn accepts_odd_values_in_spans() {
         "status": { "message": "caf#", "code": 2 },
     }]);
     let request = request(["resourceSpans", "scopeSpans", "spans"], &spans);
-    check::<ExportTraceServiceRequest>("/v1/traces", &request).await;
+    assert_accepts_odd_values::<ExportTraceServiceRequest>("/v1/traces", &request).await;
 }
 
 #[tokio::test]
@@ -113,12 +113,12 @@ async fn accepts_odd_values_in_logs() {
         "flags": 1, "traceId": TRACE, "spanId": SPAN, "eventName": "caf#",
     }]);
     let request = request(["resourceLogs", "scopeLogs", "logRecords"], &logs);
-    check::<ExportLogsServiceRequest>("/v1/logs", &request).await;
+    assert_accepts_odd_values::<ExportLogsServiceRequest>("/v1/logs", &request).await;
 }
 
 #[tokio::test]
 async fn accepts_odd_values_in_metrics() {
-    let with = |mut all: Value, more: Value| {
+    let merge = |mut all: Value, more: Value| {
         all.as_object_mut().unwrap().extend(more.as_object().cloned().unwrap());
         all
     };
@@ -126,12 +126,12 @@ async fn accepts_odd_values_in_metrics() {
         "filteredAttributes": attributes(), "timeUnixNano": "3", "spanId": SPAN, "traceId": TRACE,
     });
     let exemplars = [json!({ "asDouble": 0.25 }), json!({ "asInt": "-1" })]
-        .map(|it| with(exemplar.clone(), it));
+        .map(|it| merge(exemplar.clone(), it));
     let point = json!({
         "attributes": attributes(), "startTimeUnixNano": "1", "timeUnixNano": "2", "flags": 1,
         "exemplars": exemplars, "count": "4", "sum": 0.25, "min": 0.5, "max": 0.75,
     });
-    let points = |more| json!([with(point.clone(), more)]);
+    let points = |more| json!([merge(point.clone(), more)]);
     let histogram = json!({ "bucketCounts": ["1", 2], "explicitBounds": [0.25, 3] });
     let buckets = |offset| json!({ "offset": offset, "bucketCounts": ["1", 300] });
     let exponential = json!({
@@ -149,9 +149,9 @@ async fn accepts_odd_values_in_metrics() {
     ];
     let named =
         json!({ "name": "caf#", "description": "caf#", "unit": "caf#", "metadata": attributes() });
-    let metrics = json!(metrics.map(|data| with(named.clone(), data)));
+    let metrics = json!(metrics.map(|data| merge(named.clone(), data)));
     let request = request(["resourceMetrics", "scopeMetrics", "metrics"], &metrics);
-    check::<ExportMetricsServiceRequest>("/v1/metrics", &request).await;
+    assert_accepts_odd_values::<ExportMetricsServiceRequest>("/v1/metrics", &request).await;
 }
 
 #[tokio::test]
@@ -166,6 +166,6 @@ async fn accepts_nulls_and_enum_names_but_not_bad_ids() {
     let response = front.post("/v1/traces", &[("content-type", JSON)], request.to_string()).await;
     let body: Value = serde_json::from_slice(&response.body).unwrap();
     assert_eq!(body["partialSuccess"]["rejectedSpans"], "1", "{body}");
-    let passed = ExportTraceServiceRequest::decode(backend.next().await.into_body()).unwrap();
-    assert_eq!(passed.resource_spans[0].scope_spans[0].spans[0].kind, 3);
+    let forwarded = ExportTraceServiceRequest::decode(backend.next().await.into_body()).unwrap();
+    assert_eq!(forwarded.resource_spans[0].scope_spans[0].spans[0].kind, 3);
 }

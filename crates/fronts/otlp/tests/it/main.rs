@@ -28,7 +28,7 @@ use backend::RecordingBackend;
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
 const GRPC: &str = "application/grpc";
-const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+const GRPC_EXPORT_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
 struct TestFront {
     _directory: tempfile::TempDir,
@@ -120,9 +120,9 @@ async fn accepts_all_protocols_and_sets_source() {
         ("/v1/traces", vec![("content-type", JSON), gzip], compress(&json)),
         ("/v1/traces", vec![("content-type", PROTOBUF)], newer),
         ("/v1/traces", vec![("content-type", PROTOBUF), gzip], compress(&proto)),
-        (EXPORT, vec![("content-type", GRPC)], framed(false, &proto)),
+        (GRPC_EXPORT_PATH, vec![("content-type", GRPC)], framed(false, &proto)),
         (
-            EXPORT,
+            GRPC_EXPORT_PATH,
             vec![("content-type", GRPC), ("grpc-encoding", "gzip")],
             framed(true, &compress(&proto)),
         ),
@@ -135,7 +135,7 @@ async fn accepts_all_protocols_and_sets_source() {
             _ => b"{}",
         };
         assert_eq!(response.body, empty);
-        assert_eq!(response.trailers.get("grpc-status").is_some(), path == EXPORT);
+        assert_eq!(response.trailers.get("grpc-status").is_some(), path == GRPC_EXPORT_PATH);
         let (attributes, names) = backend.spans().await;
         assert_eq!(names, ["it"], "{headers:?}");
         let expected = [
@@ -175,7 +175,7 @@ async fn reports_partial_success() {
     assert!(body["partialSuccess"]["errorMessage"].as_str().unwrap().contains("ids"), "{body}");
     let message = serde_json::from_value::<ExportTraceServiceRequest>(spans).unwrap();
     let response = front
-        .post(EXPORT, &[("content-type", GRPC)], framed(false, &message.encode_to_vec()))
+        .post(GRPC_EXPORT_PATH, &[("content-type", GRPC)], framed(false, &message.encode_to_vec()))
         .await;
     assert_eq!(response.trailers["grpc-status"], "0");
     let body = ExportTraceServiceResponse::decode(&response.body[5..]).unwrap();
@@ -216,8 +216,9 @@ async fn rejects_invalid_requests_without_retry() {
         ("gzip", framed(true, b"{}"), "3", "invalid gzip data"),
         ("zstd", framed(true, b"{}"), "12", "gzip"),
     ] {
-        let response =
-            front.post(EXPORT, &[("content-type", GRPC), ("grpc-encoding", encoding)], body).await;
+        let response = front
+            .post(GRPC_EXPORT_PATH, &[("content-type", GRPC), ("grpc-encoding", encoding)], body)
+            .await;
         assert_eq!(
             (response.status, &response.headers["grpc-status"]),
             (StatusCode::OK, &status.parse().unwrap())
@@ -228,7 +229,7 @@ async fn rejects_invalid_requests_without_retry() {
 }
 
 /// Returns a body of the maximum size that never ends.
-fn endless() -> Body {
+fn endless_body() -> Body {
     let bytes = Bytes::from(vec![0; 8 << 20]);
     let first = futures_util::stream::iter([Ok::<_, std::io::Error>(bytes)]);
     Body::from_stream(futures_util::StreamExt::chain(first, futures_util::stream::pending()))
@@ -239,7 +240,7 @@ async fn exhausted_memory_budget_is_retryable() {
     let front = TestFront::new(None);
     let headers = [("content-type", PROTOBUF)];
     let mut waiting = futures_util::stream::FuturesUnordered::new();
-    (0..4).for_each(|_| waiting.push(front.post("/v1/traces", &headers, endless())));
+    (0..4).for_each(|_| waiting.push(front.post("/v1/traces", &headers, endless_body())));
     // Poll once, so that each request buffers its body.
     assert!(
         futures_util::FutureExt::now_or_never(futures_util::StreamExt::next(&mut waiting))
@@ -250,8 +251,9 @@ async fn exhausted_memory_budget_is_retryable() {
         (response.status, &response.headers["retry-after"]),
         (StatusCode::SERVICE_UNAVAILABLE, &"1".parse().unwrap())
     );
-    let response =
-        front.post(EXPORT, &[("content-type", GRPC)], framed(false, &protobuf("it"))).await;
+    let response = front
+        .post(GRPC_EXPORT_PATH, &[("content-type", GRPC)], framed(false, &protobuf("it")))
+        .await;
     assert_eq!(response.headers["grpc-status"], "8");
     assert!(response.headers.contains_key("grpc-status-details-bin"));
     drop(waiting);
