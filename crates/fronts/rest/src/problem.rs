@@ -28,7 +28,7 @@ pub enum ProblemKind {
     AppOnOtherNode,
     AppRunning,
     BadQuery,
-    BeingRemoved,
+    AppBeingRemoved,
     BodyTooLarge,
     Busy,
     ConcurrentChange,
@@ -39,14 +39,14 @@ pub enum ProblemKind {
     EventIdTaken,
     EventNotFound,
     EventsGone,
-    EventsNotPulled,
+    NotPullSubscription,
     EventsServedElsewhere,
     HostNotAllowed,
     Internal,
     InvalidBody,
     InvalidEvent,
     KeyNotFound,
-    KeyReused,
+    IdempotencyKeyReused,
     MalformedBody,
     MemberConflict,
     MemberNotFound,
@@ -99,7 +99,7 @@ impl ProblemKind {
             }
             Self::AppRunning => (S::CONFLICT, "app-runs", "The app is running", None),
             Self::BadQuery => (S::BAD_REQUEST, "bad-query", "The query is invalid", None),
-            Self::BeingRemoved => {
+            Self::AppBeingRemoved => {
                 (S::CONFLICT, "app-being-removed", "The app is being taken down", None)
             }
             Self::BodyTooLarge => {
@@ -121,7 +121,7 @@ impl ProblemKind {
             Self::EndpointNotFound => {
                 (S::NOT_FOUND, "endpoint-not-found", "There is no such endpoint", None)
             }
-            Self::EventsNotPulled => {
+            Self::NotPullSubscription => {
                 (S::CONFLICT, "events-not-pulled", "The events are sent to a service", None)
             }
             Self::EventsServedElsewhere => {
@@ -146,7 +146,7 @@ impl ProblemKind {
             }
             Self::InvalidEvent => (S::BAD_REQUEST, "invalid-event", "The event is invalid", None),
             Self::KeyNotFound => (S::NOT_FOUND, "key-not-found", "There is no such key", None),
-            Self::KeyReused => (
+            Self::IdempotencyKeyReused => (
                 S::UNPROCESSABLE_ENTITY,
                 "idempotency-key-reused",
                 "The idempotency key is already in use",

@@ -68,7 +68,7 @@ pub(super) async fn find_duplicates(
     {
         let detail = "the Idempotency-Key was used for another request of this app: choose a new key for \
              each request";
-        return Err(CommitError::Problem(Problem::new(ProblemKind::KeyReused, detail)));
+        return Err(CommitError::Problem(Problem::new(ProblemKind::IdempotencyKeyReused, detail)));
     }
     let stored = find_existing(api, scope, &flatten_appends(&request.appends)).await?;
     let revision = stored.last().and_then(|last| Some(last.as_ref()?.revision?.get()));

@@ -24,7 +24,7 @@ impl Default for SchemaRegistry {
         let settings = SchemaSettings::draft2020_12()
             .with(|settings| settings.definitions_path = "/components/schemas".into())
             .with_transform(no_booleans)
-            .with_transform(RecursiveTransform(plain_enum));
+            .with_transform(RecursiveTransform(one_of_to_enum));
         Self {
             requests: settings.clone().for_deserialize().into_generator().into(),
             responses: settings.for_serialize().into_generator().into(),
@@ -49,21 +49,28 @@ impl SchemaRegistry {
     /// Returns all schemas by name. A type used in both directions gets its request schema, which
     /// requires fewer fields.
     pub fn finish(self) -> Map<String, Value> {
-        let mut all = self.responses.into_inner().take_definitions(true);
+        let mut schemas = self.responses.into_inner().take_definitions(true);
         for (name, schema) in self.requests.into_inner().take_definitions(true) {
             let is_same = |other: &Value| other["description"] == schema["description"];
-            assert!(all.get(&name).is_none_or(is_same), "two types are called {name}: rename one");
-            all.insert(name, schema);
+            assert!(
+                schemas.get(&name).is_none_or(is_same),
+                "two types are called {name}: rename one"
+            );
+            schemas.insert(name, schema);
         }
         // The generator appends a number to duplicate type names.
-        let numbered = all.keys().find(|name| name.ends_with(|last: char| last.is_ascii_digit()));
+        let numbered =
+            schemas.keys().find(|name| name.ends_with(|last: char| last.is_ascii_digit()));
         assert_eq!(numbered, None, "two types have one name: use `schemars(rename)`");
         let variants: Vec<_> =
-            all.iter_mut().flat_map(|(name, item)| extract_variants(name, item)).collect();
+            schemas.iter_mut().flat_map(|(name, item)| extract_variants(name, item)).collect();
         for (name, schema) in variants {
-            assert!(all.insert(name.clone(), schema).is_none(), "a variant is called {name}, too");
+            assert!(
+                schemas.insert(name.clone(), schema).is_none(),
+                "a variant is called {name}, too"
+            );
         }
-        all
+        schemas
     }
 }
 
@@ -97,12 +104,13 @@ fn as_object(mut schema: Schema) -> Value {
 
 /// Rewrites a `oneOf` of documented constants as an `enum`, so that generated clients get an enum
 /// too.
-fn plain_enum(schema: &mut Schema) {
+fn one_of_to_enum(schema: &mut Schema) {
     let Some(Value::Array(variants)) = schema.get("oneOf") else { return };
-    let words: Option<Vec<_>> = variants.iter().map(|item| item.get("const").cloned()).collect();
-    if let Some(words) = words {
+    let constants: Option<Vec<_>> =
+        variants.iter().map(|item| item.get("const").cloned()).collect();
+    if let Some(constants) = constants {
         schema.remove("oneOf");
         schema.insert("type".into(), json!("string"));
-        schema.insert("enum".into(), words.into());
+        schema.insert("enum".into(), constants.into());
     }
 }

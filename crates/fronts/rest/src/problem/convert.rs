@@ -120,7 +120,7 @@ impl From<ApplyError> for Problem {
             ApplyError::DataOnOtherNode { .. } => Self::new(ProblemKind::AppOnOtherNode, detail),
             ApplyError::PathConflict { .. } => Self::new(ProblemKind::AppNameTaken, detail),
             ApplyError::Store(error) => error.into(),
-            ApplyError::TakenDown { .. } => Self::new(ProblemKind::BeingRemoved, detail),
+            ApplyError::TakenDown { .. } => Self::new(ProblemKind::AppBeingRemoved, detail),
             ApplyError::TooLarge { .. } => Self::new(ProblemKind::TooLarge, detail),
             ApplyError::SaveEnvironment { .. } => Self::new(ProblemKind::Internal, detail),
         }
@@ -135,7 +135,7 @@ impl From<AppChangeError> for Problem {
             AppChangeError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
             AppChangeError::NotFound(error) => error.into(),
             AppChangeError::CannotRebuild { .. } => Self::new(ProblemKind::CannotRebuild, detail),
-            AppChangeError::Removing { .. } => Self::new(ProblemKind::BeingRemoved, detail),
+            AppChangeError::Removing { .. } => Self::new(ProblemKind::AppBeingRemoved, detail),
             AppChangeError::Store(error) => error.into(),
         }
     }
@@ -178,7 +178,7 @@ impl From<SagaError> for Problem {
             SagaError::Invalid { .. } => ProblemKind::InvalidBody,
             SagaError::NotApplicable { .. } => ProblemKind::SagaConflict,
             SagaError::NotFound { .. } => ProblemKind::SagaNotFound,
-            SagaError::KeyReused { .. } => ProblemKind::KeyReused,
+            SagaError::KeyReused { .. } => ProblemKind::IdempotencyKeyReused,
             SagaError::Store(error) => return error.into(),
             SagaError::TooLong { .. } => ProblemKind::TooLarge,
         };
@@ -196,7 +196,7 @@ impl From<SubscriptionError> for Problem {
             SubscriptionError::EventRemoved { .. } => ProblemKind::EventsGone,
             SubscriptionError::NoDeadLetter { .. } => ProblemKind::DeadLetterNotFound,
             SubscriptionError::NothingToSkip { .. } => ProblemKind::NothingToSkip,
-            SubscriptionError::NotPullSubscription { .. } => ProblemKind::EventsNotPulled,
+            SubscriptionError::NotPullSubscription { .. } => ProblemKind::NotPullSubscription,
             SubscriptionError::NotServed { .. } => ProblemKind::EventsServedElsewhere,
             SubscriptionError::Store(error) => return error.into(),
         };
