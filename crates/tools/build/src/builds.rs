@@ -51,11 +51,11 @@ impl AppLock {
         reporter: &dyn Reporter,
         interrupts: &mut Interrupts,
     ) -> Result<Self> {
-        let records = data_dir.builds();
+        let records_dir = data_dir.builds();
         data_dir.create()?;
-        fs::create_dir_all(&records)
-            .with_context(|| format!("cannot create {}", records.display()))?;
-        let path = records.join(format!("{}.lock", app.name));
+        fs::create_dir_all(&records_dir)
+            .with_context(|| format!("cannot create {}", records_dir.display()))?;
+        let path = records_dir.join(format!("{}.lock", app.name));
         Ok(match LockFile::acquire(&path) {
             Ok(lock) => Self { has_waited: false, _lock: lock },
             Err(_) => {
@@ -82,8 +82,8 @@ pub async fn build_all(
     reporter: &dyn Reporter,
     interrupts: &mut Interrupts,
 ) -> Result<BuildOutput> {
-    let (records, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
-    let build_dirs = BuildDir::all(app, &records, &exclusions);
+    let (records_dir, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
+    let build_dirs = BuildDir::all(app, &records_dir, &exclusions);
     // Lock in path order to avoid deadlocks.
     let paths = build_dirs.iter().map(BuildDir::lock_path);
     let mut locks = Vec::new();
@@ -121,9 +121,9 @@ pub struct BuildScan {
 }
 
 pub fn scan(app: &App, data_dir: &DataDir) -> BuildScan {
-    let (records, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
+    let (records_dir, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
     let mut scan = BuildScan::default();
-    for build_dir in BuildDir::all(app, &records, &exclusions) {
+    for build_dir in BuildDir::all(app, &records_dir, &exclusions) {
         let (is_stale, inputs) = build_dir.scan();
         scan.is_stale |= is_stale;
         scan.files.extend(inputs.files);
@@ -143,8 +143,8 @@ fn input_exclusions(app: &App, data_dir: &DataDir) -> InputExclusions {
 
 /// Returns the services that `up` would build, with their commands.
 pub fn stale(app: &App, data_dir: &DataDir) -> Vec<(String, String)> {
-    let (records, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
-    let build_dirs = BuildDir::all(app, &records, &exclusions);
+    let (records_dir, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
+    let build_dirs = BuildDir::all(app, &records_dir, &exclusions);
     let stale = build_dirs.iter().flat_map(BuildDir::stale);
     stale.map(|(service, command)| (service.to_owned(), command.to_owned())).collect()
 }

@@ -143,7 +143,7 @@ pub(crate) fn script_paths(dir: &Path, script: &str) -> Vec<PathBuf> {
 
 /// Expands a template, omitting values that are known only when an instance starts.
 fn expand(text: &Template) -> String {
-    let known = |segment: &TemplateSegment| match segment {
+    let expand_segment = |segment: &TemplateSegment| match segment {
         TemplateSegment::Env { name, default } => {
             let set = env::var(name).ok().filter(|value| !value.is_empty());
             set.or_else(|| default.clone()).unwrap_or_default()
@@ -151,7 +151,7 @@ fn expand(text: &Template) -> String {
         TemplateSegment::Literal(text) => text.clone(),
         _ => String::new(),
     };
-    text.segments.iter().map(known).collect()
+    text.segments.iter().map(expand_segment).collect()
 }
 
 /// Returns whether `program` is a path instead of a name to find in `PATH`. Some wrappers accept a
@@ -201,12 +201,12 @@ impl SourceFinder<'_> {
         let language = Language::from_tool(base_name(program))
             .or_else(|| Language::from_script(path.as_deref()?));
         let Some(language) = language else { return };
-        let mut reloads = command.reloads();
+        let mut has_hot_reload = command.has_hot_reload();
         if let Some(script) = package_script::script(&command.dir, base_name(program), arguments) {
             self.add_file(&command.dir.join("package.json"), false);
             let words = ["sh".to_owned(), "-c".to_owned(), script];
             for inner in commands(&command.dir, &words).iter().filter(|_| depth < DEPTH_MAX) {
-                reloads |= inner.reloads();
+                has_hot_reload |= inner.has_hot_reload();
                 self.add_command(inner, depth + 1);
             }
         }
@@ -215,12 +215,12 @@ impl SourceFinder<'_> {
         }
         // Even programs with hot reload do not watch their packages.
         self.add_packages(&command.dir, path.as_deref(), language);
-        if reloads {
+        if has_hot_reload {
             return;
         }
         for root in source_roots(command, path.as_deref(), language) {
-            let kind = format!("*.{{{}}}", language.extensions.join(","));
-            self.add_tree(&root, &kind, |path| language.matches(path));
+            let pattern = format!("*.{{{}}}", language.extensions.join(","));
+            self.add_tree(&root, &pattern, |path| language.matches(path));
         }
     }
 
@@ -310,8 +310,8 @@ impl SourceFinder<'_> {
         self.sources.steps.insert(id, steps);
     }
 
-    fn add_tree(&mut self, root: &Path, kind: &str, is_wanted: impl Fn(&Path) -> bool) {
-        if let Some((id, hashes)) = self.read_tree(root, kind, is_wanted) {
+    fn add_tree(&mut self, root: &Path, pattern: &str, is_wanted: impl Fn(&Path) -> bool) {
+        if let Some((id, hashes)) = self.read_tree(root, pattern, is_wanted) {
             self.sources.trees.insert(id, fold_large_tree(hashes));
         }
     }
@@ -320,7 +320,7 @@ impl SourceFinder<'_> {
     fn read_tree(
         &mut self,
         root: &Path,
-        kind: &str,
+        pattern: &str,
         is_wanted: impl Fn(&Path) -> bool,
     ) -> Option<(String, BTreeMap<String, String>)> {
         let prefix = self.relative_path(root);
@@ -337,7 +337,7 @@ impl SourceFinder<'_> {
             .files
             .iter()
             .filter_map(|path| Some((self.relative_path(path), fingerprint(path)?)));
-        let id = if prefix.is_empty() { kind.to_owned() } else { format!("{prefix}/{kind}") };
+        let id = if prefix.is_empty() { pattern.to_owned() } else { format!("{prefix}/{pattern}") };
         let hashes = hashes.collect();
         self.scan.dirs.extend(tree.dirs);
         Some((id, hashes))
@@ -381,8 +381,8 @@ fn source_roots(
     let mut roots: BTreeSet<PathBuf> =
         scripts.iter().filter_map(|path| Some(path.parent()?.components().collect())).collect();
     if roots.is_empty() {
-        let given = existing.iter().filter(|path| path.is_dir()).chain([dir]);
-        roots = given.map(|path| path.components().collect()).collect();
+        let directories = existing.iter().filter(|path| path.is_dir()).chain([dir]);
+        roots = directories.map(|path| path.components().collect()).collect();
     }
     let all = roots.clone();
     roots.retain(|root| !all.iter().any(|other| other != root && root.starts_with(other)));

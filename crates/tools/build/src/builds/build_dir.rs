@@ -18,7 +18,7 @@ use super::run::run;
 
 /// A directory with its build commands and the services of each command.
 pub(super) struct BuildDir<'a> {
-    records: PathBuf,
+    records_dir: PathBuf,
     exclusions: &'a InputExclusions,
     dir: &'a Path,
     builds: BTreeMap<&'a str, Vec<(&'a Service, &'a Build)>>,
@@ -26,12 +26,16 @@ pub(super) struct BuildDir<'a> {
 
 impl<'a> BuildDir<'a> {
     /// Returns the app's build directories, sorted by path.
-    pub(super) fn all(app: &'a App, records: &Path, exclusions: &'a InputExclusions) -> Vec<Self> {
+    pub(super) fn all(
+        app: &'a App,
+        records_dir: &Path,
+        exclusions: &'a InputExclusions,
+    ) -> Vec<Self> {
         let mut build_dirs = BTreeMap::<&Path, Self>::new();
         for service in app.services.values() {
             let Some(build) = &service.build else { continue };
             let build_dir = build_dirs.entry(&service.dir).or_insert_with(|| Self {
-                records: records.to_owned(),
+                records_dir: records_dir.to_owned(),
                 exclusions,
                 dir: &service.dir,
                 builds: BTreeMap::new(),
@@ -48,8 +52,9 @@ impl<'a> BuildDir<'a> {
 
     /// Returns the services whose builds are out of date, with their commands.
     pub(super) fn stale(&self) -> Vec<(&'a str, &'a str)> {
-        let now = self.inputs();
-        let stale = self.builds.iter().filter(|(command, _)| !self.is_up_to_date(command, &now));
+        let current_inputs = self.inputs();
+        let stale =
+            self.builds.iter().filter(|(command, _)| !self.is_up_to_date(command, &current_inputs));
         stale
             .flat_map(|(command, services)| {
                 services.iter().map(|(service, _)| (&*service.name, *command))
@@ -102,12 +107,16 @@ impl<'a> BuildDir<'a> {
 
     /// Returns whether a stale build is worth running, and the current inputs.
     pub(super) fn scan(&self) -> (bool, BuildInputs) {
-        let now = self.inputs();
+        let current_inputs = self.inputs();
         let fails = |command: &str| {
-            self.record(command).is_some_and(|last| last.has_failed_with(command, &now))
+            self.record(command).is_some_and(|last| last.has_failed_with(command, &current_inputs))
         };
         let mut commands = self.builds.keys();
-        (commands.any(|command| !self.is_up_to_date(command, &now) && !fails(command)), now)
+        (
+            commands
+                .any(|command| !self.is_up_to_date(command, &current_inputs) && !fails(command)),
+            current_inputs,
+        )
     }
 
     /// Invalidates the records of the `stale` commands, so that an aborted build reruns, and those
@@ -130,9 +139,11 @@ impl<'a> BuildDir<'a> {
     }
 
     /// Returns whether the inputs are unchanged and all outputs still exist.
-    fn is_up_to_date(&self, command: &str, now: &BuildInputs) -> bool {
-        let is_made = self.builds[command].iter().all(|(service, _)| program_exists(service));
-        is_made && self.record(command).is_some_and(|last| last.is_up_to_date(command, now))
+    fn is_up_to_date(&self, command: &str, current_inputs: &BuildInputs) -> bool {
+        let programs_exist =
+            self.builds[command].iter().all(|(service, _)| program_exists(service));
+        programs_exist
+            && self.record(command).is_some_and(|last| last.is_up_to_date(command, current_inputs))
     }
 
     fn inputs(&self) -> BuildInputs {
@@ -144,17 +155,17 @@ impl<'a> BuildDir<'a> {
     }
 
     fn record(&self, command: &str) -> Option<BuildRecord> {
-        BuildRecord::read(&BuildRecord::path(&self.records, self.dir, command))
+        BuildRecord::read(&BuildRecord::path(&self.records_dir, self.dir, command))
     }
 
     fn write(&self, command: &str, record: &BuildRecord) -> Result<()> {
-        record.write(&BuildRecord::path(&self.records, self.dir, command))
+        record.write(&BuildRecord::path(&self.records_dir, self.dir, command))
     }
 
     fn path(&self, extension: &str) -> PathBuf {
         let mut digest = Digest::default();
         digest.add(self.dir.as_os_str().as_encoded_bytes());
-        self.records.join(format!("{digest}.{extension}"))
+        self.records_dir.join(format!("{digest}.{extension}"))
     }
 }
 

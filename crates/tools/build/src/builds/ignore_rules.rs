@@ -24,13 +24,13 @@ impl IgnoreRules {
         let mut above: Vec<&Path> =
             dir.ancestors().skip(1).take_while(|above| above.starts_with(root)).collect();
         above.reverse();
-        let mut ignored = Self::default();
-        above.into_iter().for_each(|above| ignored.enter(above));
+        let mut rules = Self::default();
+        above.into_iter().for_each(|above| rules.enter(above));
         let parts = dir.ancestors().take_while(|part| *part != root);
-        if parts.into_iter().any(|part| ignored.is_ignored(part, true)) {
+        if parts.into_iter().any(|part| rules.is_ignored(part, true)) {
             Self::default()
         } else {
-            ignored
+            rules
         }
     }
 

@@ -122,14 +122,19 @@ impl BuildInputs {
             part != ".." && part.as_encoded_bytes().starts_with(b".")
                 || IGNORED_DIRS.iter().any(|ignored| part == *ignored)
         };
-        let Ok(inside) = dir.canonicalize() else { return };
+        let Ok(canonical_dir) = dir.canonicalize() else { return };
         for path in sources::script_paths(dir, command) {
-            let named = path.strip_prefix(dir).unwrap_or(&path);
-            let Ok(real) = path.canonicalize() else { continue };
-            let is_outside = !real.starts_with(&inside) && !exclusions.paths.contains(&real);
-            if is_outside && real.is_file() && is_input(&real) && !named.iter().any(is_tool) {
-                self.dirs.extend(real.parent().map(Path::to_owned));
-                self.add_link_target(&real, exclusions);
+            let relative = path.strip_prefix(dir).unwrap_or(&path);
+            let Ok(canonical) = path.canonicalize() else { continue };
+            let is_outside =
+                !canonical.starts_with(&canonical_dir) && !exclusions.paths.contains(&canonical);
+            if is_outside
+                && canonical.is_file()
+                && is_input(&canonical)
+                && !relative.iter().any(is_tool)
+            {
+                self.dirs.extend(canonical.parent().map(Path::to_owned));
+                self.add_link_target(&canonical, exclusions);
             }
         }
     }
@@ -149,19 +154,20 @@ impl BuildInputs {
 
     /// Returns whether `known` is the digest of these inputs. Also accepts the first release's
     /// digest, which covered all files.
-    fn matches_digest(&self, known: &str, command: &str) -> bool {
+    fn matches_digest(&self, recorded_digest: &str, command: &str) -> bool {
         let mut all = self.files.clone();
         all.extend(self.ignored.iter().map(|(path, stamp)| (path.clone(), *stamp)));
-        known == digest(command, &self.files) || known == digest_if(command, &all, |_| true)
+        recorded_digest == digest(command, &self.files)
+            || recorded_digest == digest_if(command, &all, |_| true)
     }
 }
 
 /// Returns the changed files, newest first, followed by the removed ones.
-pub fn changed(before: &FileStamps, now: &FileStamps) -> Vec<PathBuf> {
-    let differ = now.iter().filter(|(path, stamp)| before.get(*path) != Some(*stamp));
+pub fn changed(before: &FileStamps, current: &FileStamps) -> Vec<PathBuf> {
+    let differ = current.iter().filter(|(path, stamp)| before.get(*path) != Some(*stamp));
     let mut differ: Vec<_> = differ.collect();
     differ.sort_by_key(|(_, stamp)| std::cmp::Reverse((stamp.secs, stamp.nanos)));
-    let gone = before.keys().filter(|path| !now.contains_key(*path));
+    let gone = before.keys().filter(|path| !current.contains_key(*path));
     differ.into_iter().map(|(path, _)| path).chain(gone).cloned().collect()
 }
 
@@ -180,16 +186,18 @@ fn is_binary(path: &Path) -> bool {
 
 /// Digests `command` and the files that it reads.
 fn digest(command: &str, files: &FileStamps) -> String {
-    let lists = Build::dependency_file_filter(command);
-    let is_list = |path: &Path| lists.as_ref().is_some_and(|is_list| is_list(path));
-    let lists_sources = |path: &PathBuf| {
-        is_list(path)
+    let dependency_filter = Build::dependency_file_filter(command);
+    let is_dependency_file = |path: &Path| {
+        dependency_filter.as_ref().is_some_and(|is_dependency_file| is_dependency_file(path))
+    };
+    let refers_to_sources = |path: &PathBuf| {
+        is_dependency_file(path)
             && fs::read(path).is_ok_and(|text| {
                 Build::refers_to_local_sources(path, &String::from_utf8_lossy(&text))
             })
     };
-    let reads_all = lists.is_none() || files.keys().any(lists_sources);
-    digest_if(command, files, |path| reads_all || is_list(path))
+    let reads_all = dependency_filter.is_none() || files.keys().any(refers_to_sources);
+    digest_if(command, files, |path| reads_all || is_dependency_file(path))
 }
 
 fn digest_if(command: &str, files: &FileStamps, is_read: impl Fn(&Path) -> bool) -> String {
@@ -241,11 +249,11 @@ impl TouchedFile {
 }
 
 impl BuildRecord {
-    pub(super) fn path(records: &Path, dir: &Path, command: &str) -> PathBuf {
+    pub(super) fn path(records_dir: &Path, dir: &Path, command: &str) -> PathBuf {
         let mut digest = Digest::default();
         digest.add(dir.as_os_str().as_encoded_bytes());
         digest.add(format!("command {command}").as_bytes());
-        records.join(format!("{digest}.json"))
+        records_dir.join(format!("{digest}.json"))
     }
 
     /// Reads a record. Returns `None` if it is missing or invalid.
@@ -288,14 +296,14 @@ impl BuildRecord {
                     }
                     None => TouchedFile::BUILDS_UNTIL_OUTPUT,
                 };
-                let now = TouchedFile {
+                let current = TouchedFile {
                     bytes: (builds_left > 0).then(|| sources::fingerprint(path)).flatten(),
                     builds_left,
                 };
-                if let Some(old) = old.filter(|_| !now.is_output(previous)) {
+                if let Some(old) = old.filter(|_| !current.is_output(previous)) {
                     *stamp = *old;
                 }
-                touched.insert(name, now);
+                touched.insert(name, current);
             }
             digest(command, &files)
         };
@@ -321,26 +329,26 @@ impl BuildRecord {
     }
 
     /// Returns whether the build already failed with the current inputs.
-    pub(super) fn has_failed_with(&self, command: &str, now: &BuildInputs) -> bool {
-        self.failed.as_ref().is_some_and(|inputs| now.matches_digest(inputs, command))
+    pub(super) fn has_failed_with(&self, command: &str, current: &BuildInputs) -> bool {
+        self.failed.as_ref().is_some_and(|inputs| current.matches_digest(inputs, command))
     }
 
     /// Returns whether the inputs are unchanged and all output directories still exist.
-    pub(super) fn is_up_to_date(&self, command: &str, now: &BuildInputs) -> bool {
-        let is_linked = |linked: &String| *linked == digest(command, &now.linked);
-        now.matches_digest(&self.inputs, command)
-            && self.linked.as_ref().is_none_or(is_linked)
-            && self.outputs.is_subset(&now.outputs)
+    pub(super) fn is_up_to_date(&self, command: &str, current: &BuildInputs) -> bool {
+        let matches_link_targets = |linked: &String| *linked == digest(command, &current.linked);
+        current.matches_digest(&self.inputs, command)
+            && self.linked.as_ref().is_none_or(matches_link_targets)
+            && self.outputs.is_subset(&current.outputs)
     }
 
     /// Fills in the fields that earlier releases omitted. Returns `None` if nothing changes.
-    pub(super) fn upgraded(&self, command: &str, now: &BuildInputs) -> Option<Self> {
+    pub(super) fn upgraded(&self, command: &str, current: &BuildInputs) -> Option<Self> {
         let mut filled = self.clone();
-        if filled.linked.is_none() && !now.linked.is_empty() {
-            filled.linked = Some(digest(command, &now.linked));
+        if filled.linked.is_none() && !current.linked.is_empty() {
+            filled.linked = Some(digest(command, &current.linked));
         }
         if filled.outputs.is_empty() {
-            filled.outputs.clone_from(&now.outputs);
+            filled.outputs.clone_from(&current.outputs);
         }
         (filled != *self).then_some(filled)
     }
@@ -359,14 +367,14 @@ mod tests {
         let files =
             [("/srv/app/main.c", stamp(12, 1_790_000_000, 5)), ("/srv/app/ü", stamp(0, -1, 0))];
         let files = files.map(|(path, stamp)| (PathBuf::from(path), stamp)).into();
-        let now = BuildInputs { files, ..BuildInputs::default() };
+        let current = BuildInputs { files, ..BuildInputs::default() };
         let written = r#"{"inputs":"9087448da0e78ca948badca05fcc3a58"}"#;
         assert!(
             serde_json::from_str::<BuildRecord>(written)
                 .expect("a record")
-                .is_up_to_date("make all", &now)
+                .is_up_to_date("make all", &current)
         );
-        let record = BuildRecord::new("make all", &now, &now, None, &BTreeSet::new());
+        let record = BuildRecord::new("make all", &current, &current, None, &BTreeSet::new());
         assert_eq!(serde_json::to_string(&record).expect("plain text"), written);
     }
 
@@ -416,8 +424,8 @@ mod tests {
             let files = files.map(|(path, stamp)| (PathBuf::from(path), stamp)).into();
             BuildInputs { files, ..BuildInputs::default() }
         };
-        let now = stamps(1, 1);
-        let record = BuildRecord::new(command, &now, &now, None, &BTreeSet::new());
+        let current = stamps(1, 1);
+        let record = BuildRecord::new(command, &current, &current, None, &BTreeSet::new());
         assert!(record.is_up_to_date(command, &stamps(2, 1)));
         assert!(!record.is_up_to_date(command, &stamps(1, 2)));
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -429,9 +437,9 @@ mod tests {
             digest(command, &files.into())
         };
         assert_ne!(local(1), local(2), "sources in a listed directory are installed");
-        let inputs = digest_if(command, &now.files, |_| true);
+        let inputs = digest_if(command, &current.files, |_| true);
         let legacy = BuildRecord { inputs, ..BuildRecord::default() };
-        assert!(legacy.is_up_to_date(command, &now));
+        assert!(legacy.is_up_to_date(command, &current));
     }
 
     #[test]
@@ -466,9 +474,9 @@ mod tests {
             inputs
         };
         for (name, counts) in names.into_iter().zip([true, true, false, false]) {
-            let now = read();
-            let record = BuildRecord::new(command, &now, &now, None, &BTreeSet::new());
-            assert!(record.is_up_to_date(command, &now));
+            let current = read();
+            let record = BuildRecord::new(command, &current, &current, None, &BTreeSet::new());
+            assert!(record.is_up_to_date(command, &current));
             write(name, "longer");
             assert_eq!(record.is_up_to_date(command, &read()), !counts, "{name}");
         }
@@ -483,10 +491,14 @@ mod tests {
         fs::write(shared.join("main.c"), "one").expect("write file");
         std::os::unix::fs::symlink(&shared, app.join("src")).expect("a link");
         let read = || BuildInputs::read(&app, &InputExclusions::default());
-        let now = read();
-        let legacy = BuildRecord { inputs: digest("make", &now.files), ..BuildRecord::default() };
-        let record = legacy.upgraded("make", &now).expect("the old record lacks symlink targets");
-        assert!(record.is_up_to_date("make", &now) && record.upgraded("make", &now).is_none());
+        let current = read();
+        let legacy =
+            BuildRecord { inputs: digest("make", &current.files), ..BuildRecord::default() };
+        let record =
+            legacy.upgraded("make", &current).expect("the old record lacks symlink targets");
+        assert!(
+            record.is_up_to_date("make", &current) && record.upgraded("make", &current).is_none()
+        );
         fs::write(shared.join("main.c"), "longer").expect("write file");
         assert!(legacy.is_up_to_date("make", &read()));
         assert!(!record.is_up_to_date("make", &read()));

@@ -59,7 +59,7 @@ pub(super) fn commands(dir: &Path, words: &[String]) -> Vec<ParsedCommand> {
 
 impl ParsedCommand {
     /// Returns whether the program reloads itself on changes, and so needs no restart.
-    pub(super) fn reloads(&self) -> bool {
+    pub(super) fn has_hot_reload(&self) -> bool {
         let Some((program, arguments)) = self.words.split_first() else { return false };
         let has_any = |words: &[&str]| arguments.iter().any(|word| words.contains(&word.as_str()));
         has_any(&["--hot", "--reload", "--watch"])
