@@ -361,7 +361,7 @@ impl AdminClient {
 }
 
 /// Percent-encodes a path segment.
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {

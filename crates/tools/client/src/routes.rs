@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::to_raw_value;
 
-use crate::{AdminClient, escaped};
+use crate::{AdminClient, percent_encode};
 pub use sagas::decode_saga;
 
 /// The future of a request. Nothing is sent until it is polled.
@@ -34,7 +34,7 @@ pub struct AppClient<'a> {
 
 impl AppClient<'_> {
     fn path(self, rest: &str) -> String {
-        format!("/v1/apps/{}{rest}", escaped(self.app))
+        format!("/v1/apps/{}{rest}", percent_encode(self.app))
     }
 }
 

@@ -12,7 +12,7 @@ use synod_api::{
 use synod_jobs::{AppOverview, AppStatus, ApplyPlan};
 
 use super::{AppClient, ResponseFuture, discard, with_query};
-use crate::{AdminClient, JsonLineStream, escaped};
+use crate::{AdminClient, JsonLineStream, percent_encode};
 
 impl AdminClient {
     pub fn list_apps(&self) -> ResponseFuture<'_, Vec<AppOverview>> {
@@ -37,8 +37,8 @@ impl AdminClient {
     }
 
     /// Returns the status of every app, or of only one.
-    pub async fn apps(&self, only: Option<&str>) -> Result<Vec<AppStatus>> {
-        if let Some(app) = only {
+    pub async fn apps(&self, app_filter: Option<&str>) -> Result<Vec<AppStatus>> {
+        if let Some(app) = app_filter {
             return Ok(vec![self.app(app).show().await?]);
         }
         let mut apps = Vec::new();
@@ -86,7 +86,7 @@ impl<'a> AppClient<'a> {
     }
 
     pub fn stop_service(self, service: &str) -> ResponseFuture<'a, ()> {
-        let path = self.path(&format!("/services/{}/stop", escaped(service)));
+        let path = self.path(&format!("/services/{}/stop", percent_encode(service)));
         discard(self.client.without_body(Method::POST, path))
     }
 
@@ -95,7 +95,7 @@ impl<'a> AppClient<'a> {
         service: &str,
         files: Option<&RestartBody>,
     ) -> ResponseFuture<'a, ()> {
-        let path = self.path(&format!("/services/{}/restart", escaped(service)));
+        let path = self.path(&format!("/services/{}/restart", percent_encode(service)));
         discard(match files {
             Some(files) => self.client.with_body(Method::POST, path, files),
             None => self.client.without_body(Method::POST, path),

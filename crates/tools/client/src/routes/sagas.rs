@@ -7,7 +7,7 @@ use synod_api::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, Sag
 use synod_sagas::{RestoredReport, SagaView};
 
 use super::{AppClient, ResponseFuture, with_query};
-use crate::escaped;
+use crate::percent_encode;
 
 impl<'a> AppClient<'a> {
     pub fn list_sagas(self, params: &SagaListParams) -> ResponseFuture<'a, SagaList> {
@@ -16,13 +16,15 @@ impl<'a> AppClient<'a> {
     }
 
     pub fn show_saga(self, id: &str, wait: Option<String>) -> ResponseFuture<'a, Box<RawValue>> {
-        let path =
-            with_query(&self.path(&format!("/sagas/{}", escaped(id))), &SagaWaitParams { wait });
+        let path = with_query(
+            &self.path(&format!("/sagas/{}", percent_encode(id))),
+            &SagaWaitParams { wait },
+        );
         self.client.fetch(path)
     }
 
     pub fn start_saga(self, name: &str, input: &RawValue) -> ResponseFuture<'a, Box<RawValue>> {
-        let path = self.path(&format!("/sagas/{}", escaped(name)));
+        let path = self.path(&format!("/sagas/{}", percent_encode(name)));
         self.client.with_body(Method::POST, path, input)
     }
 
@@ -32,7 +34,7 @@ impl<'a> AppClient<'a> {
         decision: SagaDecision,
         details: &SagaDecisionDetails,
     ) -> ResponseFuture<'a, Box<RawValue>> {
-        let path = self.path(&format!("/sagas/{}/{decision}", escaped(id)));
+        let path = self.path(&format!("/sagas/{}/{decision}", percent_encode(id)));
         self.client.with_body(Method::POST, path, details)
     }
 

@@ -9,7 +9,7 @@ use synod_api::{
 use synod_events::{ProjectionStatus, SeekResult, SkippedEvent, SubscriptionStatus};
 
 use super::{AppClient, ResponseFuture, discard, with_query};
-use crate::escaped;
+use crate::percent_encode;
 
 impl<'a> AppClient<'a> {
     pub fn list_subscriptions(self) -> ResponseFuture<'a, SubscriptionList> {
@@ -21,12 +21,12 @@ impl<'a> AppClient<'a> {
     }
 
     pub fn show_subscription(self, name: &str) -> ResponseFuture<'a, SubscriptionStatus> {
-        let path = self.path(&format!("/subscriptions/{}", escaped(name)));
+        let path = self.path(&format!("/subscriptions/{}", percent_encode(name)));
         self.client.fetch(path)
     }
 
     pub fn show_subscription_json(self, name: &str) -> ResponseFuture<'a, Value> {
-        let path = self.path(&format!("/subscriptions/{}", escaped(name)));
+        let path = self.path(&format!("/subscriptions/{}", percent_encode(name)));
         self.client.fetch(path)
     }
 
@@ -35,18 +35,18 @@ impl<'a> AppClient<'a> {
         name: &str,
         to: &SubscriptionMove,
     ) -> ResponseFuture<'a, SeekResult> {
-        let path = self.path(&format!("/subscriptions/{}/position", escaped(name)));
+        let path = self.path(&format!("/subscriptions/{}/position", percent_encode(name)));
         self.client.with_body(Method::POST, path, to)
     }
 
     pub fn skip_event(self, name: &str, event: &SkipRequest) -> ResponseFuture<'a, SkippedEvent> {
-        let path = self.path(&format!("/subscriptions/{}/skip", escaped(name)));
+        let path = self.path(&format!("/subscriptions/{}/skip", percent_encode(name)));
         self.client.with_body(Method::POST, path, event)
     }
 
     pub fn list_dead_letters(self, name: &str, after: u64) -> ResponseFuture<'a, DeadLetterList> {
         let path = with_query(
-            &self.path(&format!("/subscriptions/{}/dead", escaped(name))),
+            &self.path(&format!("/subscriptions/{}/dead", percent_encode(name))),
             &DeadLetterParams { after, limit: None },
         );
         self.client.fetch(path)
@@ -58,7 +58,7 @@ impl<'a> AppClient<'a> {
         position: u64,
         action: DeadLetterAction,
     ) -> ResponseFuture<'a, ()> {
-        let path = self.path(&format!("/subscriptions/{}/dead/{position}", escaped(name)));
+        let path = self.path(&format!("/subscriptions/{}/dead/{position}", percent_encode(name)));
         discard(self.client.with_body(Method::POST, path, &DeadLetterDecision { action }))
     }
 
@@ -67,17 +67,17 @@ impl<'a> AppClient<'a> {
     }
 
     pub fn rebuild_projection(self, service: &str) -> ResponseFuture<'a, ProjectionChange> {
-        let path = self.path(&format!("/projections/{}/rebuild", escaped(service)));
+        let path = self.path(&format!("/projections/{}/rebuild", percent_encode(service)));
         self.client.without_body(Method::POST, path)
     }
 
     pub fn abort_rebuild(self, service: &str) -> ResponseFuture<'a, ProjectionChange> {
-        let path = self.path(&format!("/projections/{}/abort", escaped(service)));
+        let path = self.path(&format!("/projections/{}/abort", percent_encode(service)));
         self.client.without_body(Method::POST, path)
     }
 
     pub fn prune_projection(self, service: &str) -> ResponseFuture<'a, ProjectionChange> {
-        let path = self.path(&format!("/projections/{}/prune", escaped(service)));
+        let path = self.path(&format!("/projections/{}/prune", percent_encode(service)));
         self.client.without_body(Method::POST, path)
     }
 }
