@@ -119,7 +119,7 @@ async fn prepare(
         checked = ensure_not_running(session, &name, args.wait) => checked?,
     }
     // The daemon of a killed test may still be running.
-    if test_sandbox::is_foreign(&session.data_dir) {
+    if test_sandbox::is_daemon_in_other_sandbox(&session.data_dir) {
         stop_idle_daemon(session).await?;
     }
     let real = RealApp::find(&app, &session.data_dir).await?;
@@ -164,10 +164,10 @@ async fn start_and_stop(
             return Err(error);
         }
     };
-    if is_sandboxed && !test_sandbox::is_shared(&session.data_dir) {
+    if is_sandboxed && !test_sandbox::is_daemon_in_same_sandbox(&session.data_dir) {
         mounts::warn_unprotected("another command started the daemon first", &session.terminal);
     }
-    if test_sandbox::is_foreign(&session.data_dir) {
+    if test_sandbox::is_daemon_in_other_sandbox(&session.data_dir) {
         session.terminal.info(
             "warning: the daemon belongs to the sandbox of another test, so the services see that \
              test's data; give each test its own --data-dir",

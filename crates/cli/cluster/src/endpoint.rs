@@ -102,7 +102,8 @@ impl EndpointArgs {
         let Ok(StoreChoice::External(store)) = StoreChoice::load(data_dir) else {
             return Ok(Vec::new());
         };
-        let learned = StoreMembers::load(data_dir, &store).and_then(|known| known.for_commands());
+        let learned =
+            StoreMembers::load(data_dir, &store).and_then(|known| known.learned_client_urls());
         let is_encrypted = self.cacert.is_some() || store.access().cacert.is_some();
         let (protection, scheme) = if is_encrypted {
             (ConnectionSecurity::Tls, "https")

@@ -29,9 +29,9 @@ impl ClusterAccess {
     /// Returns the TLS configuration with these ALPN protocols, or `None` without a CA certificate.
     pub fn tls(&self, protocols: &[&str]) -> Result<Option<Arc<ClientConfig>>> {
         let Some(cacert) = &self.cacert else { return Ok(None) };
-        let own =
+        let client_certificate =
             self.cert.as_ref().map(|(certificate, key)| ClientCertificate { certificate, key });
-        Ok(Some(synod_crypto::client_config(&read(cacert)?, own, protocols)?))
+        Ok(Some(synod_crypto::client_config(&read(cacert)?, client_certificate, protocols)?))
     }
 
     /// Returns the login for `members`, each `host:port`. Fails if the password would leave this
@@ -50,7 +50,7 @@ impl ClusterAccess {
         Ok(Some(EtcdCredentials { name: name.clone(), password: read_password(file)? }))
     }
 
-    pub(crate) fn protection(&self) -> ConnectionSecurity {
+    pub(crate) fn connection_security(&self) -> ConnectionSecurity {
         match (&self.cacert, &self.user) {
             (Some(_), _) => ConnectionSecurity::Tls,
             (None, Some(_)) => ConnectionSecurity::PlaintextPassword,

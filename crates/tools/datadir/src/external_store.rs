@@ -39,17 +39,17 @@ impl ExternalStore {
     /// Connects to the first reachable member from `url` or `known`.
     pub async fn connect(
         url: &StoreUrl,
-        known: Option<&StoreMembers>,
+        cached_members: Option<&StoreMembers>,
         tasks: &Tasks,
     ) -> Result<Self> {
         let access = url.access();
         let endpoints = SharedEndpoints::new(AddressBook {
             configured: url.members().to_vec(),
-            learned: known.and_then(StoreMembers::for_store),
-            security: access.protection(),
-            preferred: known.and_then(|known| known.reached.clone()),
+            learned: cached_members.and_then(StoreMembers::learned_store_urls),
+            security: access.connection_security(),
+            preferred: cached_members.and_then(|cached_members| cached_members.reached.clone()),
         });
-        let connected = match url.kind {
+        let connected = match url.protocol {
             StoreProtocol::Etcd => {
                 let mut options = synod_etcd_store::EtcdStoreOptions::new(url.members());
                 options.tasks = tasks.child();

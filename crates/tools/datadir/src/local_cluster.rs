@@ -64,9 +64,9 @@ impl LocalCluster {
                 replace(&path, &serde_json::to_vec(&local.members)?, Durability::Durable)?;
                 return Ok(local);
             }
-            known => known
+            contents => contents
                 .map_err(anyhow::Error::from)
-                .and_then(|known| Ok(serde_json::from_slice(&known)?)),
+                .and_then(|contents| Ok(serde_json::from_slice(&contents)?)),
         };
         let members = members.with_context(|| format!("{} can't be read", path.display()))?;
         Ok(Self { directory, members })
@@ -211,20 +211,20 @@ fn loopback_address(port: u16) -> String {
 
 fn choose_ports(size: u8) -> io::Result<Vec<LocalMemberConfig>> {
     // Held until all are chosen, so that none is chosen twice.
-    let mut held = Vec::new();
-    let mut free = || {
+    let mut listeners = Vec::new();
+    let mut free_port = || {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let port = listener.local_addr()?.port();
-        held.push(listener);
+        listeners.push(listener);
         io::Result::Ok(port)
     };
     let member = |number| {
         let name = format!("n{number}");
         Ok(LocalMemberConfig {
             name,
-            client_port: free()?,
-            native_port: free()?,
-            peer_port: free()?,
+            client_port: free_port()?,
+            native_port: free_port()?,
+            peer_port: free_port()?,
         })
     };
     (1..=size).map(member).collect()

@@ -181,10 +181,10 @@ async fn cluster_relation(
         let message = format!("the store {new} cannot be used, and nothing was changed: {error}");
         Failure::new(FailureKind::Unreachable, message)
     };
-    let found = store.list_members().await.map_err(unusable)?.cluster;
-    let known = StoreMembers::load(data_dir, old).and_then(|known| known.cluster());
+    let new_cluster = store.list_members().await.map_err(unusable)?.cluster;
+    let cached = StoreMembers::load(data_dir, old).and_then(|cached| cached.cluster());
     let relation = match DataDir::read_trusted(&data_dir.node())? {
-        _ if known == Some(found) => ClusterRelation::Same,
+        _ if cached == Some(new_cluster) => ClusterRelation::Same,
         Some(node) => {
             let (assigned, _) =
                 AssignmentWatch::open(store.handles().0, node.trim()).await.map_err(unusable)?;

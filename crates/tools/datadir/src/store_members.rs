@@ -32,11 +32,11 @@ impl StoreMembers {
         let read = || -> Result<Option<Self>> {
             Ok(DataDir::read_trusted(&path)?.as_deref().map(serde_json::from_str).transpose()?)
         };
-        let known = read().unwrap_or_else(|error| {
+        let cached = read().unwrap_or_else(|error| {
             tracing::warn!(file = %path.display(), %error, "failed to read the cached store members; rediscovering them");
             None
         });
-        known.filter(|known| known.store == url.to_string())
+        cached.filter(|cached| cached.store == url.to_string())
     }
 
     pub fn write(&self, data_dir: &DataDir) -> Result<()> {
@@ -49,11 +49,11 @@ impl StoreMembers {
         u64::from_str_radix(&self.cluster, 16).ok().map(ClusterId::new)
     }
 
-    pub(crate) fn for_store(&self) -> Option<LearnedUrls> {
+    pub(crate) fn learned_store_urls(&self) -> Option<LearnedUrls> {
         Some(LearnedUrls { cluster: self.cluster()?, urls: self.store_urls.clone() })
     }
 
-    pub fn for_commands(&self) -> Option<LearnedUrls> {
+    pub fn learned_client_urls(&self) -> Option<LearnedUrls> {
         Some(LearnedUrls { cluster: self.cluster()?, urls: self.client_urls.clone() })
     }
 }

@@ -16,7 +16,7 @@ use crate::access::{ClusterAccess, is_tls};
 /// A cluster's protocol, member addresses and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreUrl {
-    pub kind: StoreProtocol,
+    pub protocol: StoreProtocol,
     /// As `host:port`.
     members: Vec<String>,
     /// The query parameters.
@@ -40,7 +40,7 @@ impl StoreUrl {
     /// Returns whether both URLs use the same protocol. A Synod cluster exposes different keys
     /// through its etcd API.
     pub(crate) fn has_same_protocol(&self, other: &Self) -> bool {
-        self.kind == other.kind
+        self.protocol == other.protocol
     }
 
     pub fn differs_only_in_members(&self, other: &Self) -> bool {
@@ -75,7 +75,7 @@ impl FromStr for StoreUrl {
                  ?user=NAME&password-file=FILE"
                 .into());
         }
-        let kind = match scheme {
+        let protocol = match scheme {
             "etcd" | "etcds" | "https" => StoreProtocol::Etcd,
             "synod" | "synods" => StoreProtocol::Synod,
             _ => return Err(invalid()),
@@ -84,7 +84,7 @@ impl FromStr for StoreUrl {
         if is_tls(text) && !fields.contains_key("cacert") {
             return Err("specify the store's CA certificate with ?cacert=FILE".into());
         }
-        if kind == StoreProtocol::Synod && fields.contains_key("user") {
+        if protocol == StoreProtocol::Synod && fields.contains_key("user") {
             return Err(
                 "only etcd:// has users; synod:// authenticates clients with ?cert=FILE".into()
             );
@@ -93,12 +93,12 @@ impl FromStr for StoreUrl {
         if !members.iter().all(|member| is_address(member)) {
             return Err(invalid());
         }
-        Ok(Self { kind, members: members.into_iter().map(str::to_owned).collect(), fields })
+        Ok(Self { protocol, members: members.into_iter().map(str::to_owned).collect(), fields })
     }
 }
 
 fn parse_query(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> {
-    let mut given = BTreeMap::new();
+    let mut fields = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let field = FIELDS.into_iter().find(|field| *field == name && !value.is_empty());
@@ -113,7 +113,7 @@ fn parse_query(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> 
             // Later daemons have a different working directory.
             _ => std::path::absolute(value).map_err(|error| format!("{pair}: {error}"))?.into(),
         };
-        given.insert(field, value);
+        fields.insert(field, value);
     }
     for (field, required) in [
         ("cert", "key"),
@@ -122,11 +122,11 @@ fn parse_query(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> 
         ("user", "password-file"),
         ("password-file", "user"),
     ] {
-        if given.contains_key(field) && !given.contains_key(required) {
+        if fields.contains_key(field) && !fields.contains_key(required) {
             return Err(format!("{field}= needs {required}="));
         }
     }
-    Ok(given)
+    Ok(fields)
 }
 
 /// Percent-decodes `text` (RFC 3986 §2.1).
@@ -165,7 +165,7 @@ pub fn is_address(text: &str) -> bool {
 
 impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = match self.kind {
+        let scheme = match self.protocol {
             StoreProtocol::Etcd => "etcd",
             StoreProtocol::Synod => "synod",
         };
@@ -234,7 +234,7 @@ mod tests {
         let path = OsString::from_vec((1..=255).collect());
         let path = PathBuf::from("/").join(path);
         let fields = BTreeMap::from([("cacert", path.clone().into())]);
-        let url = StoreUrl { kind: StoreProtocol::Synod, members: vec!["a:1".into()], fields };
+        let url = StoreUrl { protocol: StoreProtocol::Synod, members: vec!["a:1".into()], fields };
         let text = url.to_string();
         assert!(text.bytes().all(|byte| byte.is_ascii_graphic()), "{text}");
         assert_eq!(text.parse(), Ok(url.clone()));

@@ -25,7 +25,7 @@ pub fn mark(data_dir: &DataDir, app: &str) -> Result<bool> {
 
 /// Records that the app runs here on its real data. Fails if the daemon cannot reach that data.
 pub fn clear(data_dir: &DataDir, app: &str) -> Result<()> {
-    test_sandbox::refuse_foreign(data_dir)?;
+    test_sandbox::reject_daemon_in_other_sandbox(data_dir)?;
     // A `synod up` that a test's command runs still gets the copy.
     if test_sandbox::is_inside() {
         return Ok(());

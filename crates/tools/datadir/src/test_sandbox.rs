@@ -28,21 +28,21 @@ pub(crate) fn is_inside() -> bool {
 
 /// Returns whether the daemon or its gateway, which restarts it, is in a sandbox that this process
 /// is not in.
-pub fn is_foreign(data_dir: &DataDir) -> bool {
-    let own = sandbox_of(std::process::id());
+pub fn is_daemon_in_other_sandbox(data_dir: &DataDir) -> bool {
+    let own_sandbox = sandbox_of(std::process::id());
     let gateway = marker(data_dir).exists().then(|| gateway_pid(data_dir)).flatten();
     let processes = daemon_pid(data_dir).into_iter().chain(gateway);
-    processes.filter_map(sandbox_of).any(|sandbox| Some(sandbox) != own)
+    processes.filter_map(sandbox_of).any(|sandbox| Some(sandbox) != own_sandbox)
 }
 
 /// Returns whether the daemon is in the same sandbox as this process, or both are in none.
-pub fn is_shared(data_dir: &DataDir) -> bool {
+pub fn is_daemon_in_same_sandbox(data_dir: &DataDir) -> bool {
     daemon_pid(data_dir).and_then(sandbox_of) == sandbox_of(std::process::id())
 }
 
 /// Fails if an app that needs its real data would start in the sandbox of a test.
-pub fn refuse_foreign(data_dir: &DataDir) -> Result<()> {
-    if !is_foreign(data_dir) {
+pub fn reject_daemon_in_other_sandbox(data_dir: &DataDir) -> Result<()> {
+    if !is_daemon_in_other_sandbox(data_dir) {
         return Ok(());
     }
     let dir = data_dir.path().display();
@@ -61,13 +61,14 @@ fn daemon_pid(data_dir: &DataDir) -> Option<u32> {
 }
 
 fn gateway_pid(data_dir: &DataDir) -> Option<u32> {
-    let own = data_dir.path().canonicalize().ok()?;
-    let is_own = |dir: &[u8]| fs::canonicalize(OsStr::from_bytes(dir)).is_ok_and(|dir| dir == own);
+    let canonical_dir = data_dir.path().canonicalize().ok()?;
+    let is_this_data_dir =
+        |dir: &[u8]| fs::canonicalize(OsStr::from_bytes(dir)).is_ok_and(|dir| dir == canonical_dir);
     let entries = fs::read_dir("/proc").ok()?.flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).find(|pid| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
-        matches!(words[..], [_, b"--data-dir", dir, b"proxy", ..] if is_own(dir))
+        matches!(words[..], [_, b"--data-dir", dir, b"proxy", ..] if is_this_data_dir(dir))
     })
 }
 

@@ -31,7 +31,7 @@ pub(super) fn prepare(
     let mut directories = copy.directories();
     if !is_isolated {
         if !directories.is_empty() {
-            test_sandbox::refuse_foreign(data_dir)?;
+            test_sandbox::reject_daemon_in_other_sandbox(data_dir)?;
         }
         let (_, busy) = copy.lock()?;
         if let Some(directory) = busy.first() {
