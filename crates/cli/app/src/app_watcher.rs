@@ -14,7 +14,7 @@ use synod_client::{AdminClient, JsonLineStream};
 use synod_correlate::printable;
 use synod_daemon::launch::SHORT_DAEMON_TIMEOUT;
 use synod_datadir::DataDir;
-use synod_diagnose::stalled::stalled;
+use synod_diagnose::stalled::summaries;
 use synod_jobs::{AppState, AppStatus, InstanceReport};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_placement::{Desired, ExitCause, Instance, JobState, NEVER_MS, Phase, ServiceState};
@@ -442,7 +442,7 @@ impl AppWatcher {
     /// Prints problems that remain although all services are ready.
     async fn print_warnings(&mut self) -> Result<()> {
         let health = self.client.show_health();
-        let (health, stalled) = tokio::join!(health, stalled(&self.client, &self.app));
+        let (health, stalled) = tokio::join!(health, summaries(&self.client, &self.app));
         for rejected in &health?.rejected {
             self.display.info(&rejected.warning());
         }

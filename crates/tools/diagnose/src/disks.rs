@@ -18,12 +18,12 @@ pub fn write_dir(app: &str, service: &Service) -> (PathBuf, String) {
 }
 
 /// Groups the services' directories by file system.
-pub fn group_by_disk(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
+pub fn group_by_disk(write_dirs: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
     let mut disks: BTreeMap<u64, DiskFacts> = BTreeMap::new();
-    for (path, service) in writes {
+    for (path, service) in write_dirs {
         // A directory that does not exist yet will be on its parent's disk.
         let Some(path) = path.ancestors().find(|path| path.exists()) else { continue };
-        let Ok(device) = path.metadata().map(|found| found.dev()) else { continue };
+        let Ok(device) = path.metadata().map(|metadata| metadata.dev()) else { continue };
         let Some(space) = synod_sys::file::disk_space(path) else { continue };
         let disk = disks.entry(device).or_insert_with(|| DiskFacts {
             path: mount_point(path, device).display().to_string(),
@@ -38,6 +38,6 @@ pub fn group_by_disk(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
 
 /// Returns the topmost ancestor of `path` on the same device.
 fn mount_point(path: &Path, device: u64) -> &Path {
-    let is_same = |path: &&Path| path.metadata().is_ok_and(|found| found.dev() == device);
+    let is_same = |path: &&Path| path.metadata().is_ok_and(|metadata| metadata.dev() == device);
     path.ancestors().take_while(is_same).last().unwrap_or(path)
 }

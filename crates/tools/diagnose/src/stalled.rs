@@ -15,25 +15,25 @@ use synod_diagnosis::Cause;
 /// Returns the findings of an app, or only those of the subscriptions that deliver to `service`.
 pub async fn causes(client: &AdminClient, app: &str, service: Option<&str>) -> Vec<Cause> {
     let subscriptions = async {
-        let mut found = subscriptions::causes(client, app, service).await;
-        found.extend(rebuilds::causes(client, app, service).await);
-        found
+        let mut findings = subscriptions::causes(client, app, service).await;
+        findings.extend(rebuilds::causes(client, app, service).await);
+        findings
     };
     if service.is_some() {
         return subscriptions.await;
     }
     let (quota, subscriptions) = tokio::join!(quota::read(client, app), subscriptions);
-    let full = quota.and_then(|quota| quota::cause(app, quota));
-    let mut found: Vec<_> = full.into_iter().chain(subscriptions).collect();
+    let quota_finding = quota.and_then(|quota| quota::cause(app, quota));
+    let mut findings: Vec<_> = quota_finding.into_iter().chain(subscriptions).collect();
     // Listing sagas would create a keyspace for an app that has none.
     if quota.is_none_or(|quota| quota.used_bytes > 0) {
-        found.extend(sagas::stuck(client, app).await);
+        findings.extend(sagas::stuck(client, app).await);
     }
-    found
+    findings
 }
 
 /// Returns one line for each finding of an app.
-pub async fn stalled(client: &AdminClient, app: &str) -> Vec<String> {
+pub async fn summaries(client: &AdminClient, app: &str) -> Vec<String> {
     causes(client, app, None).await.iter().map(summary).collect()
 }
 

@@ -25,11 +25,11 @@ pub async fn diagnose_all(
 ) -> Result<Vec<Cause>> {
     let mut facts = facts::collect(client, reader, apps).await?;
     failed_requests::add(client, reader, &mut facts, None).await?;
-    let mut found = diagnose_services(&facts, None);
+    let mut causes = diagnose_services(&facts, None);
     for status in apps {
-        found.extend(stalled::causes(client, &status.app, None).await);
+        causes.extend(stalled::causes(client, &status.app, None).await);
     }
-    Ok(found)
+    Ok(causes)
 }
 
 fn trace_hint(trace: &str) -> Reason {
@@ -70,14 +70,14 @@ pub async fn diagnose_url(
     let app = response.service.as_deref().and_then(|name| name.split_once('/'));
     let apps = apps.into_iter().filter(|status| app.is_some_and(|(app, _)| app == status.app));
     let facts = facts::collect(client, reader, &apps.collect::<Vec<_>>()).await?;
-    let mut found = diagnose_response(&response, &facts);
+    let mut causes = diagnose_response(&response, &facts);
     // Services send their spans some seconds later.
     if let Some(first) =
-        found.first_mut().filter(|_| response.status >= 500 || response.took_ms >= SLOW_MS)
+        causes.first_mut().filter(|_| response.status >= 500 || response.took_ms >= SLOW_MS)
     {
         first.reasons.push(trace_hint(&trace));
     }
-    Ok(found)
+    Ok(causes)
 }
 
 /// Diagnoses an app, or one of its services.
@@ -90,7 +90,7 @@ pub async fn diagnose_app(
     let apps = client.apps(Some(app)).await?;
     let mut facts = facts::collect(client, reader, &apps).await?;
     failed_requests::add(client, reader, &mut facts, service).await?;
-    let mut found = diagnose_services(&facts, service.map(|service| (app, service)));
-    found.extend(stalled::causes(client, app, service).await);
-    Ok(found)
+    let mut causes = diagnose_services(&facts, service.map(|service| (app, service)));
+    causes.extend(stalled::causes(client, app, service).await);
+    Ok(causes)
 }

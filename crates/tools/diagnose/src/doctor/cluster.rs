@@ -31,7 +31,15 @@ pub async fn check(
         return Err(pbft_error().into());
     }
     let cluster = poll::poll_members(client_at, client, &first).await?;
-    let checks = [quorum, leader, versions, clocks, states, size, hosts];
+    let checks = [
+        check_quorum,
+        check_leader,
+        check_versions,
+        check_clocks,
+        check_states,
+        check_size,
+        check_hosts,
+    ];
     let mut findings: Vec<DoctorFinding> = checks.iter().map(|check| check(&cluster)).collect();
     findings.extend(maintenance::check(&cluster));
     Ok(findings)
@@ -57,18 +65,18 @@ fn voters(cluster: &[PolledMember]) -> impl Iterator<Item = &PolledMember> {
 }
 
 /// Checks the quorum. A member that this command cannot access still counts toward it.
-fn quorum(cluster: &[PolledMember]) -> DoctorFinding {
+fn check_quorum(cluster: &[PolledMember]) -> DoctorFinding {
     let count = |predicate: fn(&MemberPollOutcome) -> bool| {
         voters(cluster).filter(|polled| predicate(&polled.outcome)).count()
     };
-    let up = count(|outcome| {
+    let responding_count = count(|outcome| {
         matches!(outcome, MemberPollOutcome::Responded(_) | MemberPollOutcome::Connected)
     });
     let (voters, inaccessible) =
         (count(|_| true), count(|outcome| matches!(outcome, MemberPollOutcome::Inaccessible(_))));
     let needed = voters / 2 + 1;
-    let mut summary = format!("{up} of {voters} voters respond, {needed} are needed");
-    let has_quorum = up + inaccessible >= needed;
+    let mut summary = format!("{responding_count} of {voters} voters respond, {needed} are needed");
+    let has_quorum = responding_count + inaccessible >= needed;
     let mut all_reachable = true;
     for polled in cluster {
         if let MemberPollOutcome::Inaccessible(reason) = &polled.outcome {
@@ -125,7 +133,7 @@ fn remedy(member: &str, has_quorum: bool) -> String {
     }
 }
 
-fn leader(cluster: &[PolledMember]) -> DoctorFinding {
+fn check_leader(cluster: &[PolledMember]) -> DoctorFinding {
     let leaders: BTreeSet<&str> =
         responses(cluster).filter_map(|(_, health)| health.leader.as_deref()).collect();
     let leaderless = names_where(
@@ -153,7 +161,7 @@ fn leader(cluster: &[PolledMember]) -> DoctorFinding {
     }
 }
 
-fn versions(cluster: &[PolledMember]) -> DoctorFinding {
+fn check_versions(cluster: &[PolledMember]) -> DoctorFinding {
     let mut by_version = BTreeMap::<&str, Vec<&str>>::new();
     for polled in cluster {
         let version = match &polled.outcome {
@@ -174,7 +182,7 @@ fn versions(cluster: &[PolledMember]) -> DoctorFinding {
     )
 }
 
-fn clocks(cluster: &[PolledMember]) -> DoctorFinding {
+fn check_clocks(cluster: &[PolledMember]) -> DoctorFinding {
     let offsets = responses(cluster).map(|(_, health)| health.clock_offset_ms);
     let (min, max) = (offsets.clone().min().unwrap_or(0), offsets.max().unwrap_or(0));
     let skew_ms = max.abs_diff(min);
@@ -193,7 +201,7 @@ fn clocks(cluster: &[PolledMember]) -> DoctorFinding {
 
 /// Checks that members at the same applied index have the same digest, and that none lags far
 /// behind.
-fn states(cluster: &[PolledMember]) -> DoctorFinding {
+fn check_states(cluster: &[PolledMember]) -> DoctorFinding {
     let mut by_index = BTreeMap::<u64, BTreeMap<&str, Vec<&str>>>::new();
     for (polled, health) in responses(cluster) {
         let by_digest = by_index.entry(health.applied).or_default();
@@ -226,20 +234,20 @@ fn states(cluster: &[PolledMember]) -> DoctorFinding {
     }
 }
 
-fn size(cluster: &[PolledMember]) -> DoctorFinding {
+fn check_size(cluster: &[PolledMember]) -> DoctorFinding {
     let voters = voters(cluster).count();
     let summary = format!("{voters} voters tolerate the loss of {}", voters.saturating_sub(1) / 2);
-    let add = "`synod server --join ADDRESS` adds one";
+    let add_hint = "`synod server --join ADDRESS` adds one";
     match voters {
         1 => DoctorFinding::warning(
             "size",
-            format!("{summary}; three tolerate the loss of one, and {add}"),
+            format!("{summary}; three tolerate the loss of one, and {add_hint}"),
         ),
         even if even % 2 == 0 => {
             let fewer = even.saturating_sub(1);
             DoctorFinding::warning(
                 "size",
-                format!("{summary}, as {fewer} would with a smaller quorum; {add}"),
+                format!("{summary}, as {fewer} would with a smaller quorum; {add_hint}"),
             )
         }
         _ => DoctorFinding::good("size", summary),
@@ -247,7 +255,7 @@ fn size(cluster: &[PolledMember]) -> DoctorFinding {
 }
 
 /// Checks for voters that share a host, and would fail together.
-fn hosts(cluster: &[PolledMember]) -> DoctorFinding {
+fn check_hosts(cluster: &[PolledMember]) -> DoctorFinding {
     let mut by_host = BTreeMap::<&str, BTreeSet<&str>>::new();
     for PolledMember { member, .. } in voters(cluster) {
         for url in &member.peer_urls {
@@ -256,8 +264,8 @@ fn hosts(cluster: &[PolledMember]) -> DoctorFinding {
             }
         }
     }
-    let crowded = by_host.iter().max_by_key(|(_, members)| members.len());
-    match crowded.filter(|(_, members)| members.len() > 1) {
+    let busiest_host = by_host.iter().max_by_key(|(_, members)| members.len());
+    match busiest_host.filter(|(_, members)| members.len() > 1) {
         Some((host, members)) => {
             let detail = format!(
                 "{} voters are on {host} and go down together; add members on other machines with \
@@ -301,24 +309,38 @@ pub(crate) mod tests {
 
     #[test]
     fn compares_digests_only_at_same_index() {
-        let at = |applied, digest: &str| MemberHealthReport {
+        let report_at = |applied, digest: &str| MemberHealthReport {
             applied,
             digest: digest.into(),
             ..MemberHealthReport::default()
         };
-        assert_eq!(states(&responding([at(5, "a"), at(6, "b")])).state, CheckState::Good);
-        assert_eq!(states(&responding([at(5, "a"), at(5, "b")])).state, CheckState::Bad);
-        assert_eq!(states(&responding([at(5, "a"), at(50_000, "b")])).state, CheckState::Warning);
+        assert_eq!(
+            check_states(&responding([report_at(5, "a"), report_at(6, "b")])).state,
+            CheckState::Good
+        );
+        assert_eq!(
+            check_states(&responding([report_at(5, "a"), report_at(5, "b")])).state,
+            CheckState::Bad
+        );
+        assert_eq!(
+            check_states(&responding([report_at(5, "a"), report_at(50_000, "b")])).state,
+            CheckState::Warning
+        );
     }
 
     #[test]
     fn differing_states_name_both_sides() {
-        let with = |digest: &str| MemberHealthReport {
+        let report_with_digest = |digest: &str| MemberHealthReport {
             applied: 5,
             digest: digest.into(),
             ..MemberHealthReport::default()
         };
-        let detail = states(&responding([with("b"), with("a"), with("a")])).detail;
+        let detail = check_states(&responding([
+            report_with_digest("b"),
+            report_with_digest("a"),
+            report_with_digest("a"),
+        ]))
+        .detail;
         assert!(detail.contains("n1 versus n2, n3") && detail.contains("SYN-0020"), "{detail}");
     }
 
@@ -328,20 +350,21 @@ pub(crate) mod tests {
             || MemberPollOutcome::Responded(Box::default()),
             || MemberPollOutcome::Inaccessible("no".into()),
         );
-        let found = |outcome: [MemberPollOutcome; 3]| quorum(&cluster_with(outcome)).state;
-        assert_eq!(found([up(), up(), up()]), CheckState::Good);
+        let quorum_state =
+            |outcome: [MemberPollOutcome; 3]| check_quorum(&cluster_with(outcome)).state;
+        assert_eq!(quorum_state([up(), up(), up()]), CheckState::Good);
         assert_eq!(
-            found([up(), MemberPollOutcome::Connected, MemberPollOutcome::Connected]),
+            quorum_state([up(), MemberPollOutcome::Connected, MemberPollOutcome::Connected]),
             CheckState::Good
         );
-        assert_eq!(found([up(), up(), MemberPollOutcome::NoResponse]), CheckState::Warning);
-        assert_eq!(found([up(), inaccessible(), inaccessible()]), CheckState::Warning);
+        assert_eq!(quorum_state([up(), up(), MemberPollOutcome::NoResponse]), CheckState::Warning);
+        assert_eq!(quorum_state([up(), inaccessible(), inaccessible()]), CheckState::Warning);
         assert_eq!(
-            found([up(), MemberPollOutcome::NoResponse, MemberPollOutcome::NoResponse]),
+            quorum_state([up(), MemberPollOutcome::NoResponse, MemberPollOutcome::NoResponse]),
             CheckState::Bad
         );
-        assert_eq!(size(&cluster_with([up(), up(), up()])).state, CheckState::Good);
-        assert_eq!(size(&cluster_with([up(), up()])).state, CheckState::Warning);
+        assert_eq!(check_size(&cluster_with([up(), up(), up()])).state, CheckState::Good);
+        assert_eq!(check_size(&cluster_with([up(), up()])).state, CheckState::Warning);
     }
 
     #[test]
@@ -352,11 +375,11 @@ pub(crate) mod tests {
         };
         let mut cluster = responding([ahead(0), ahead(5)]);
         assert_eq!(
-            (hosts(&cluster).state, clocks(&cluster).state),
+            (check_hosts(&cluster).state, check_clocks(&cluster).state),
             (CheckState::Good, CheckState::Good)
         );
         cluster[1].member.peer_urls = vec!["http://n1:2".into()];
-        assert_eq!(hosts(&cluster).state, CheckState::Warning);
-        assert_eq!(clocks(&responding([ahead(0), ahead(-2000)])).state, CheckState::Warning);
+        assert_eq!(check_hosts(&cluster).state, CheckState::Warning);
+        assert_eq!(check_clocks(&responding([ahead(0), ahead(-2000)])).state, CheckState::Warning);
     }
 }

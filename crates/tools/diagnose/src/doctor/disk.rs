@@ -35,12 +35,12 @@ pub fn check(directory: &Path) -> Result<Vec<DoctorFinding>> {
     }
     let mut findings = match synod_member::inspect(&data_dir.store()) {
         Ok(inspection) => inspection_findings(&inspection),
-        Err(OpenMemberError::Lock(held)) => {
-            vec![DoctorFinding::good("data", format!("in use, so it was not read: {held}"))]
+        Err(OpenMemberError::Lock(lock_error)) => {
+            vec![DoctorFinding::good("data", format!("in use, so it was not read: {lock_error}"))]
         }
         Err(error) => {
             let refused = DoctorFinding::bad("data", format!("{:#}", anyhow::Error::new(error)));
-            [refused].into_iter().chain(salvageable(&data_dir)).collect()
+            [refused].into_iter().chain(salvage_finding(&data_dir)).collect()
         }
     };
     findings.push(sync_latency(data_dir.path())?);
@@ -78,7 +78,7 @@ fn inspection_findings(inspection: &DirectoryInspection) -> Vec<DoctorFinding> {
 }
 
 /// Reports how much of the log can be salvaged from a directory that fails to open.
-fn salvageable(data_dir: &DataDir) -> Option<DoctorFinding> {
+fn salvage_finding(data_dir: &DataDir) -> Option<DoctorFinding> {
     let last = synod_member::salvage(&data_dir.store()).ok()?.report.last;
     let remedy =
         "if no other member is left, `synod server --force-new-cluster` recovers up to that entry";
@@ -118,9 +118,9 @@ fn time_syncs(path: &Path) -> io::Result<Vec<Duration>> {
     let bytes = [0x5a; WRITE_BYTES];
     synod_sys::file::preallocate(&file, (SYNCS * WRITE_BYTES) as u64)?;
     file.sync_all()?;
-    let time = |nth: usize| {
+    let time = |index: usize| {
         let start = Instant::now();
-        file.write_all_at(&bytes, (nth * WRITE_BYTES) as u64)?;
+        file.write_all_at(&bytes, (index * WRITE_BYTES) as u64)?;
         file.sync_data()?;
         Ok(start.elapsed())
     };

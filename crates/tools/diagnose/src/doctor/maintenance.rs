@@ -21,14 +21,14 @@ const AMPLE_FREE_BYTES: u64 = 10 << 30;
 
 pub(super) fn check(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
     let now = now_ms().unsigned_abs() / 1000;
-    let mut findings = addresses(cluster);
-    findings.extend(clones(cluster));
-    findings.extend(copies(cluster));
-    findings.extend(other_clusters(cluster));
+    let mut findings = check_addresses(cluster);
+    findings.extend(check_clones(cluster));
+    findings.extend(check_copied_directories(cluster));
+    findings.extend(check_other_clusters(cluster));
     findings.extend(duplicate_names(cluster));
-    findings.extend(disks(cluster));
-    findings.extend(certificates(cluster, now));
-    findings.extend(authority(cluster));
+    findings.extend(check_disks(cluster));
+    findings.extend(check_certificates(cluster, now));
+    findings.extend(check_authority(cluster));
     findings
 }
 
@@ -45,11 +45,11 @@ fn or_good(
 }
 
 /// Reports members that are up but unreachable for their peers.
-fn addresses(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
-    let up = cluster.iter().filter(|polled| {
+fn check_addresses(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
+    let up_members = cluster.iter().filter(|polled| {
         matches!(polled.outcome, MemberPollOutcome::Responded(_) | MemberPollOutcome::Connected)
     });
-    let unreached = up.clone().filter_map(|polled| {
+    let unreached = up_members.clone().filter_map(|polled| {
         let missing = responses(cluster).filter(|(_, health)| health.missing.contains(&polled.member.id));
         let others: Vec<&str> = missing.map(|(other, _)| other.name()).collect();
         let detail = format!(
@@ -68,7 +68,7 @@ fn addresses(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
     if !loopback_only.is_empty() {
         good += &format!("; clients reach {} on loopback only", loopback_only.join(", "));
     }
-    or_good(unreached.collect(), "addresses", (up.count() > 1).then_some(good))
+    or_good(unreached.collect(), "addresses", (up_members.count() > 1).then_some(good))
 }
 
 /// Returns whether a remote member serves clients only on loopback. That is valid if each client
@@ -82,7 +82,7 @@ fn serves_loopback_only(PolledMember { member, .. }: &PolledMember) -> bool {
 
 /// Reports member ids that two processes have used, as happens when a machine is cloned with its
 /// data directory.
-fn clones(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
+fn check_clones(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
     cluster.iter().filter_map(move |polled| {
         let seen =
             responses(cluster).filter(|(_, health)| health.duplicated.contains(&polled.member.id));
@@ -100,7 +100,7 @@ fn clones(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
 }
 
 /// Reports members that run from a copied directory. They respond, but do not vote yet.
-fn copies(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
+fn check_copied_directories(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
     responses(cluster).filter(|(_, health)| !health.awaited.is_empty()).map(
         move |(polled, health)| {
             let awaited = health.awaited.iter().map(|id| {
@@ -123,12 +123,12 @@ fn copies(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
 
 /// Reports contact with another cluster, as when old members return after a restore or a forced
 /// start.
-fn other_clusters(cluster: &[PolledMember]) -> Option<DoctorFinding> {
+fn check_other_clusters(cluster: &[PolledMember]) -> Option<DoctorFinding> {
     let hosts: BTreeSet<&str> = responses(cluster)
         .flat_map(|(_, health)| &health.foreign_hosts)
         .map(String::as_str)
         .collect();
-    let calling = (!hosts.is_empty()).then(|| {
+    let inbound_symptom = (!hosts.is_empty()).then(|| {
         let hosts = Vec::from_iter(hosts).join(", ");
         format!("members of another cluster have connected from {hosts} in the last ten seconds")
     });
@@ -139,7 +139,7 @@ fn other_clusters(cluster: &[PolledMember]) -> Option<DoctorFinding> {
         let urls = polled.member.peer_urls.join(" ");
         format!("another cluster responds at {urls}, the address of {}", polled.name())
     });
-    let symptoms: Vec<String> = calling.into_iter().chain(displaced).collect();
+    let symptoms: Vec<String> = inbound_symptom.into_iter().chain(displaced).collect();
     let detail = format!(
         "{}. If one cluster was restored or forced from the other, stop the members of the old one \
          before anything else: the new one never sees their writes. See `synod explain SYN-0019`",
@@ -166,7 +166,7 @@ fn duplicate_names(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFindi
     })
 }
 
-fn disks(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
+fn check_disks(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
     let disks =
         responses(cluster).filter_map(|(polled, health)| Some((polled.name(), health.disk?)));
     let full = disks.clone().filter(|(_, disk)| is_nearly_full(*disk)).map(|(name, disk)| {
@@ -180,11 +180,11 @@ fn disks(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
         );
         DoctorFinding::warning("disks", detail)
     });
-    let least = disks.map(|(_, disk)| disk.free_bytes).min();
+    let min_free_bytes = disks.map(|(_, disk)| disk.free_bytes).min();
     or_good(
         full.collect(),
         "disks",
-        least.map(|free| format!("each has {} or more free", format_bytes(free))),
+        min_free_bytes.map(|free| format!("each has {} or more free", format_bytes(free))),
     )
 }
 
@@ -196,29 +196,30 @@ fn format_bytes(count: u64) -> String {
     if count < 10 << 30 { format!("{} MiB", count >> 20) } else { format!("{} GiB", count >> 30) }
 }
 
-fn certificates(cluster: &[PolledMember], now: u64) -> Vec<DoctorFinding> {
-    let each = responses(cluster).flat_map(|(polled, health)| {
-        health.certificates.iter().map(move |end| (polled.name(), end))
+fn check_certificates(cluster: &[PolledMember], now: u64) -> Vec<DoctorFinding> {
+    let all_certificates = responses(cluster).flat_map(|(polled, health)| {
+        health.certificates.iter().map(move |expiry| (polled.name(), expiry))
     });
-    let expiring = each.clone().filter(|(_, end)| end.expires_at < now + EXPIRY_WARNING);
-    let expiring = expiring.map(|(name, end)| expiry_finding(name, end, now)).collect();
-    let first = each.map(|(_, end)| end.expires_at.saturating_sub(now)).min();
+    let expiring =
+        all_certificates.clone().filter(|(_, expiry)| expiry.expires_at < now + EXPIRY_WARNING);
+    let expiring = expiring.map(|(name, expiry)| expiry_finding(name, expiry, now)).collect();
+    let first = all_certificates.map(|(_, expiry)| expiry.expires_at.saturating_sub(now)).min();
     or_good(
         expiring,
         "certificates",
-        first.map(|left| format!("the first expires in {}", format_seconds(left))),
+        first.map(|seconds_left| format!("the first expires in {}", format_seconds(seconds_left))),
     )
 }
 
 fn expiry_finding(
     name: &str,
-    CertificateExpiry { purpose, expires_at: ends }: &CertificateExpiry,
+    CertificateExpiry { purpose, expires_at }: &CertificateExpiry,
     now: u64,
 ) -> DoctorFinding {
     let (certificate, time) =
-        (format!("the {purpose} of {name}"), format_seconds(ends.abs_diff(now)));
+        (format!("the {purpose} of {name}"), format_seconds(expires_at.abs_diff(now)));
     let remedy = "Replace its file, then send the member SIGHUP: `systemctl reload synod-server`";
-    match *ends > now {
+    match *expires_at > now {
         true => DoctorFinding::warning(
             "certificates",
             format!("{certificate} expires in {time}; new connections fail after that. {remedy}"),
@@ -240,13 +241,13 @@ fn format_seconds(seconds: u64) -> String {
 
 /// Checks that several members hold the certificate authority. Without it no member can join, so a
 /// lost one can't be replaced.
-fn authority(cluster: &[PolledMember]) -> Option<DoctorFinding> {
-    let having = |has| {
+fn check_authority(cluster: &[PolledMember]) -> Option<DoctorFinding> {
+    let members_by_authority = |has| {
         let matching =
             responses(cluster).filter(move |(_, health)| health.has_authority == Some(has));
         matching.map(|(polled, _)| polled).collect::<Vec<_>>()
     };
-    let (holders, others) = (having(true), having(false));
+    let (holders, others) = (members_by_authority(true), members_by_authority(false));
     // A member that did not report may have it.
     let is_certain = holders.len() + others.len() == cluster.len();
     match (&holders[..], others.first()) {
@@ -294,8 +295,10 @@ mod tests {
             let [free_bytes, size_bytes, needed_bytes] =
                 [free, size, needed].map(|mib: u64| mib << 20);
             let disk = Some(DiskSpace { free_bytes, size_bytes, needed_bytes });
-            let found =
-                disks(&responding([MemberHealthReport { disk, ..MemberHealthReport::default() }]));
+            let found = check_disks(&responding([MemberHealthReport {
+                disk,
+                ..MemberHealthReport::default()
+            }]));
             assert_eq!(found[0].state, state, "{}", found[0].detail);
         }
     }
@@ -303,12 +306,12 @@ mod tests {
     #[test]
     fn warns_a_month_before_certificate_expiry() {
         let certificates_at = |day| {
-            let end = CertificateExpiry { purpose: "peer CA".into(), expires_at: 100 * DAY };
+            let expiry = CertificateExpiry { purpose: "peer CA".into(), expires_at: 100 * DAY };
             let cluster = responding([MemberHealthReport {
-                certificates: vec![end],
+                certificates: vec![expiry],
                 ..MemberHealthReport::default()
             }]);
-            certificates(&cluster, day * DAY)[0].state
+            check_certificates(&cluster, day * DAY)[0].state
         };
         let (good, warning) = (CheckState::Good, CheckState::Warning);
         assert_eq!(
@@ -322,7 +325,7 @@ mod tests {
         let witness =
             MemberHealthReport { duplicated: vec!["n2".into()], ..MemberHealthReport::default() };
         let found: Vec<DoctorFinding> =
-            clones(&responding([witness, MemberHealthReport::default()])).collect();
+            check_clones(&responding([witness, MemberHealthReport::default()])).collect();
         assert_eq!(found.len(), 1);
         assert!(found[0].detail.starts_with("n2 is running twice"), "{}", found[0].detail);
     }
@@ -344,7 +347,7 @@ mod tests {
                 has_authority,
                 ..MemberHealthReport::default()
             });
-            authority(&responding(health)).map(|finding| finding.state)
+            check_authority(&responding(health)).map(|finding| finding.state)
         };
         assert_eq!(found([None, None]), None);
         assert_eq!(found([Some(true), None]), None);

@@ -27,23 +27,25 @@ pub async fn check(path: &Path) -> Result<Vec<DoctorFinding>> {
     let clocks = ClockReadings::new(&statuses, start);
     let roster = &statuses.epochs.current().roster;
     Ok(vec![
-        quorum(&statuses, &clocks),
-        members(&statuses),
-        view(&statuses),
+        check_quorum(&statuses, &clocks),
+        check_members(&statuses),
+        check_view(&statuses),
         clocks.finding(),
-        evidence(&statuses),
-        independence::hosts(roster, &independence::resolve(roster).await),
-        independence::operators(roster),
-        independence::keys(roster),
+        check_evidence(&statuses),
+        independence::check_hosts(roster, &independence::resolve(roster).await),
+        independence::check_operators(roster),
+        independence::check_keys(roster),
     ])
 }
 
-fn quorum(statuses: &PbftClusterStatus, clocks: &ClockReadings<'_>) -> DoctorFinding {
+fn check_quorum(statuses: &PbftClusterStatus, clocks: &ClockReadings<'_>) -> DoctorFinding {
     let roster = &statuses.epochs.current().roster;
-    let healthy =
-        roster.members().iter().filter(|it| statuses.is_healthy(it) && !clocks.is_skewed(&it.name));
-    let (healthy, all, needed) = (healthy.count(), roster.members().len(), roster.quorum());
-    let summary = format!("{healthy} of {all} members are healthy, {needed} are needed");
+    let healthy = roster
+        .members()
+        .iter()
+        .filter(|member| statuses.is_healthy(member) && !clocks.is_skewed(&member.name));
+    let (healthy, total, needed) = (healthy.count(), roster.members().len(), roster.quorum());
+    let summary = format!("{healthy} of {total} members are healthy, {needed} are needed");
     match healthy.checked_sub(needed) {
         None => DoctorFinding::bad("quorum", format!("{summary}; the store may be unavailable")),
         Some(0) => DoctorFinding::warning(
@@ -54,7 +56,7 @@ fn quorum(statuses: &PbftClusterStatus, clocks: &ClockReadings<'_>) -> DoctorFin
     }
 }
 
-fn members(statuses: &PbftClusterStatus) -> DoctorFinding {
+fn check_members(statuses: &PbftClusterStatus) -> DoctorFinding {
     let mut problems = Vec::new();
     for (member, response) in &statuses.members {
         let name = &member.name;
@@ -88,7 +90,7 @@ fn members(statuses: &PbftClusterStatus) -> DoctorFinding {
     }
 }
 
-fn view(statuses: &PbftClusterStatus) -> DoctorFinding {
+fn check_view(statuses: &PbftClusterStatus) -> DoctorFinding {
     let Some(view) = statuses.view() else {
         return DoctorFinding::warning("view", "too few members respond to determine the view");
     };
@@ -114,15 +116,15 @@ fn view(statuses: &PbftClusterStatus) -> DoctorFinding {
 }
 
 /// Checks for evidence of conflicting votes. Evidence against a retired key needs no action.
-fn evidence(statuses: &PbftClusterStatus) -> DoctorFinding {
+fn check_evidence(statuses: &PbftClusterStatus) -> DoctorFinding {
     let members = statuses.members.iter().map(|(member, _)| member);
-    let convicted: Vec<&str> =
+    let equivocators: Vec<&str> =
         members.filter(|it| statuses.has_equivocated(it)).map(|it| &*it.name).collect();
-    if !convicted.is_empty() {
+    if !equivocators.is_empty() {
         let detail = format!(
             "{} signed votes that contradict each other; `synod evidence list` shows them, and `synod \
              roster replace-member` or `set-key` retires a key",
-            convicted.join(", ")
+            equivocators.join(", ")
         );
         return DoctorFinding::bad("evidence", detail);
     }

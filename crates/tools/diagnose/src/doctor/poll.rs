@@ -81,7 +81,7 @@ pub(super) async fn fetch_status(client: &AdminClient) -> Result<StatusSample> {
 pub(super) async fn poll_members(
     client_at: &dyn Fn(&str) -> Result<AdminClient>,
     client: &AdminClient,
-    first: &StatusSample,
+    contacted_member: &StatusSample,
 ) -> Result<Vec<PolledMember>> {
     // Use the member's local view, since there may be no quorum.
     let MemberList { members } = client.list_members_locally().await?;
@@ -98,7 +98,7 @@ pub(super) async fn poll_members(
                 MemberPollOutcome::Responded(Box::new(health.clone()))
             }
             Some(CheckedMember { is_up: false, .. }) => MemberPollOutcome::NoResponse,
-            _ => poll_client_urls(&member, first, client_at).await,
+            _ => poll_client_urls(&member, contacted_member, client_at).await,
         };
         PolledMember { member, outcome }
     });
@@ -122,11 +122,11 @@ fn has_one_way_link(checked: &[CheckedMember]) -> bool {
 
 async fn poll_client_urls(
     member: &ClusterMember,
-    first: &StatusSample,
+    contacted_member: &StatusSample,
     client_at: impl Fn(&str) -> Result<AdminClient>,
 ) -> MemberPollOutcome {
-    if member.id == first.status.id {
-        return outcome_from_status(first, first);
+    if member.id == contacted_member.status.id {
+        return outcome_from_status(contacted_member, contacted_member);
     }
     let is_remote = !member.peer_urls.iter().all(|url| is_loopback_url(url));
     let mut access_error = None;
@@ -135,7 +135,7 @@ async fn poll_client_urls(
         match tokio::time::timeout(STATUS_TIMEOUT, sample).await {
             // A loopback address may lead to another member.
             Ok(Ok(sample)) if sample.status.id == member.id => {
-                return outcome_from_status(&sample, first);
+                return outcome_from_status(&sample, contacted_member);
             }
             Ok(Err(error)) if kind_of(&error) == FailureKind::Denied => {
                 access_error = Some(error.to_string());
@@ -146,24 +146,27 @@ async fn poll_client_urls(
             _ => {}
         }
     }
-    match &first.status.missing {
+    match &contacted_member.status.missing {
         Some(missing) if missing.contains(&member.id) => MemberPollOutcome::NoResponse,
         Some(_) => MemberPollOutcome::Connected,
         None => access_error.map_or(MemberPollOutcome::NoResponse, MemberPollOutcome::Inaccessible),
     }
 }
 
-fn outcome_from_status(sample: &StatusSample, first: &StatusSample) -> MemberPollOutcome {
-    let MemberStatus { version, leader, applied, digest, missing, duplicated: twice, .. } =
+fn outcome_from_status(
+    sample: &StatusSample,
+    contacted_member: &StatusSample,
+) -> MemberPollOutcome {
+    let MemberStatus { version, leader, applied, digest, missing, duplicated, .. } =
         sample.status.clone();
     MemberPollOutcome::Responded(Box::new(MemberHealthReport {
         version,
         leader,
         applied,
         digest,
-        clock_offset_ms: sample.clock_offset_ms.saturating_sub(first.clock_offset_ms),
+        clock_offset_ms: sample.clock_offset_ms.saturating_sub(contacted_member.clock_offset_ms),
         missing: missing.unwrap_or_default(),
-        duplicated: twice,
+        duplicated,
         ..MemberHealthReport::default()
     }))
 }

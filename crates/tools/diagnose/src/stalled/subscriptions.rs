@@ -98,11 +98,11 @@ fn lost_events(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
 fn evidence(
     status: &SubscriptionStatus,
     app: &str,
-    verb: &str,
+    subcommand: &str,
     text: String,
     at_ms: Option<u64>,
 ) -> Reason {
-    let command = format!("synod subscription --app {app} {verb} {}", status.name);
+    let command = format!("synod subscription --app {app} {subcommand} {}", status.name);
     Reason { text, at_ms, command: Some(command) }
 }
 

@@ -36,7 +36,7 @@ pub(super) async fn collect(
     let health = client.show_health().await?;
     let rejected = health.rejected.into_iter().map(|item| (item.object, item.reason)).collect();
     let mut facts = SystemFacts { rejected, ..SystemFacts::default() };
-    let mut writes: Vec<(PathBuf, String)> = Vec::new();
+    let mut write_dirs: Vec<(PathBuf, String)> = Vec::new();
     for app in apps {
         let history = AppHistory::fetch(client, &app.app).await;
         facts.changes.extend(history.changes());
@@ -52,9 +52,9 @@ pub(super) async fn collect(
             }
             facts.services.push(service);
         }
-        writes.extend(services.values().map(|service| disks::write_dir(&app.app, service)));
+        write_dirs.extend(services.values().map(|service| disks::write_dir(&app.app, service)));
     }
-    facts.disks = disks::group_by_disk(writes);
+    facts.disks = disks::group_by_disk(write_dirs);
     Ok(facts)
 }
 
@@ -102,9 +102,10 @@ fn service_facts(
     addresses: &ServiceUrls,
     lines: &[LogLine],
 ) -> Result<ServiceFacts> {
-    let stable = addresses.get(&status.name).into_iter().flat_map(BTreeMap::values);
-    let stable = stable.map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest));
-    let mut addresses: Vec<String> = stable.map(str::to_owned).collect();
+    let service_addresses = addresses.get(&status.name).into_iter().flat_map(BTreeMap::values);
+    let service_addresses =
+        service_addresses.map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest));
+    let mut addresses: Vec<String> = service_addresses.map(str::to_owned).collect();
     let reports = status.instances.iter().filter_map(|report| report.status.as_ref());
     for port in reports.flat_map(|status| status.ports.values()) {
         addresses.push(format!("127.0.0.1:{port}"));

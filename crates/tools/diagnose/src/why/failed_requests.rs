@@ -23,14 +23,14 @@ pub(super) async fn add(
     client: &AdminClient,
     reader: &LogReader,
     facts: &mut SystemFacts,
-    only: Option<&str>,
+    selected_service: Option<&str>,
 ) -> Result<()> {
     let usage = client.show_usage(&UsageParams { app: None }).await;
     let usage = usage.map(|usage| usage.services).unwrap_or_default();
     for index in 0..facts.services.len() {
         let service = &facts.services[index];
         let (app, name) = (&service.summary.app, &service.summary.service);
-        if only.is_some_and(|only| only != name) {
+        if selected_service.is_some_and(|selected_service| selected_service != name) {
             continue;
         }
         let counts = match usage.iter().find(|item| item.app == *app && item.service == *name) {
@@ -38,7 +38,7 @@ pub(super) async fn add(
             _ => None,
         };
         let failed = last_failed(client, service, counts.is_some()).await;
-        if only.is_some() {
+        if selected_service.is_some() {
             let slow = TraceParams {
                 status: Some("ok".into()),
                 min_us: Some(SLOW_MS * 1000),
@@ -58,10 +58,10 @@ pub(super) async fn add(
 async fn last_failed(
     client: &AdminClient,
     service: &ServiceFacts,
-    is_counted: bool,
+    has_counted_failures: bool,
 ) -> Option<RequestTrace> {
     let mut attributes = vec![None];
-    if is_counted {
+    if has_counted_failures {
         attributes
             .extend(STATUSES.map(|status| Some(format!("http.response.status_code={status}"))));
     }
@@ -102,8 +102,8 @@ async fn find_trace(
 
 /// Returns the recent failed and total request counts, if any failed: the current counters minus
 /// their last samples before the window.
-async fn recent_counts(client: &AdminClient, now: &ServiceUsage) -> Result<Option<(u64, u64)>> {
-    let ServiceUsage { app, service, .. } = now;
+async fn recent_counts(client: &AdminClient, usage: &ServiceUsage) -> Result<Option<(u64, u64)>> {
+    let ServiceUsage { app, service, .. } = usage;
     // Counters reset when the daemon restarts.
     let since_us = timeline(client, app, "started").await.last().map_or(0, |event| event.at_us);
     let until_us = ago_us(RECENT_WINDOW)?.max(since_us);
@@ -115,14 +115,16 @@ async fn recent_counts(client: &AdminClient, now: &ServiceUsage) -> Result<Optio
         until_us: Some(until_us),
         limit: 500,
     };
-    let before = client.list_metrics(&params).await.map(|list| list.series).unwrap_or_default();
+    let earlier_samples =
+        client.list_metrics(&params).await.map(|list| list.series).unwrap_or_default();
     let sum = |predicate: fn(u16) -> bool| {
         let status =
             |series: &Series| u16::try_from(series.attributes.get("status")?.as_u64()?).ok();
-        let matching = before.iter().filter(|series| status(series).is_some_and(predicate));
+        let matching =
+            earlier_samples.iter().filter(|series| status(series).is_some_and(predicate));
         matching.filter_map(|series| series.points.last()?.value).sum::<f64>() as u64
     };
-    let failed = now.errors.saturating_sub(sum(is_failure));
-    let all = now.requests.saturating_sub(sum(|_| true));
+    let failed = usage.errors.saturating_sub(sum(is_failure));
+    let all = usage.requests.saturating_sub(sum(|_| true));
     Ok((failed > 0).then_some((failed, all.max(failed))))
 }

@@ -70,7 +70,7 @@ fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -
         statuses.any(|status| status.id == id && status.phase == Phase::Running)
     };
     let line = lines.iter().rfind(|line| !is_running(&line.instance));
-    let (Some(line), Some((last, before))) = (line, service.crashes.split_last()) else {
+    let (Some(line), Some((last, earlier_crashes))) = (line, service.crashes.split_last()) else {
         return false;
     };
     let printed_ms = line.at_us / 1000;
@@ -81,7 +81,7 @@ fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -
     let is_between =
         |crash: &InstanceCrash| crash.at_ms >= printed_ms && crash.text.starts_with(&slot);
     is_older && changed_ms < last.at_ms
-        || last.text.starts_with(&slot) && before.iter().any(is_between)
+        || last.text.starts_with(&slot) && earlier_crashes.iter().any(is_between)
 }
 
 /// Returns an app's events of one kind, oldest first, or nothing if the request fails.
@@ -101,10 +101,10 @@ fn failing_since_ms(service: &ServiceFacts, exits: &[TimelineEvent]) -> Option<u
         let exit = status.as_ref().and_then(|status| status.exit.as_ref());
         instance.failures as usize + usize::from(exit.is_some_and(|exit| exit.failure))
     });
-    let before = failures.max()?.checked_sub(1)?;
+    let earlier_failures = failures.max()?.checked_sub(1)?;
     let name = Some(service.summary.service.as_str());
     let mut exits = exits.iter().rev().filter(|event| event.service.as_deref() == name);
-    exits.nth(before).map(|event| event.at_us / 1000)
+    exits.nth(earlier_failures).map(|event| event.at_us / 1000)
 }
 
 /// Returns the failed exits. The timeline lags by a second, so this also reads the instances'
@@ -144,10 +144,10 @@ fn stops(
         matching.map(|event| event.at_us / 1000).collect()
     };
     let ready = times(ready);
-    let until =
+    let next_ready_ms =
         |from_ms: u64| ready.iter().copied().find(|at_ms| *at_ms > from_ms).unwrap_or(u64::MAX);
     let mut stops: Vec<_> =
-        times(stopped).into_iter().map(|from_ms| from_ms..until(from_ms)).collect();
+        times(stopped).into_iter().map(|from_ms| from_ms..next_ready_ms(from_ms)).collect();
     // The timeline records a stop a second late.
     if matches!(service.summary.state, ServiceState::Stopped | ServiceState::Stopping) {
         stops.push(ago_us(Duration::ZERO)? / 1000..u64::MAX);

@@ -126,8 +126,8 @@ async fn wait_for_error_records(
     trace: &str,
 ) -> Vec<LogLine> {
     let params = LogRecordParams { limit: 1, ..log_text::service_params(app, service) };
-    let any = client.list_log_records(&params).await;
-    let wait = if any.is_ok_and(|page| !page.logs.is_empty()) {
+    let sample = client.list_log_records(&params).await;
+    let wait = if sample.is_ok_and(|page| !page.logs.is_empty()) {
         LOG_EXPORT_TIMEOUT
     } else {
         Duration::ZERO

@@ -66,21 +66,23 @@ pub(super) async fn add_output(
     facts: &SystemFacts,
 ) -> Result<()> {
     // Names from spans become paths, so accept only services that have a log.
-    let known = reader.services()?;
-    let mut times: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
+    let logged_services = reader.services()?;
+    let mut windows: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
     for span in trace.spans.iter().filter(|span| span.is_error) {
-        let called = facts.services.iter().filter(|service| {
+        let callees = facts.services.iter().filter(|service| {
             span.address.as_ref().is_some_and(|address| service.addresses.contains(address))
         });
-        let called = called.map(|service| (&*service.summary.app, &*service.summary.service));
+        let callees = callees.map(|service| (&*service.summary.app, &*service.summary.service));
         let end_us = span.start_us.saturating_add(span.duration_us).saturating_add(LOG_WINDOW_US);
-        for name in called.chain([(&*span.app, &*span.service)]) {
-            let time = times.entry(name).or_insert((span.start_us, end_us));
-            *time = (time.0.min(span.start_us), time.1.max(end_us));
+        for name in callees.chain([(&*span.app, &*span.service)]) {
+            let window = windows.entry(name).or_insert((span.start_us, end_us));
+            *window = (window.0.min(span.start_us), window.1.max(end_us));
         }
     }
-    times.retain(|(app, service), _| known.get(*app).is_some_and(|all| all.contains(*service)));
-    for ((app, service), (start_us, end_us)) in times {
+    windows.retain(|(app, service), _| {
+        logged_services.get(*app).is_some_and(|all| all.contains(*service))
+    });
+    for ((app, service), (start_us, end_us)) in windows {
         let since_ms = Some(start_us / 1000);
         let query = LogQuery { services: vec![service.to_owned()], since_ms, ..LogQuery::new(app) };
         let mut lines = reader.query(query).context("failed to read the logs")?;
@@ -103,7 +105,7 @@ pub(super) async fn add_output(
 
 /// Converts a stored span for diagnosis. Accepts both old and new attribute conventions.
 fn convert_span(span: TracedSpan) -> RequestSpan {
-    let first = |names: &[&str]| {
+    let first_attribute = |names: &[&str]| {
         names.iter().find_map(|name| span.attributes.get(*name)).map(|value| match value {
             Value::String(text) => text.clone(),
             value => value.to_string(),
@@ -115,13 +117,13 @@ fn convert_span(span: TracedSpan) -> RequestSpan {
         "client" | "producer" => SpanRole::Client,
         _ => SpanRole::Internal,
     };
-    let url = first(&["url.full", "http.url"]);
-    let peer =
-        first(&["server.address", "net.peer.name"]).zip(first(&["server.port", "net.peer.port"]));
+    let url = first_attribute(&["url.full", "http.url"]);
+    let peer = first_attribute(&["server.address", "net.peer.name"])
+        .zip(first_attribute(&["server.port", "net.peer.port"]));
     let authority = || url.as_ref()?.split('/').nth(2).map(str::to_owned);
     let address = peer.map(|(host, port)| format!("{host}:{port}")).or_else(authority);
-    let subject = first(&["db.query.text", "db.statement"]).or(url);
-    let status = first(&["http.response.status_code", "http.status_code"]);
+    let subject = first_attribute(&["db.query.text", "db.statement"]).or(url);
+    let status = first_attribute(&["http.response.status_code", "http.status_code"]);
     RequestSpan {
         id: span.span_id.to_string(),
         parent: span.parent_id.map(|parent| parent.to_string()),
@@ -149,13 +151,13 @@ async fn diagnose_from_logs(
     let mut lines: Vec<(String, LogLine)> = Vec::new();
     for app in reader.services()?.into_keys() {
         let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };
-        let found = read_lines(reader, LogQuery { filter, ..LogQuery::new(&*app) }).await?;
-        let logged = log_text::errors(client, log_text::trace_params(&app, trace)).await;
-        lines.extend(found.into_iter().chain(logged).map(|line| (app.clone(), line)));
+        let printed_lines = read_lines(reader, LogQuery { filter, ..LogQuery::new(&*app) }).await?;
+        let sdk_records = log_text::errors(client, log_text::trace_params(&app, trace)).await;
+        lines.extend(printed_lines.into_iter().chain(sdk_records).map(|line| (app.clone(), line)));
     }
     lines.sort_by_key(|(_, line)| line.at_us);
     let command = |app: &str| Some(format!("synod logs --app {app} --trace {trace}"));
-    let Some((first, _)) = lines.first() else {
+    let Some((first_app, _)) = lines.first() else {
         let message = format!(
             "no service has printed the trace {trace}; log its id as `trace_id` with each line about a request"
         );
@@ -167,10 +169,10 @@ async fn diagnose_from_logs(
         let evidence = Reason {
             text: format!("{} log lines have this trace id, and none is an error", lines.len()),
             at_ms: None,
-            command: command(first),
+            command: command(first_app),
         };
         return Ok(vec![Cause {
-            app: Some(first.clone()),
+            app: Some(first_app.clone()),
             service: None,
             rule: "no-error",
             problem: format!("no error was logged for {trace}"),

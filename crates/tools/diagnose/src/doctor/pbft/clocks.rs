@@ -16,7 +16,7 @@ pub(super) struct ClockReadings<'a> {
     members: Vec<(&'a str, Duration)>,
     local: Duration,
     /// The readings were taken within this time, so equal clocks may differ by as much.
-    spread: Duration,
+    poll_duration: Duration,
 }
 
 impl<'a> ClockReadings<'a> {
@@ -29,7 +29,7 @@ impl<'a> ClockReadings<'a> {
             ))
         });
         let local = unix_time();
-        Self { members: members.collect(), local, spread: start.elapsed() }
+        Self { members: members.collect(), local, poll_duration: start.elapsed() }
     }
 
     pub(super) fn is_skewed(&self, name: &str) -> bool {
@@ -60,7 +60,7 @@ impl<'a> ClockReadings<'a> {
         let median = self.median()?;
         let (distance, side) =
             (wall.abs_diff(median), if wall > median { "ahead" } else { "behind" });
-        (distance > max + self.spread).then(|| format!("{} s {side}", distance.as_secs()))
+        (distance > max + self.poll_duration).then(|| format!("{} s {side}", distance.as_secs()))
     }
 
     /// Returns the median. Of two middle readings, picks the one closer to this machine's clock.
@@ -82,12 +82,12 @@ mod tests {
     use crate::doctor::CheckState;
 
     /// All arguments are in seconds.
-    fn clocks(members: [u64; 4], local: u64, spread: u64) -> ClockReadings<'static> {
+    fn clocks(members: [u64; 4], local: u64, poll_duration: u64) -> ClockReadings<'static> {
         let walls = members.map(Duration::from_secs);
         ClockReadings {
             members: ["n1", "n2", "n3", "n4"].into_iter().zip(walls).collect(),
             local: Duration::from_secs(local),
-            spread: Duration::from_secs(spread),
+            poll_duration: Duration::from_secs(poll_duration),
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) async fn resolve(roster: &Roster) -> Vec<Vec<IpAddr>> {
     join_all(roster.members().iter().map(lookup)).await
 }
 
-pub(super) fn hosts(roster: &Roster, addresses: &[Vec<IpAddr>]) -> DoctorFinding {
+pub(super) fn check_hosts(roster: &Roster, addresses: &[Vec<IpAddr>]) -> DoctorFinding {
     let (mut groups, mut unknown) = (MemberGroups::new(), Vec::new());
     for (member, addresses) in roster.members().iter().zip(addresses) {
         // All of 127.0.0.0/8 is one machine.
@@ -53,7 +53,7 @@ pub(super) fn hosts(roster: &Roster, addresses: &[Vec<IpAddr>]) -> DoctorFinding
     })
 }
 
-pub(super) fn operators(roster: &Roster) -> DoctorFinding {
+pub(super) fn check_operators(roster: &Roster) -> DoctorFinding {
     let mut groups = MemberGroups::new();
     for member in roster.members() {
         groups.entry(member.operator.trim().to_lowercase()).or_default().insert(&member.name);
@@ -64,14 +64,14 @@ pub(super) fn operators(roster: &Roster) -> DoctorFinding {
         Some(names) => {
             let detail = format!(
                 "the roster names no operator for {}, so one person may run several members",
-                listed(&names)
+                join_names(&names)
             );
             DoctorFinding::warning("operators", detail)
         }
     })
 }
 
-pub(super) fn keys(roster: &Roster) -> DoctorFinding {
+pub(super) fn check_keys(roster: &Roster) -> DoctorFinding {
     let shared = roster.clients().iter().filter_map(|client| {
         let (member, name) = (&roster.member_by_key(client.key)?.name, &client.name);
         Some(match client.access {
@@ -100,7 +100,7 @@ pub(super) fn duplicate_key(path: &Path) -> Option<DoctorFinding> {
     let detail = format!(
         "{} have the same key, so its holder would cast {} votes; no member starts with this roster. \
          Have each operator make its own key with `synod keygen`",
-        listed(names),
+        join_names(names),
         names.len()
     );
     Some(DoctorFinding::bad("keys", detail))
@@ -114,12 +114,15 @@ fn check_shared(
     roster: &Roster,
 ) -> Option<DoctorFinding> {
     // A host with several addresses counts once.
-    let shared_groups: BTreeMap<_, _> =
-        groups.iter().filter(|(_, names)| names.len() > 1).map(|(it, names)| (names, it)).collect();
-    let largest = shared_groups.keys().map(|names| names.len()).max()?;
-    let summary = shared_groups
+    let shared_groups: BTreeMap<_, _> = groups
         .iter()
-        .map(|(names, it)| format!("{} share the {resource} {it}", listed(names)));
+        .filter(|(_, names)| names.len() > 1)
+        .map(|(resource_name, names)| (names, resource_name))
+        .collect();
+    let largest = shared_groups.keys().map(|names| names.len()).max()?;
+    let summary = shared_groups.iter().map(|(names, resource_name)| {
+        format!("{} share the {resource} {resource_name}", join_names(names))
+    });
     let (summary, f) = (summary.collect::<Vec<_>>().join("; "), roster.max_faulty());
     Some(if largest > f {
         DoctorFinding::bad(
@@ -137,7 +140,7 @@ fn check_shared(
     })
 }
 
-fn listed(names: &BTreeSet<&str>) -> String {
+fn join_names(names: &BTreeSet<&str>) -> String {
     names.iter().copied().collect::<Vec<_>>().join(", ")
 }
 
@@ -171,7 +174,7 @@ mod tests {
 
     #[test]
     fn shared_operator_is_bad_above_f() {
-        let check = |names: &[&str]| operators(&roster(names, Vec::new()));
+        let check = |names: &[&str]| check_operators(&roster(names, Vec::new()));
         expect(&check(&["a", "b", "c", "d"]), CheckState::Good, "of its own");
         expect(&check(&["a", "b", "A ", "d"]), CheckState::Bad, "n1, n3 share the operator a");
         expect(&check(&["a", "a", "c", "d", "e", "f", "g"]), CheckState::Warning, "2 of the f = 2");
@@ -183,7 +186,7 @@ mod tests {
         let check = |last: &[&str]| {
             let hosts = [&["192.0.2.1", "2001:db8::1"], &["192.0.2.2"][..], &["127.0.0.3"], last];
             let addresses = hosts.map(|ips| ips.iter().map(|ip| ip.parse().unwrap()).collect());
-            super::hosts(&roster(&[""; 4], Vec::new()), &addresses)
+            super::check_hosts(&roster(&[""; 4], Vec::new()), &addresses)
         };
         expect(&check(&["192.0.2.4"]), CheckState::Good, "of its own");
         expect(
@@ -203,7 +206,7 @@ mod tests {
                 key: PublicKey([number; 32]),
                 access: AccessLevel::Write,
             };
-            keys(&roster(&[""; 4], vec![client]))
+            check_keys(&roster(&[""; 4], vec![client]))
         };
         expect(&check(9), CheckState::Good, "of its own");
         expect(&check(2), CheckState::Warning, "n2 alone can write");
