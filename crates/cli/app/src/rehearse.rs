@@ -192,7 +192,7 @@ async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedA
     let mut copy = DataCopy::new(scratch.path(), &app, scratch.session().data_dir.path());
     let (hidden, copied) =
         (sandbox::hidden_directories(&real, &app, &copy, &args.allow)?, copy.directories());
-    let mut exposed = &copied | &real.data;
+    let mut exposed = &copied | &real.data_dirs;
     if network.is_some() {
         // A mount needs an existing directory.
         exposed.retain(|dir| !(hidden.contains(dir) || copied.contains(dir) && dir.is_dir()));

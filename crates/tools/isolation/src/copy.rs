@@ -19,8 +19,8 @@ use tempfile::TempDir;
 
 use crate::{is_allowed, resolve};
 
-const ORIGINAL: &str = "original";
-const DATA: &str = "data";
+const ORIGINAL_DIR: &str = "original";
+const WORKING_COPY_DIR: &str = "data";
 const LINK_HINT: &str = "if a link in `data` leads there, --allow LINK keeps its real target";
 
 /// Creates a directory for a [`DataCopy`] that only this user can enter.
@@ -38,7 +38,7 @@ pub struct DataCopy {
     /// The real directories as the manifest names them, and the services that use each.
     owners: BTreeMap<PathBuf, BTreeSet<String>>,
     /// The resolved paths that have been saved, including the targets of links.
-    saved: BTreeSet<PathBuf>,
+    saved_paths: BTreeSet<PathBuf>,
     has_other_users: bool,
 }
 
@@ -53,7 +53,7 @@ impl DataCopy {
         }
         // Under root, a program can switch users by itself, without `user` in the manifest.
         let has_other_users = synod_sys::user::id() == 0;
-        Self { base: base.to_owned(), owners, saved: BTreeSet::new(), has_other_users }
+        Self { base: base.to_owned(), owners, saved_paths: BTreeSet::new(), has_other_users }
     }
 
     /// Points the `data` of the app's services at the copy.
@@ -63,7 +63,7 @@ impl DataCopy {
             // The path is absolute, so it starts with a literal.
             let first = service.data.as_mut().and_then(|data| data.segments.first_mut());
             if is_copied && let Some(TemplateSegment::Literal(path)) = first {
-                path.insert_str(0, &self.base.join(DATA).to_string_lossy());
+                path.insert_str(0, &self.base.join(WORKING_COPY_DIR).to_string_lossy());
             }
         }
     }
@@ -80,7 +80,9 @@ impl DataCopy {
 
     /// Returns each saved real path with its working copy, parents first.
     pub fn copies(&self) -> impl Iterator<Item = (&Path, PathBuf)> {
-        self.saved.iter().map(|real| (real.as_path(), self.mirror_path(DATA, real)))
+        self.saved_paths
+            .iter()
+            .map(|real| (real.as_path(), self.mirror_path(WORKING_COPY_DIR, real)))
     }
 
     /// Returns the services whose `data` is one of these resolved directories.
@@ -104,7 +106,7 @@ impl DataCopy {
 
     /// Saves all directories as of one moment. If some are in use, saves nothing and returns those.
     /// Links that are `allowed` keep their real target.
-    pub fn save(&mut self, allowed: &[String]) -> Result<Vec<PathBuf>> {
+    pub fn save(&mut self, allow_list: &[String]) -> Result<Vec<PathBuf>> {
         let (_locks, busy) = self.lock()?;
         if !busy.is_empty() {
             return Ok(busy);
@@ -119,19 +121,21 @@ impl DataCopy {
             for (link, target) in
                 found.with_context(|| format!("cannot read {} ({LINK_HINT})", real.display()))?
             {
-                let target = if self.should_copy_target(&link, &target, allowed)? {
+                let target = if self.should_copy_target(&link, &target, allow_list)? {
                     pending.insert(target.clone());
-                    self.mirror_path(DATA, &target)
+                    self.mirror_path(WORKING_COPY_DIR, &target)
                 } else {
                     target
                 };
-                links.insert(self.mirror_path(ORIGINAL, &link), target);
+                links.insert(self.mirror_path(ORIGINAL_DIR, &link), target);
             }
-            self.saved.retain(|saved| !saved.starts_with(&real));
-            self.saved.insert(real);
+            self.saved_paths.retain(|saved| !saved.starts_with(&real));
+            self.saved_paths.insert(real);
         }
-        DirBuilder::new().mode(0o700).create(self.base.join(ORIGINAL))?;
-        self.saved.iter().try_for_each(|real| copy(real, &self.mirror_path(ORIGINAL, real)))?;
+        DirBuilder::new().mode(0o700).create(self.base.join(ORIGINAL_DIR))?;
+        self.saved_paths
+            .iter()
+            .try_for_each(|real| copy(real, &self.mirror_path(ORIGINAL_DIR, real)))?;
         for (link, target) in links {
             fs::remove_file(&link)
                 .and_then(|()| symlink(target, &link))
@@ -142,7 +146,7 @@ impl DataCopy {
 
     /// Replaces the working copy with the saved one, or with an empty one if none was saved.
     pub fn reset(&self) -> Result<()> {
-        let (original, data) = (self.base.join(ORIGINAL), self.base.join(DATA));
+        let (original, data) = (self.base.join(ORIGINAL_DIR), self.base.join(WORKING_COPY_DIR));
         if data.exists() {
             fs::remove_dir_all(&data)
                 .with_context(|| format!("cannot remove {}", data.display()))?;
@@ -157,9 +161,11 @@ impl DataCopy {
     /// Makes the working copy reachable by the manifest's paths, and for the services' users.
     fn expose(&self) -> Result<()> {
         // The manifest may name a directory through a link.
-        for named in self.owners.keys() {
-            let (alias, target) =
-                (self.mirror_path(DATA, named), self.mirror_path(DATA, &resolve(named)));
+        for manifest_path in self.owners.keys() {
+            let (alias, target) = (
+                self.mirror_path(WORKING_COPY_DIR, manifest_path),
+                self.mirror_path(WORKING_COPY_DIR, &resolve(manifest_path)),
+            );
             if target.exists() && !alias.exists() {
                 alias.parent().map_or(Ok(()), fs::create_dir_all)?;
                 symlink(target, alias)?;
@@ -173,11 +179,12 @@ impl DataCopy {
 
     /// Makes the working copy accessible to exactly the users who can access the real data.
     fn mirror_permissions(&self) -> std::io::Result<()> {
-        let parents = self.saved.iter().flat_map(|real| real.ancestors().skip(1));
+        let parents = self.saved_paths.iter().flat_map(|real| real.ancestors().skip(1));
         let parents = parents.filter(|parent| parent.exists());
         // Deepest first: no user can enter before everything below is restricted.
         for parent in parents.chain([Path::new("/")]).collect::<BTreeSet<_>>().into_iter().rev() {
-            let (real, mirror) = (fs::metadata(parent)?, self.mirror_path(DATA, parent));
+            let (real, mirror) =
+                (fs::metadata(parent)?, self.mirror_path(WORKING_COPY_DIR, parent));
             fs::set_permissions(&mirror, Permissions::from_mode(real.mode() & 0o711))?;
             chown(&mirror, Some(real.uid()), Some(real.gid()))?;
         }
@@ -185,12 +192,17 @@ impl DataCopy {
     }
 
     /// Returns whether the link should be redirected to a copy of its target.
-    fn should_copy_target(&self, link: &Path, target: &Path, allowed: &[String]) -> Result<bool> {
+    fn should_copy_target(
+        &self,
+        link: &Path,
+        target: &Path,
+        allow_list: &[String],
+    ) -> Result<bool> {
         let kind = fs::metadata(target).map(|metadata| metadata.file_type()).ok();
         if self.directories().iter().any(|dir| target.starts_with(dir)) {
             return Ok(true);
         }
-        if is_allowed(link, allowed) || kind.is_some_and(|kind| kind.is_char_device()) {
+        if is_allowed(link, allow_list) || kind.is_some_and(|kind| kind.is_char_device()) {
             return Ok(false);
         }
         if self.base.starts_with(target) || kind.is_some_and(|kind| kind.is_block_device()) {
@@ -205,7 +217,7 @@ impl DataCopy {
     }
 
     fn is_saved(&self, real: &Path) -> bool {
-        real.ancestors().any(|path| self.saved.contains(path))
+        real.ancestors().any(|path| self.saved_paths.contains(path))
     }
 
     fn mirror_path(&self, subdir: &str, real: &Path) -> PathBuf {

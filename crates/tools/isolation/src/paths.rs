@@ -19,11 +19,11 @@ pub fn resolve(path: &Path) -> PathBuf {
 }
 
 /// Returns whether `--allow` names the file, its SQLite database, or one of its parent directories.
-pub fn is_allowed(file: &Path, allowed: &[String]) -> bool {
+pub fn is_allowed(file: &Path, allow_list: &[String]) -> bool {
     let text = file.to_string_lossy();
     let database =
         SQLITE_SUFFIXES.iter().find_map(|suffix| text.strip_suffix(suffix)).map(Path::new);
-    let names = allowed.iter().map(|name| name.trim_start_matches("./"));
+    let names = allow_list.iter().map(|name| name.trim_start_matches("./"));
     let mut names = names.filter(|name| !name.is_empty());
     names.any(|name| file.ancestors().chain(database).any(|path| path.ends_with(name)))
 }

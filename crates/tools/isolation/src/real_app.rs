@@ -21,9 +21,9 @@ pub struct RealApp {
     /// one.
     pub(crate) daemon_dirs: BTreeSet<PathBuf>,
     /// The app's resolved `data` directories, which a profile may have replaced in the copy.
-    pub data: BTreeSet<PathBuf>,
+    pub data_dirs: BTreeSet<PathBuf>,
     /// The services of the running app, as they were applied.
-    running: Vec<Service>,
+    running_services: Vec<Service>,
 }
 
 impl RealApp {
@@ -50,20 +50,20 @@ impl RealApp {
         let services = default_app.iter().flat_map(|app| app.services.values()).chain(&running);
         let declared = services.flat_map(Service::directories);
         let data = declared.flat_map(|dir| with_rebuilds(&dir)).map(|dir| resolve(&dir)).collect();
-        Ok(Self { daemon_dirs, data, running })
+        Ok(Self { daemon_dirs, data_dirs: data, running_services: running })
     }
 
     /// Fails if a build of `copy` could replace a program of the running app with another one.
-    pub fn check_builds(&self, copy: &App, allowed: &[String]) -> Result<()> {
+    pub fn check_builds(&self, copy: &App, allow_list: &[String]) -> Result<()> {
         for service in copy.services.values() {
             let Some(build) = &service.build else { continue };
             let (dir, name) = (resolve(&service.dir), &service.name);
             let in_same_dir: Vec<&Service> =
-                self.running.iter().filter(|real| resolve(&real.dir) == dir).collect();
+                self.running_services.iter().filter(|real| resolve(&real.dir) == dir).collect();
             let mut builds = in_same_dir.iter().filter_map(|real| real.build.as_ref());
             if in_same_dir.is_empty()
                 || builds.any(|real| real.command == build.command)
-                || allowed.contains(&format!("{name}.build"))
+                || allow_list.contains(&format!("{name}.build"))
             {
                 continue;
             }
@@ -80,18 +80,19 @@ impl RealApp {
     }
 
     /// Fails if a fixed port of `copy` belongs to another process, which would get the copy's requests.
-    pub fn check_ports(&self, copy: &App, allowed: &[String]) -> Result<()> {
+    pub fn check_ports(&self, copy: &App, allow_list: &[String]) -> Result<()> {
         // The port of a real service is free while that service restarts.
-        let real: BTreeSet<u16> = self.running.iter().flat_map(fixed_ports).collect();
+        let real_ports: BTreeSet<u16> =
+            self.running_services.iter().flat_map(fixed_ports).collect();
         let is_taken = |port: &u16| {
-            real.contains(port)
+            real_ports.contains(port)
                 || synod_sys::port::check(*port)
                     .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
         };
         for service in copy.services.values() {
             let Some(port) = fixed_ports(service).find(is_taken) else { continue };
             let name = &service.name;
-            if allowed.contains(&format!("{name}.ports")) {
+            if allow_list.contains(&format!("{name}.ports")) {
                 continue;
             }
             let message = format!(

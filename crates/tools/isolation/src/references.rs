@@ -13,21 +13,22 @@ use crate::{is_allowed, resolve};
 /// Fails if `run`, `env` or `env_file` of any service names one of the resolved `directories`.
 pub fn check_references(
     app: &App,
-    caller: &SuppliedEnvironment,
+    caller_env: &SuppliedEnvironment,
     directories: &BTreeSet<PathBuf>,
-    allowed: &[String],
+    allow_list: &[String],
 ) -> Result<()> {
     for service in app.services.values() {
-        let own: Vec<PathBuf> = service.directories().map(|dir| resolve(&dir)).collect();
-        let guarded: Vec<&PathBuf> =
-            directories.iter().filter(|dir| dir.exists() || own.contains(dir)).collect();
-        for (setting, text) in settings(service, caller) {
+        let service_dirs: Vec<PathBuf> = service.directories().map(|dir| resolve(&dir)).collect();
+        let protected_dirs: Vec<&PathBuf> =
+            directories.iter().filter(|dir| dir.exists() || service_dirs.contains(dir)).collect();
+        for (setting, text) in settings(service, caller_env) {
             for word in path_candidates(&text) {
                 let path = resolve(&service.dir.join(word));
-                let Some(directory) = guarded.iter().find(|dir| path.starts_with(dir)) else {
+                let Some(directory) = protected_dirs.iter().find(|dir| path.starts_with(dir))
+                else {
                     continue;
                 };
-                if allowed.contains(&setting) || is_allowed(&path, allowed) {
+                if allow_list.contains(&setting) || is_allowed(&path, allow_list) {
                     continue;
                 }
                 let message = format!(
@@ -40,7 +41,7 @@ pub fn check_references(
                 // Only a service's own path in the manifest itself is a usage error.
                 let is_in_manifest =
                     setting.ends_with(".run") || service.env.contains_key(&setting);
-                let kind = if is_in_manifest && own.contains(directory) {
+                let kind = if is_in_manifest && service_dirs.contains(directory) {
                     FailureKind::Usage
                 } else {
                     FailureKind::Denied
@@ -53,10 +54,10 @@ pub fn check_references(
 }
 
 /// Returns the service's arguments and variables, each with the name that `--allow` takes for it.
-fn settings(service: &Service, caller: &SuppliedEnvironment) -> Vec<(String, String)> {
+fn settings(service: &Service, caller_env: &SuppliedEnvironment) -> Vec<(String, String)> {
     let expand = |segment: &TemplateSegment| match segment {
         TemplateSegment::Env { name, default } => {
-            let value = caller.environment.get(name).or_else(|| caller.dotenv.get(name));
+            let value = caller_env.environment.get(name).or_else(|| caller_env.dotenv.get(name));
             let value = value.filter(|value| !value.is_empty());
             value.or(default.as_ref()).cloned().unwrap_or_default()
         }
@@ -64,7 +65,7 @@ fn settings(service: &Service, caller: &SuppliedEnvironment) -> Vec<(String, Str
         other => other.to_string(),
     };
     let text = |template: &Template| template.segments.iter().map(expand).collect::<String>();
-    let mut variables = caller.env_files.get(&service.name).cloned().unwrap_or_default();
+    let mut variables = caller_env.env_files.get(&service.name).cloned().unwrap_or_default();
     variables.extend(service.env.iter().map(|(name, value)| (name.clone(), text(value))));
     // A program without a slash is found in PATH: `postgres` is not the directory of that name.
     let arguments = service.run.iter().map(text).enumerate();

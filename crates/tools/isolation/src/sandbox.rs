@@ -41,7 +41,7 @@ pub fn hidden_directories(
     real: &RealApp,
     app: &App,
     copy: &DataCopy,
-    allowed: &[String],
+    allow_list: &[String],
 ) -> Result<BTreeSet<PathBuf>> {
     let needed = required_paths(app)?;
     let copied = copy.directories();
@@ -49,9 +49,9 @@ pub fn hidden_directories(
         dir.is_dir()
             && !copied.iter().any(|copied| dir.starts_with(copied))
             && !needed.iter().any(|path| path.starts_with(dir))
-            && !is_allowed(dir, allowed)
+            && !is_allowed(dir, allow_list)
     };
-    Ok(real.data.iter().chain(&real.daemon_dirs).filter(is_hidden).cloned().collect())
+    Ok(real.data_dirs.iter().chain(&real.daemon_dirs).filter(is_hidden).cloned().collect())
 }
 
 pub struct Sandbox {
@@ -68,11 +68,11 @@ impl Sandbox {
             .context("cannot create the sandbox; --sandbox off runs without it")?;
         // The lazy filter skips directories whose parent has just been hidden.
         for dir in hidden.iter().filter(|dir| dir.is_dir()) {
-            namespaces.hide(dir).with_context(|| cannot_hide(dir))?;
+            namespaces.hide(dir).with_context(|| hide_error_message(dir))?;
         }
         if network == NetworkMode::Private {
             for dir in SOCKET_DIRS.map(Path::new).into_iter().filter(|dir| dir.is_dir()) {
-                namespaces.mount_scratch(dir).with_context(|| cannot_hide(dir))?;
+                namespaces.mount_scratch(dir).with_context(|| hide_error_message(dir))?;
             }
         }
         Ok(Self { namespaces, working_dir: env::current_dir()?, mount_points: RefCell::default() })
@@ -91,7 +91,7 @@ impl Sandbox {
     /// Mounts the copy over the real directories.
     pub fn mount_copy(&self, copy: &DataCopy) -> Result<()> {
         for (real, working) in copy.copies().filter(|(real, _)| real.is_dir()) {
-            self.namespaces.bind(&working, real).with_context(|| cannot_hide(real))?;
+            self.namespaces.bind(&working, real).with_context(|| hide_error_message(real))?;
             self.mount_points.borrow_mut().push(real.to_owned());
             // A working directory keeps referring to the directory below a new mount.
             if self.working_dir.starts_with(real) {
@@ -102,6 +102,6 @@ impl Sandbox {
     }
 }
 
-fn cannot_hide(dir: &Path) -> String {
+fn hide_error_message(dir: &Path) -> String {
     format!("cannot hide {} in the sandbox; --sandbox off hides nothing", dir.display())
 }

@@ -42,7 +42,9 @@ pub(super) fn prepare(
             );
             return Err(Failure::new(FailureKind::Conflict, message).into());
         }
-        if !args.in_place && directories.iter().any(|dir| real.data.contains(dir) && dir.exists()) {
+        if !args.in_place
+            && directories.iter().any(|dir| real.data_dirs.contains(dir) && dir.exists())
+        {
             terminal.info(
                 "warning: this test uses the app's real data and events; a test with a new \
                  --data-dir uses a copy of the data",
@@ -51,7 +53,7 @@ pub(super) fn prepare(
         return Ok(None);
     }
     let needs_copy = !directories.is_empty();
-    directories.extend(real.data.iter().filter(|dir| !dir.starts_with(&daemon_dir)).cloned());
+    directories.extend(real.data_dirs.iter().filter(|dir| !dir.starts_with(&daemon_dir)).cloned());
     if !needs_copy && !directories.iter().any(|dir| dir.exists()) {
         return Ok(None);
     }

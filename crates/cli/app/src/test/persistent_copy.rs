@@ -26,7 +26,7 @@ pub(super) fn open(
     let base = locate(path, copy)?;
     let origin = if copy.reopen(&base)? {
         "the test continues with the data and events of earlier tests".to_owned()
-    } else if let Some(busy) = copy.save_once(allowed)?.first() {
+    } else if let Some(busy) = copy.save_unless_busy(allowed)?.first() {
         format!("{} is in use, so the test starts with empty data", busy.display())
     } else {
         "the test runs on a copy of the data (--in-place uses the real data)".to_owned()
