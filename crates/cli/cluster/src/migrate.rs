@@ -63,7 +63,7 @@ async fn execute(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
     let options = MigrationOptions {
         source: args.source.clone(),
         source_access: args.source_access.access(),
-        to: args.to.clone(),
+        target_url: args.to.clone(),
         target_access: args.target_access.access(),
         prefix: args.prefix.clone(),
         follow: args.follow,

@@ -38,8 +38,8 @@ impl<'a> KeyScanner<'a> {
         revision: Option<Revision>,
     ) -> Self {
         let all = RangeRequest::new(SYNOD, keys.clone());
-        let next = Some(RangeRequest { revision, limit: Some(FIRST_PAGE_KEYS), ..all });
-        Self { cluster, next_request: next, page: Vec::new().into_iter() }
+        let next_request = Some(RangeRequest { revision, limit: Some(FIRST_PAGE_KEYS), ..all });
+        Self { cluster, next_request, page: Vec::new().into_iter() }
     }
 
     async fn peek(&mut self) -> Result<Option<&KeyValue>, MigrationError> {
@@ -48,8 +48,10 @@ impl<'a> KeyScanner<'a> {
         {
             let found = self.cluster.page(&mut request).await?;
             if found.more {
-                self.next_request =
-                    found.kvs.last().map(|last| next_page_request(last, size(&found.kvs), request));
+                self.next_request = found
+                    .kvs
+                    .last()
+                    .map(|last| next_page_request(last, total_bytes(&found.kvs), request));
             }
             self.page = found.kvs.into_iter();
         }
@@ -62,7 +64,7 @@ impl<'a> KeyScanner<'a> {
     }
 }
 
-fn size(kvs: &[Arc<KeyValue>]) -> usize {
+fn total_bytes(kvs: &[Arc<KeyValue>]) -> usize {
     kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
 }
 
@@ -160,7 +162,7 @@ impl Migration<'_> {
     /// target started empty, so another client must be using it.
     fn check_ownership(&self, existing: &KeyValue) -> Result<(), MigrationError> {
         if !self.options.replace && !self.known_revisions.is_unchanged(existing) {
-            self.on_foreign_write(existing)?;
+            self.on_conflicting_write(existing)?;
         }
         self.known_revisions.record_state(&existing.key, Some(existing));
         Ok(())

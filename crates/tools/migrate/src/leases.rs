@@ -122,8 +122,8 @@ impl LeaseMirror {
         let renewed = for_each_concurrent(ids, async |id| {
             let renewed = with_retries(async || self.target.store.lease_keep_alive(id).await).await;
             // Ignore the result for a lease that was removed during the request.
-            let mut known = self.copied.borrow_mut();
-            let Some(due) = known.get_mut(&id) else { return Ok(()) };
+            let mut copied = self.copied.borrow_mut();
+            let Some(due) = copied.get_mut(&id) else { return Ok(()) };
             *due = Instant::now() + renewed?.ttl / 3;
             Ok(())
         });

@@ -51,7 +51,7 @@ pub struct MigrationOptions {
     pub source: String,
     pub source_access: ClusterAccess,
     /// The client URL of a member of the target.
-    pub to: String,
+    pub target_url: String,
     pub target_access: ClusterAccess,
     /// Only keys with this prefix are copied.
     pub prefix: String,
@@ -85,7 +85,8 @@ pub async fn run(
     .await?;
     let access = &options.target_access;
     // `SYNOD_ENDPOINT` may hold a list.
-    let to = options.to.split_once(',').map_or(options.to.as_str(), |(first, _)| first);
+    let to =
+        options.target_url.split_once(',').map_or(options.target_url.as_str(), |(first, _)| first);
     let target =
         MigrationClient::connect(to, &schemes[2..], access, &options.prefix, &tasks).await?;
     let (unreachable_since, unreachable_rx) = watch::channel(None);
@@ -102,7 +103,7 @@ pub async fn run(
         cut_over: CutOver::default(),
         has_started: Cell::new(false),
         known_revisions: KnownRevisions::default(),
-        replaced: Cell::new(0),
+        overwritten_keys: Cell::new(0),
         synced_revision: Cell::new(None),
         unreachable_since,
         source,
@@ -145,7 +146,7 @@ struct Migration<'a> {
     has_started: Cell<bool>,
     known_revisions: KnownRevisions,
     /// The number of overwritten keys that other clients had written.
-    replaced: Cell<u64>,
+    overwritten_keys: Cell<u64>,
     /// The source revision up to which the target is complete. `None` during the initial copy.
     synced_revision: Cell<Option<Revision>>,
     /// The time at which the source stopped responding.

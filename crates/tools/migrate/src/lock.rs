@@ -20,7 +20,7 @@ const TTL: Duration = Duration::from_secs(60);
 /// The time for which the lock is trusted after a renewal.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// The random bits of the lease id. The other bits are a hash of the prefix.
-const RANDOM_BITS: u64 = (1 << 20) - 1;
+const RANDOM_BITS_MASK: u64 = (1 << 20) - 1;
 
 pub(crate) struct MigrationLock {
     target: MigrationClient,
@@ -34,7 +34,7 @@ impl MigrationLock {
         let prefix_hash = synod_base::checksum(0, format!("synod migrate {prefix}").as_bytes());
         let random = u64::from_le_bytes(synod_sys::random::bytes()?);
         // etcd's lease ids are positive.
-        let id = LeaseId::new((prefix_hash >> 1) & !RANDOM_BITS | random & RANDOM_BITS);
+        let id = LeaseId::new((prefix_hash >> 1) & !RANDOM_BITS_MASK | random & RANDOM_BITS_MASK);
         Ok(Self { target: target.clone(), id, confirmed_at: Cell::new(None) })
     }
 
@@ -45,7 +45,7 @@ impl MigrationLock {
             Ok(_) | Err(Error::Rejected(KeyspaceError::LeaseExists(_))) => {}
             Err(error) => return Err(error),
         }
-        let is_other = |id: &LeaseId| *id != self.id && has_same_prefix(*id, self.id);
+        let is_other = |id: &LeaseId| *id != self.id && has_same_prefix_hash(*id, self.id);
         let leases = with_retries(async || self.target.store.leases().await).await?;
         for other in leases.into_iter().filter(is_other) {
             none_if_missing(
@@ -92,6 +92,6 @@ impl MigrationLock {
     }
 }
 
-fn has_same_prefix(one: LeaseId, other: LeaseId) -> bool {
-    one.get() & !RANDOM_BITS == other.get() & !RANDOM_BITS
+fn has_same_prefix_hash(one: LeaseId, other: LeaseId) -> bool {
+    one.get() & !RANDOM_BITS_MASK == other.get() & !RANDOM_BITS_MASK
 }

@@ -67,15 +67,15 @@ impl Migration<'_> {
         }
         // The source's size includes history, which is not copied.
         let mut scanner = KeyScanner::new(&self.source, &self.keys, Some(source_revision));
-        let mut needed = 0;
+        let mut needed_bytes = 0;
         while let Some(kv) = scanner.next().await? {
-            needed += (kv.key.len() + kv.value.len()) as u64;
+            needed_bytes += (kv.key.len() + kv.value.len()) as u64;
         }
-        if needed <= quota {
+        if needed_bytes <= quota {
             return Ok(());
         }
         let message = format!(
-            "the keys of {} need {needed} bytes, but the quota of {} is {quota}; its keys are \
+            "the keys of {} need {needed_bytes} bytes, but the quota of {} is {quota}; its keys are \
              unchanged. To raise the quota, run its members under the name etcd with \
              --quota-backend-bytes",
             self.source, self.target

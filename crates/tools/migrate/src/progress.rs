@@ -10,7 +10,7 @@ use tokio::sync::watch;
 pub(crate) struct MigrationProgress {
     reporter: Box<dyn Reporter>,
     /// Keys written or deleted.
-    written: Cell<u64>,
+    keys_written: Cell<u64>,
     /// Source revisions that the target lacks. Set only while following.
     lag: Cell<Option<u64>>,
     /// The time at which the source stopped responding.
@@ -27,7 +27,7 @@ impl MigrationProgress {
         let last_report = Cell::new((Instant::now(), 0));
         Self {
             reporter,
-            written: Cell::new(0),
+            keys_written: Cell::new(0),
             lag: Cell::new(None),
             unreachable_since,
             last_report,
@@ -35,7 +35,7 @@ impl MigrationProgress {
     }
 
     pub(crate) fn add_written(&self, keys: usize) {
-        self.written.set(self.written.get() + keys as u64);
+        self.keys_written.set(self.keys_written.get() + keys as u64);
         self.report();
     }
 
@@ -53,7 +53,7 @@ impl MigrationProgress {
     /// Reports that everything up to `revision` was copied, and warns if the source has `lag` newer
     /// revisions.
     pub(crate) fn finish(&self, revision: Revision, lag: u64) {
-        let keys = self.written.get();
+        let keys = self.keys_written.get();
         self.reporter.clear_status();
         self.reporter.success(&format!(
             "everything up to revision {revision} was copied; {keys} keys were written"
@@ -75,11 +75,11 @@ impl MigrationProgress {
     }
 
     pub(crate) fn report_now(&self) {
-        let (reported_at, before) = self.last_report.get();
-        let (elapsed, written) = (reported_at.elapsed(), self.written.get());
+        let (reported_at, previously_written) = self.last_report.get();
+        let (elapsed, written) = (reported_at.elapsed(), self.keys_written.get());
         self.last_report.set((Instant::now(), written));
-        let rate =
-            (written - before) * 1000 / u64::try_from(elapsed.as_millis()).unwrap_or(1).max(1);
+        let rate = (written - previously_written) * 1000
+            / u64::try_from(elapsed.as_millis()).unwrap_or(1).max(1);
         let suffix = match (*self.unreachable_since.borrow(), self.lag.get()) {
             // The lag is unknown while the source is unreachable.
             (Some(since), _) => {

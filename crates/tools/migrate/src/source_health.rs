@@ -29,9 +29,9 @@ impl Migration<'_> {
             let is_reachable =
                 matches!(result, Ok(Ok(_) | Err(Error::Denied { .. } | Error::Rejected(_))));
             let has_changed = self.unreachable_since.send_if_modified(|since| {
-                let before = since.is_some();
+                let was_unreachable = since.is_some();
                 *since = if is_reachable { None } else { since.or(Some(sent_at)) };
-                since.is_some() != before
+                since.is_some() != was_unreachable
             });
             if has_changed {
                 self.progress.report_now();

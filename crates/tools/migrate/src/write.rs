@@ -148,7 +148,7 @@ impl Migration<'_> {
                 continue;
             }
             if let Some(existing) = existing.filter(|existing| !write.expects(existing)) {
-                self.on_foreign_write(existing)?;
+                self.on_conflicting_write(existing)?;
             }
             if write.condition.is_some() {
                 self.known_revisions.record_state(key, existing);
@@ -162,7 +162,7 @@ impl Migration<'_> {
 
     /// Handles a target key that another client wrote. Fails without `--replace`, and otherwise
     /// reports the overwrite.
-    pub(crate) fn on_foreign_write(&self, existing: &KeyValue) -> Result<(), MigrationError> {
+    pub(crate) fn on_conflicting_write(&self, existing: &KeyValue) -> Result<(), MigrationError> {
         let (key, target) = (existing.key.to_text_lossy(), &self.target);
         if !self.options.replace {
             let message = format!(
@@ -173,8 +173,8 @@ impl Migration<'_> {
                 Failure::new(FailureKind::Conflict, message).into(),
             ));
         }
-        let count = self.replaced.get() + 1;
-        self.replaced.set(count);
+        let count = self.overwritten_keys.get() + 1;
+        self.overwritten_keys.set(count);
         if count <= REPORTED_CONFLICTS_MAX {
             let suffix = if count == REPORTED_CONFLICTS_MAX {
                 "; further conflicts are not listed"
