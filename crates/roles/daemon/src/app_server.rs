@@ -26,7 +26,7 @@ const PORT_FILE: &str = "programs.port";
 
 /// An empty file which indicates that the daemon accepts app tokens that expire. A daemon of
 /// release 0.2.0, which may still run after an upgrade, does not create it.
-const EXPIRING_TOKENS: &str = "programs.expiring-tokens";
+const EXPIRING_TOKENS_FILE: &str = "programs.expiring-tokens";
 
 fn saved_port(data_dir: &DataDir) -> Option<u16> {
     fs::read_to_string(data_dir.path().join(PORT_FILE)).ok()?.trim().parse().ok()
@@ -39,8 +39,12 @@ pub fn app_environment(data_dir: &DataDir, app: &str) -> Result<BTreeMap<String,
     let url = format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
     let tokens =
         TokenRegistry::new(data_dir.path(), url).context("failed to load the token signing key")?;
-    let is_current = data_dir.path().join(EXPIRING_TOKENS).exists();
-    Ok(if is_current { tokens.app_variables(app) } else { tokens.legacy_app_variables(app) })
+    let accepts_expiring_tokens = data_dir.path().join(EXPIRING_TOKENS_FILE).exists();
+    Ok(if accepts_expiring_tokens {
+        tokens.app_variables(app)
+    } else {
+        tokens.legacy_app_variables(app)
+    })
 }
 
 /// Binds the previous daemon's port, which running instances still use, unless the data plane has
@@ -83,23 +87,23 @@ pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
 pub(crate) struct AppServer {
     listener: FrontListener,
     tokens: TokenRegistry,
-    thread: AppRuntime,
+    runtime: AppRuntime,
 }
 
 impl AppServer {
     pub(crate) fn listen(data_dir: &DataDir, view: &DataPlaneView) -> Result<Self> {
-        let thread = AppRuntime::start()?;
+        let runtime = AppRuntime::start()?;
         let socket = view.daemon_listener()?.context("the app API's socket is not bound")?;
         let listener = {
-            let _runtime_guard = thread.enter();
+            let _runtime_guard = runtime.enter();
             FrontListener::inherited(socket.into())?
         };
         let address = listener.address().context("a TCP listener has an address")?;
         let tokens = TokenRegistry::new(data_dir.path(), format!("http://{address}"))
             .context("failed to load the token signing key")?;
-        let marker = data_dir.path().join(EXPIRING_TOKENS);
+        let marker = data_dir.path().join(EXPIRING_TOKENS_FILE);
         fs::write(&marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
-        Ok(Self { listener, tokens, thread })
+        Ok(Self { listener, tokens, runtime })
     }
 
     /// Returns the issuer of the app API's tokens.
@@ -109,7 +113,7 @@ impl AppServer {
 
     /// Enters the runtime, so that spawned tasks run on the app API's thread.
     pub(crate) fn enter(&self) -> EnterGuard<'_> {
-        self.thread.enter()
+        self.runtime.enter()
     }
 
     /// Serves `front` until the returned runtime is dropped or `tasks` is cancelled.
@@ -119,13 +123,13 @@ impl AppServer {
         metrics: &ConnectionMetrics,
         tasks: &Tasks,
     ) -> AppRuntime {
-        let Self { listener, thread, .. } = self;
+        let Self { listener, runtime, .. } = self;
         {
-            let _runtime_guard = thread.enter();
+            let _runtime_guard = runtime.enter();
             let limit = ConnectionLimit::new(CONNECTIONS_MAX);
             FrontServer::new("programs", [listener], &limit, front).start(metrics, tasks);
         }
-        thread
+        runtime
     }
 }
 

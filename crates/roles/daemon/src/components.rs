@@ -39,8 +39,8 @@ pub(crate) struct DaemonComponents {
     api: AdminApi,
     data_plane: DataPlaneHandle,
     tasks: Tasks,
-    edge: Tasks,
-    fronts: Tasks,
+    agent_tasks: Tasks,
+    front_tasks: Tasks,
     info: DaemonInfo,
     telemetry: Telemetry,
     /// Keeps the app API's thread alive.
@@ -51,7 +51,7 @@ impl DaemonComponents {
     /// Starts all components in `tasks`.
     pub(crate) async fn start(
         data_dir: &DataDir,
-        args: &DaemonOptions,
+        options: &DaemonOptions,
         store_handle: &StoreHandle,
         tasks: Tasks,
     ) -> Result<Self> {
@@ -60,26 +60,35 @@ impl DaemonComponents {
         // would cause.
         let probe = RangeRequest::new(SYNOD, KeyRange::key("\0"));
         store.range(probe, Consistency::Linearizable).await?;
-        let edge = tasks.child();
-        let roster = ProbeRegistry::default();
-        let probed = roster.clone();
-        let on_failure = move |failed: FailedConnection<'_>| probed.request_probe(failed.instance);
-        let trusted = trusted_proxies::choose(data_dir, args.trusted_proxies.as_deref())?;
+        let agent_tasks = tasks.child();
+        let probes = ProbeRegistry::default();
+        let failure_probes = probes.clone();
+        let on_failure =
+            move |failed: FailedConnection<'_>| failure_probes.request_probe(failed.instance);
+        let trusted_proxies =
+            trusted_proxies::choose(data_dir, options.trusted_proxies.as_deref())?;
         // Open telemetry first, because the data plane sends spans as soon as it connects.
         let telemetry =
             Telemetry::open(&data_dir.telemetry(), synod_telemetry::TelemetryOptions::default());
         let telemetry = telemetry.context("failed to open the telemetry store")?;
         let view = DataPlaneView::new(OnFailedConnection::new(on_failure));
-        let forwarder = otlp_backend::start(data_dir, args, &tasks)?;
+        let forwarder = otlp_backend::start(data_dir, options, &tasks)?;
         let view = view.with_spans({
             let (telemetry, forwarder) = (telemetry.clone(), forwarder.clone());
             move |spans| record_requests(&telemetry, forwarder.as_ref(), spans)
         });
         let metrics = ConnectionMetrics::default();
-        let data_plane =
-            DataPlaneHandle::start(data_dir, args, store_handle, &trusted, view, &metrics, &tasks)
-                .await?;
-        let api_tcp = match args.api_port {
+        let data_plane = DataPlaneHandle::start(
+            data_dir,
+            options,
+            store_handle,
+            &trusted_proxies,
+            view,
+            &metrics,
+            &tasks,
+        )
+        .await?;
+        let api_tcp = match options.api_port {
             Some(port) => Some(FrontListener::tcp((Ipv4Addr::LOCALHOST, port).into()).await?),
             None => None,
         };
@@ -100,18 +109,18 @@ impl DaemonComponents {
 
         let app_server = AppServer::listen(data_dir, data_plane.view())?;
         let view = data_plane.view();
-        let mut options = AgentOptions::new(
+        let mut agent_options = AgentOptions::new(
             node.as_str(),
             data_dir.path(),
             Arc::clone(store),
             GatewayProgress { routed: view.routed(), drained: view.applied() },
-            edge.child(),
+            agent_tasks.child(),
         );
-        options.gateway_port = Some(data_plane.port());
-        options.probes = roster;
-        options.tokens = Some(app_server.tokens().clone());
-        let environments = options.environments.clone();
-        tasks.spawn(TaskKind::long_running("agent"), Agent::run(options));
+        agent_options.gateway_port = Some(data_plane.port());
+        agent_options.probes = probes;
+        agent_options.tokens = Some(app_server.tokens().clone());
+        let environments = agent_options.environments.clone();
+        tasks.spawn(TaskKind::long_running("agent"), Agent::run(agent_options));
 
         let (subscriptions, sagas) =
             events::start(store_handle, now_ms, &app_server, &tasks).await?;
@@ -128,11 +137,15 @@ impl DaemonComponents {
         let cluster = Arc::clone(&store_handle.cluster);
         let slow_writes = slow_writes::run(cluster, store_handle.sockets(), telemetry.clone());
         tasks.spawn(TaskKind::long_running("slow-writes"), slow_writes);
-        let usages = UsageReader::new(data_dir.path());
-        let sampler =
-            measurements::run(Arc::clone(view), usages.clone(), telemetry.clone(), tasks.clone());
+        let usage_reader = UsageReader::new(data_dir.path());
+        let sampler = measurements::run(
+            Arc::clone(view),
+            usage_reader.clone(),
+            telemetry.clone(),
+            tasks.clone(),
+        );
         tasks.spawn(TaskKind::long_running("measurements").graceful(), sampler);
-        let fronts = tasks.child();
+        let front_tasks = tasks.child();
         let console_deps = synod_console::ConsoleDeps {
             data_dir: data_dir.path().to_owned(),
             node: node.clone(),
@@ -144,17 +157,17 @@ impl DaemonComponents {
             telemetry: telemetry.clone(),
             data_plane: Arc::clone(view),
             gateway_port: data_plane.port(),
-            usages: usages.clone(),
+            usages: usage_reader.clone(),
             caller_envs: environments.clone(),
-            diagnose: console::diagnosis_callback(data_dir, fronts.clone()),
+            diagnose: console::diagnosis_callback(data_dir, front_tasks.clone()),
         };
         let mut extra_routes = synod_jaeger::router(telemetry.clone());
         // Apps do not need the console, so its failure is not fatal.
-        let opened = Console::open(console_deps, fronts.clone()).map_err(anyhow::Error::from);
-        match opened.and_then(|opened| Ok((console::listen(&opened, data_dir)?, opened))) {
-            Ok(((entry, port), opened)) => {
-                entry.start(&metrics, &fronts);
-                extra_routes = extra_routes.merge(opened.api(port));
+        let console = Console::open(console_deps, front_tasks.clone()).map_err(anyhow::Error::from);
+        match console.and_then(|console| Ok((console::listen(&console, data_dir)?, console))) {
+            Ok(((server, port), console)) => {
+                server.start(&metrics, &front_tasks);
+                extra_routes = extra_routes.merge(console.api(port));
             }
             Err(error) => tracing::error!("failed to start the console: {error:#}"),
         }
@@ -173,19 +186,28 @@ impl DaemonComponents {
             daemon_info: info.clone(),
             rejected_objects: rejected_callback(Arc::clone(view)),
             request_stats: request_stats_callback(Arc::clone(view)),
-            usage_reader: usages,
+            usage_reader,
             connections: metrics.clone(),
-            exits_when_idle: args.detached,
+            exits_when_idle: options.detached,
             extra_routes,
         };
-        let api = AdminApi::new(api_deps, fronts.clone());
-        for entry in list_fronts(&api, data_dir, api_tcp)? {
-            entry.start(&metrics, &fronts);
+        let api = AdminApi::new(api_deps, front_tasks.clone());
+        for server in admin_servers(&api, data_dir, api_tcp)? {
+            server.start(&metrics, &front_tasks);
         }
         let otlp = synod_otlp::router(telemetry.clone(), forwarder);
         let front = api.app_api().front(app_server.tokens().clone(), otlp);
-        let app_server = app_server.serve(front, &metrics, &fronts);
-        Ok(Self { api, data_plane, tasks, edge, fronts, info, telemetry, _app_runtime: app_server })
+        let app_server = app_server.serve(front, &metrics, &front_tasks);
+        Ok(Self {
+            api,
+            data_plane,
+            tasks,
+            agent_tasks,
+            front_tasks,
+            info,
+            telemetry,
+            _app_runtime: app_server,
+        })
     }
 
     pub(crate) fn gateway_port(&self) -> u16 {
@@ -221,11 +243,11 @@ impl DaemonComponents {
     pub(crate) async fn stop(self) {
         self.data_plane.wait_until_serving().await;
         for (group, tasks) in
-            [("fronts", &self.fronts), ("edge", &self.edge), ("loop", &self.tasks)]
+            [("fronts", &self.front_tasks), ("edge", &self.agent_tasks), ("loop", &self.tasks)]
         {
-            let overdue = tasks.shutdown(STOP_TIMEOUT).await;
-            if !overdue.0.is_empty() {
-                tracing::warn!(part = group, tasks = ?overdue.0, "timed out waiting for tasks to stop");
+            let aborted_tasks = tasks.shutdown(STOP_TIMEOUT).await;
+            if !aborted_tasks.0.is_empty() {
+                tracing::warn!(part = group, tasks = ?aborted_tasks.0, "timed out waiting for tasks to stop");
             }
         }
         if let Err(error) = self.data_plane.detach().await {
@@ -254,7 +276,7 @@ fn request_stats_callback(
 }
 
 /// Returns the daemon's fronts with their listeners.
-fn list_fronts(
+fn admin_servers(
     api: &AdminApi,
     data_dir: &DataDir,
     api_tcp: Option<FrontListener>,
@@ -269,14 +291,14 @@ fn list_fronts(
     if let Some(listener) = api_tcp {
         let address = listener.address().context("a TCP listener has an address")?;
         tracing::info!(%address, token = %data_dir.token().display(), "admin API on TCP");
-        let front = api.token_front(token(data_dir)?);
+        let front = api.token_front(load_or_create_token(data_dir)?);
         list.push(FrontServer::new("api-tcp", [listener], &limit(), front));
     }
     Ok(list)
 }
 
 /// Loads the TCP listener's token, creating it in an owner-only file on first use.
-fn token(data_dir: &DataDir) -> Result<AdminToken> {
+fn load_or_create_token(data_dir: &DataDir) -> Result<AdminToken> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
     const BYTES: usize = 32;

@@ -47,17 +47,17 @@ pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(FrontServ
         fs::write(&path, port.to_string())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
-    Ok((entry(listeners, console.front()), port))
+    Ok((front_server(listeners, console.front()), port))
 }
 
 /// Binds a free port for a console that runs without a daemon.
 pub fn listen_anywhere(front: ConsoleFront) -> Result<(FrontServer, u16)> {
     let bound = PORTS.into_iter().find_map(|port| Some((port, bind(port).ok()?)));
     let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
-    Ok((entry(listeners, front), port))
+    Ok((front_server(listeners, front), port))
 }
 
-fn entry(listeners: Vec<FrontListener>, front: ConsoleFront) -> FrontServer {
+fn front_server(listeners: Vec<FrontListener>, front: ConsoleFront) -> FrontServer {
     FrontServer::new("console", listeners, &ConnectionLimit::new(CONNECTIONS_MAX), front)
 }
 

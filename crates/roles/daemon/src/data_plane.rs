@@ -76,7 +76,7 @@ impl DataPlaneHandle {
     /// Adopts the running data plane or starts a new one. Connections queue until it serves.
     pub async fn start(
         data_dir: &DataDir,
-        args: &DaemonOptions,
+        options: &DaemonOptions,
         adopted: &StoreHandle,
         trusted_proxies: &TrustedProxies,
         view: DataPlaneView,
@@ -89,14 +89,14 @@ impl DataPlaneHandle {
         let mut running = dirs.adopt_newest(&view).await?;
         app_server::bind(data_dir, &view)?;
         let previous = view.gateway_address();
-        let (port, is_moved) = listen(data_dir, args, &view)?;
+        let (port, port_changed) = listen(data_dir, options, &view)?;
 
-        let store = dirs.directory.join("store.sock");
-        self::store_listener(&store, adopted, &tasks).await?.start(metrics, &tasks);
+        let store_socket = dirs.directory.join("store.sock");
+        self::store_listener(&store_socket, adopted, &tasks).await?.start(metrics, &tasks);
         let setup = DataPlaneSetup {
             program: executable_id()?,
             node: adopted.node.clone(),
-            store,
+            store: store_socket,
             cluster: adopted.cluster.status().await?.cluster.to_string(),
             trusted_proxies: trusted_proxies.to_string(),
         };
@@ -105,7 +105,7 @@ impl DataPlaneHandle {
         let revision = revision(&*adopted.store).await?;
         let is_ahead = *view.routed().borrow() > revision;
         let is_reusable = |running: &(u32, ControlConnection)| {
-            !is_moved && !is_ahead && running.1.setup() == Some(&setup)
+            !port_changed && !is_ahead && running.1.setup() == Some(&setup)
         };
         let adopted = running.take_if(|running| is_reusable(running));
         let next = dirs.generations()?.last().map_or(1, |newest| newest + 1);
@@ -194,10 +194,10 @@ impl GenerationDirs {
         let text = |path: &Path| {
             path.to_str().map(str::to_owned).context("the data directory's path is not valid UTF-8")
         };
-        let mut args = vec!["--data-dir".into(), text(&self.data_dir)?];
-        args.extend(["proxy".into(), "--control".into(), text(&self.socket(generation))?]);
+        let mut arguments = vec!["--data-dir".into(), text(&self.data_dir)?];
+        arguments.extend(["proxy".into(), "--control".into(), text(&self.socket(generation))?]);
         let directory = self.directory.join(generation.to_string());
-        Ok(SystemProcess::new("proxy", directory, args).main_process_only())
+        Ok(SystemProcess::new("proxy", directory, arguments).main_process_only())
     }
 
     /// Adopts the newest generation that is serving. One that was never set up exits when its
@@ -376,16 +376,20 @@ async fn wait_for_exit(previous: &mut Option<ControlConnection>, view: &DataPlan
 
 /// Binds the gateway's port if needed. Returns the port, and whether it differs from the running
 /// data plane's.
-fn listen(data_dir: &DataDir, args: &DaemonOptions, view: &DataPlaneView) -> Result<(u16, bool)> {
+fn listen(
+    data_dir: &DataDir,
+    options: &DaemonOptions,
+    view: &DataPlaneView,
+) -> Result<(u16, bool)> {
     let current_port = view.gateway_address().map(|address| address.port());
-    let choice = PortChoice::new(data_dir, args.gateway_port, current_port)?;
-    let is_moved = current_port != Some(choice.port());
-    if is_moved {
+    let choice = PortChoice::new(data_dir, options.gateway_port, current_port)?;
+    let port_changed = current_port != Some(choice.port());
+    if port_changed {
         view.set_gateway_listener(bind(&choice)?);
     }
     let port = view.gateway_address().context("the gateway is not listening")?.port();
     choice.save(data_dir, port);
-    Ok((port, is_moved))
+    Ok((port, port_changed))
 }
 
 async fn wait_for_free_port(address: SocketAddr) {

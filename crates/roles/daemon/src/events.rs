@@ -36,10 +36,10 @@ pub(crate) async fn start(
     tasks.spawn(TaskKind::long_running("addresses-of-listeners"), addresses.publish(sender));
     let cache = AddressCache::new(receiver);
     let address = move |app: &str, to: &Listener| cache.service(app, &to.service, &to.port);
-    let caller = ServiceClient::new(Arc::new(address));
-    let post = synod_events::http_transport(caller.clone());
-    let mut deliveries = subscriptions.delivery_service(&store_handle.node, post);
-    deliveries.extension = sagas.app_extension(synod_sagas::http_transport(caller));
+    let client = ServiceClient::new(Arc::new(address));
+    let transport = synod_events::http_transport(client.clone());
+    let mut deliveries = subscriptions.delivery_service(&store_handle.node, transport);
+    deliveries.extension = sagas.app_extension(synod_sagas::http_transport(client));
     let _runtime_guard = app_server.enter();
     tasks.spawn_boxed(
         TaskKind::long_running("deliveries").graceful(),

@@ -48,16 +48,21 @@ impl PortChoice {
                 Err(Failure::new(FailureKind::Conflict, message).into())
             }
             None => {
-                let apps_run = offline::is_any_running(data_dir.path())?;
-                Ok(Self::automatic(previous, apps_run, is_free))
+                let has_running_apps = offline::is_any_running(data_dir.path())?;
+                Ok(Self::automatic(previous, has_running_apps, is_free))
             }
         }
     }
 
     /// Chooses a port when none was requested.
-    fn automatic(previous: Option<Self>, apps_run: bool, is_free: impl Fn(&Self) -> bool) -> Self {
+    fn automatic(
+        previous: Option<Self>,
+        has_running_apps: bool,
+        is_free: impl Fn(&Self) -> bool,
+    ) -> Self {
         let default = Self::fixed(DEFAULT_PORT);
-        let prefer_default = previous.is_some_and(|previous| previous.is_fallback && !apps_run);
+        let prefer_default =
+            previous.is_some_and(|previous| previous.is_fallback && !has_running_apps);
         let mut choices =
             prefer_default.then_some(default).into_iter().chain(previous).chain([default]);
         choices.find(is_free).unwrap_or(Self { port: 0, is_fallback: true })
@@ -129,9 +134,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir =
             DataDir::resolve(Some(dir.path().to_owned())).expect("resolve data directory");
-        let choose = |apps_run, taken: &[u16]| {
+        let choose = |has_running_apps, taken: &[u16]| {
             let is_free = |choice: &PortChoice| !taken.contains(&choice.port);
-            PortChoice::automatic(PortChoice::load(&data_dir), apps_run, is_free)
+            PortChoice::automatic(PortChoice::load(&data_dir), has_running_apps, is_free)
         };
         let default = PortChoice::fixed(DEFAULT_PORT);
         assert_eq!(choose(false, &[]), default);

@@ -49,7 +49,7 @@ struct ProcessRestarter(DataDir);
 
 impl DaemonRestarter for ProcessRestarter {
     fn liveness(&self) -> DaemonLiveness {
-        restart_file::absence(&self.0)
+        restart_file::liveness(&self.0)
     }
 
     fn restart(&self) {

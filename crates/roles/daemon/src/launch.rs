@@ -159,10 +159,10 @@ pub async fn is_running(
 }
 
 fn warn_on_version_mismatch(version: &str, reporter: &dyn Reporter) {
-    let ours = env!("CARGO_PKG_VERSION");
-    if version != ours {
+    let cli_version = env!("CARGO_PKG_VERSION");
+    if version != cli_version {
         reporter.message(&format!(
-            "the daemon is synod {version}, this is {ours}; `synod daemon restart` finishes the \
+            "the daemon is synod {version}, this is {cli_version}; `synod daemon restart` finishes the \
              upgrade and keeps every instance running [SYN-0012]"
         ));
     }

@@ -39,11 +39,11 @@ use crate::store_handle::StoreHandle;
 pub use options::DaemonOptions;
 
 /// Runs the daemon until shutdown.
-pub fn run(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
+pub fn run(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
     log_to_stderr(None);
-    let outcome = serve(data_dir, args);
+    let outcome = serve(data_dir, options);
     if let Err(error) = &outcome
-        && args.detached
+        && options.detached
     {
         let message = format!("{error:#}");
         print_report(&match error.is::<DirectoryHeldError>() {
@@ -54,7 +54,7 @@ pub fn run(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
     outcome
 }
 
-fn serve(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
+fn serve(data_dir: &DataDir, options: &DaemonOptions) -> Result<()> {
     synod_sys::signal::ignore_write_signals();
     // A low open file limit is not fatal.
     if let Err(error) = synod_sys::limit::raise_open_files() {
@@ -63,24 +63,24 @@ fn serve(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
     data_dir.reject_other_consensus(false)?;
     data_dir.create()?;
     let _lock = start_failure::lock(data_dir)?;
-    if args.successor && !restart_file::exists(data_dir) {
+    if options.successor && !restart_file::exists(data_dir) {
         return Ok(());
     }
     let control = runtime(1, "synod-control")?;
     synod_task::block_on(&control, async {
         let mut interrupts = Interrupts::new()?;
         let tasks = Tasks::new();
-        let store_handle = StoreHandle::open(data_dir, args, &tasks).await?;
+        let store_handle = StoreHandle::open(data_dir, options, &tasks).await?;
         let result = async {
             let components =
-                DaemonComponents::start(data_dir, args, &store_handle, tasks.clone()).await;
+                DaemonComponents::start(data_dir, options, &store_handle, tasks.clone()).await;
             let components =
                 components.map_err(|error| store_handle::explain_store_error(data_dir, error))?;
             // A daemon that failed to start leaves the restart file unchanged.
-            restart_file::on_start(data_dir, args.detached);
-            announce_ready(args, &components);
+            restart_file::on_start(data_dir, options.detached);
+            announce_ready(options, &components);
             let result = components.wait_for_shutdown(&mut interrupts, &store_handle).await;
-            if !args.detached {
+            if !options.detached {
                 systemd::stopping();
             }
             // Remove the restart file before the data plane can notice that the daemon is gone.
@@ -97,8 +97,8 @@ fn serve(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
     })
 }
 
-fn announce_ready(args: &DaemonOptions, components: &DaemonComponents) {
-    if args.detached {
+fn announce_ready(options: &DaemonOptions, components: &DaemonComponents) {
+    if options.detached {
         print_report(&StartupReport::Ready);
     } else {
         eprintln!("{}", components.banner());

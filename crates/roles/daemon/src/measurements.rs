@@ -16,7 +16,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 /// Samples until `tasks` is cancelled, then records the final counts.
 pub(crate) async fn run(
     view: Arc<DataPlaneView>,
-    usages: UsageReader,
+    usage_reader: UsageReader,
     telemetry: Telemetry,
     tasks: Tasks,
 ) {
@@ -38,7 +38,7 @@ pub(crate) async fn run(
         if is_stopping {
             return;
         }
-        let reader = usages.clone();
+        let reader = usage_reader.clone();
         let Ok(Ok((_, running))) = tokio::task::spawn_blocking(move || reader.read()).await else {
             continue;
         };

@@ -26,18 +26,19 @@ struct MemberTracker {
 }
 
 struct MemberCache {
-    known: StoreMembers,
+    members: StoreMembers,
     /// The content of the members file.
-    written: Option<StoreMembers>,
+    saved_members: Option<StoreMembers>,
     /// Whether the last write failed. Suppresses repeated warnings.
     is_failing: bool,
 }
 
 /// Refreshes the members once, then keeps refreshing them in `tasks`.
 pub(crate) async fn start(data_dir: &DataDir, url: StoreUrl, store: ExternalStore, tasks: &Tasks) {
-    let written = StoreMembers::load(data_dir, &url);
-    let known = StoreMembers { store: url.to_string(), ..written.clone().unwrap_or_default() };
-    let cache = Mutex::new(MemberCache { known, written, is_failing: false });
+    let saved_members = StoreMembers::load(data_dir, &url);
+    let members =
+        StoreMembers { store: url.to_string(), ..saved_members.clone().unwrap_or_default() };
+    let cache = Mutex::new(MemberCache { members, saved_members, is_failing: false });
     let tracker = MemberTracker { data_dir: data_dir.clone(), store, cache, tasks: tasks.clone() };
     // After a timeout, the background task retries.
     let _ = timeout(FIRST_REFRESH_TIMEOUT, tracker.refresh()).await;
@@ -72,28 +73,30 @@ impl MemberTracker {
 
     async fn refresh(&self) {
         let endpoints = &self.store.endpoints;
-        let before = endpoints.last_connection();
+        let previous_connection = endpoints.last_connection();
         let listing = match self.store.list_members().await {
             Ok(listing) => listing,
             Err(error) => return tracing::debug!(%error, "failed to list the store's members"),
         };
         // After a reconnect, it is unknown which member sent the response.
-        let Some(reached) = endpoints.last_connection().filter(|now| Some(now) == before.as_ref())
+        let Some(connection) = endpoints
+            .last_connection()
+            .filter(|current| Some(current) == previous_connection.as_ref())
         else {
             return;
         };
         let to_learned =
-            |urls: Vec<String>| LearnedUrls::new(listing.cluster, urls, reached.is_loopback);
-        let (for_store, for_commands) =
+            |urls: Vec<String>| LearnedUrls::new(listing.cluster, urls, connection.is_loopback);
+        let (store_urls, client_urls) =
             (to_learned(listing.store_urls), to_learned(listing.client_urls));
-        endpoints.edit(|book| book.learned = Some(for_store.clone()));
-        self.update_and_save(|known| {
-            if known.store_urls != for_store.urls {
-                tracing::info!(members = for_store.urls.join(","), "learned the store's members");
+        endpoints.edit(|book| book.learned = Some(store_urls.clone()));
+        self.update_and_save(|members| {
+            if members.store_urls != store_urls.urls {
+                tracing::info!(members = store_urls.urls.join(","), "learned the store's members");
             }
-            known.cluster = listing.cluster.to_string();
-            (known.store_urls, known.client_urls) = (for_store.urls, for_commands.urls);
-            known.reached = Some(reached.address);
+            members.cluster = listing.cluster.to_string();
+            (members.store_urls, members.client_urls) = (store_urls.urls, client_urls.urls);
+            members.reached = Some(connection.address);
         });
     }
 
@@ -114,7 +117,7 @@ impl MemberTracker {
             self.store
                 .endpoints
                 .edit(|book| (book.configured, book.preferred) = (url.members().to_vec(), None));
-            self.update_and_save(|known| known.store = url.to_string());
+            self.update_and_save(|members| members.store = url.to_string());
             current = url;
         }
     }
@@ -123,25 +126,25 @@ impl MemberTracker {
     /// daemon, which must not inherit this cluster's members.
     async fn is_same_cluster(&self, url: &StoreUrl) -> bool {
         let tasks = self.tasks.child();
-        let found = match ExternalStore::connect(url, None, &tasks).await {
+        let cluster_id = match ExternalStore::connect(url, None, &tasks).await {
             Ok(store) => store.list_members().await.ok().map(|listing| listing.cluster),
             Err(_) => None,
         };
         tasks.cancel();
         let cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        found.is_some() && found == cache.known.cluster()
+        cluster_id.is_some() && cluster_id == cache.members.cluster()
     }
 
     /// Updates the known members and saves them. The next call retries a failed write.
     fn update_and_save(&self, change: impl FnOnce(&mut StoreMembers)) {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut cache.known);
-        if cache.written.as_ref() == Some(&cache.known) {
+        change(&mut cache.members);
+        if cache.saved_members.as_ref() == Some(&cache.members) {
             return;
         }
-        let outcome = cache.known.write(&self.data_dir);
+        let outcome = cache.members.write(&self.data_dir);
         match &outcome {
-            Ok(()) => cache.written = Some(cache.known.clone()),
+            Ok(()) => cache.saved_members = Some(cache.members.clone()),
             Err(_) if cache.is_failing => {}
             Err(error) => tracing::warn!("the next daemon may not find the store: {error:#}"),
         }

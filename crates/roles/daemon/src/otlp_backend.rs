@@ -28,18 +28,18 @@ struct BackendSettings {
 /// Starts forwarding if a backend is configured.
 pub(crate) fn start(
     data_dir: &DataDir,
-    args: &DaemonOptions,
+    options: &DaemonOptions,
     tasks: &Tasks,
 ) -> Result<Option<Forwarder>> {
-    let Some(endpoint) = choose(data_dir, args)? else { return Ok(None) };
+    let Some(endpoint) = choose(data_dir, options)? else { return Ok(None) };
     let tls = if endpoint.needs_tls() { Some(tls()?) } else { None };
     Ok(Some(Forwarder::start(&OtlpBackend::new(endpoint, tls, tasks), tasks)))
 }
 
 /// Returns the configured endpoint and saves it, or else loads the saved one.
-fn choose(data_dir: &DataDir, args: &DaemonOptions) -> Result<Option<OtlpEndpoint>> {
+fn choose(data_dir: &DataDir, options: &DaemonOptions) -> Result<Option<OtlpEndpoint>> {
     let path = data_dir.path().join("otlp.backend");
-    let Some(configured) = backend_settings(args) else {
+    let Some(configured) = backend_settings(options) else {
         let saved = fs::read(path).ok();
         let saved = saved.and_then(|saved| serde_json::from_slice(&saved).ok());
         return Ok(parse(&saved.unwrap_or_default())?);
@@ -52,17 +52,17 @@ fn choose(data_dir: &DataDir, args: &DaemonOptions) -> Result<Option<OtlpEndpoin
 }
 
 /// Validates the settings as [`start`] would, without saving them.
-pub(crate) fn check(args: &DaemonOptions) -> Result<()> {
-    let Some(configured) = backend_settings(args) else { return Ok(()) };
+pub(crate) fn check(options: &DaemonOptions) -> Result<()> {
+    let Some(configured) = backend_settings(options) else { return Ok(()) };
     match parse(&configured)? {
         Some(endpoint) if endpoint.needs_tls() => tls().map(drop),
         _ => Ok(()),
     }
 }
 
-fn backend_settings(args: &DaemonOptions) -> Option<BackendSettings> {
-    let endpoint = args.otlp_endpoint.clone()?;
-    Some(BackendSettings { endpoint, headers: args.otlp_headers.clone().unwrap_or_default() })
+fn backend_settings(options: &DaemonOptions) -> Option<BackendSettings> {
+    let endpoint = options.otlp_endpoint.clone()?;
+    Some(BackendSettings { endpoint, headers: options.otlp_headers.clone().unwrap_or_default() })
 }
 
 fn parse(configured: &BackendSettings) -> Result<Option<OtlpEndpoint>, Failure> {

@@ -15,11 +15,12 @@ use crate::{flight_recorder, otlp_backend, trusted_proxies};
 /// daemon, whose ports count as free. Without it, ports are not probed, since only the new daemon
 /// can identify its own.
 pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
-    let args = DaemonOptions::from_env()?;
-    args.flight_recorder.as_deref().map(flight_recorder::parse).transpose()?;
-    args.trusted_proxies.as_deref().map(trusted_proxies::parse).transpose()?;
-    otlp_backend::check(&args)?;
-    if let Some(port) = args.gateway_port.filter(|port| *port != 0 && args.api_port == Some(*port))
+    let options = DaemonOptions::from_env()?;
+    options.flight_recorder.as_deref().map(flight_recorder::parse).transpose()?;
+    options.trusted_proxies.as_deref().map(trusted_proxies::parse).transpose()?;
+    otlp_backend::check(&options)?;
+    if let Some(port) =
+        options.gateway_port.filter(|port| *port != 0 && options.api_port == Some(*port))
     {
         let message = format!(
             "SYNOD_GATEWAY_PORT and SYNOD_API_PORT are both {port}; choose another for one of them"
@@ -28,10 +29,10 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
     }
     let Some(health) = health else { return Ok(()) };
     let port = |port: &Value| port.as_u64().and_then(|port| u16::try_from(port).ok());
-    PortChoice::new(data_dir, args.gateway_port, port(&health["gateway_port"]))?;
+    PortChoice::new(data_dir, options.gateway_port, port(&health["gateway_port"]))?;
     // The first release does not report `api_port`.
     if let Some(current) = health.get("api_port").map(port)
-        && let Some(requested) = args.api_port.filter(|requested| current != Some(*requested))
+        && let Some(requested) = options.api_port.filter(|requested| current != Some(*requested))
         && let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, requested))
     {
         let message = format!(

@@ -50,6 +50,6 @@ async fn fetch_slow_writes(
 }
 
 fn timings(write: &SlowWriteTiming) -> WriteTimings {
-    let SlowWriteTiming { ended_us, queued_us: turn_us, disk_us, members_us } = *write;
-    WriteTimings { ended_us, queued_us: turn_us, disk_us, members_us }
+    let SlowWriteTiming { ended_us, queued_us, disk_us, members_us } = *write;
+    WriteTimings { ended_us, queued_us, disk_us, members_us }
 }

@@ -44,9 +44,13 @@ enum OwnedMembers {
 
 impl StoreHandle {
     /// Opens the store that the data directory uses.
-    pub async fn open(data_dir: &DataDir, args: &DaemonOptions, tasks: &Tasks) -> Result<Self> {
+    pub async fn open(
+        data_dir: &DataDir,
+        daemon_options: &DaemonOptions,
+        tasks: &Tasks,
+    ) -> Result<Self> {
         match StoreChoice::load(data_dir)? {
-            StoreChoice::Embedded => Self::open_member(data_dir, args, tasks),
+            StoreChoice::Embedded => Self::open_member(data_dir, daemon_options, tasks),
             StoreChoice::Members(size) => {
                 let local = LocalCluster::new(data_dir, size)?;
                 let supervisors = tasks.child();
@@ -62,8 +66,8 @@ impl StoreHandle {
                 }
             }
             StoreChoice::External(url) => {
-                let known = StoreMembers::load(data_dir, &url);
-                let external = ExternalStore::connect(&url, known.as_ref(), tasks).await?;
+                let cached_members = StoreMembers::load(data_dir, &url);
+                let external = ExternalStore::connect(&url, cached_members.as_ref(), tasks).await?;
                 let (store, cluster) = external.handles();
                 tracing::info!(store = %url, "using an external store");
                 member_tracker::start(data_dir, url, external, tasks).await;
@@ -72,11 +76,15 @@ impl StoreHandle {
         }
     }
 
-    fn open_member(data_dir: &DataDir, args: &DaemonOptions, tasks: &Tasks) -> Result<Self> {
+    fn open_member(
+        data_dir: &DataDir,
+        daemon_options: &DaemonOptions,
+        tasks: &Tasks,
+    ) -> Result<Self> {
         let mut options = synod_member::MemberOptions::new(data_dir.store());
         options.tasks = tasks.child();
         options.flight_recorder_bytes =
-            args.flight_recorder.as_deref().map(flight_recorder::parse).transpose()?;
+            daemon_options.flight_recorder.as_deref().map(flight_recorder::parse).transpose()?;
         let member = Member::open(options).map_err(start_failure::from_open_error)?;
         member.announce(MemberAnnouncement {
             name: NODE.to_owned(),

@@ -65,7 +65,13 @@ pub(crate) fn start(
 /// again.
 async fn run(store: Arc<dyn Store>, telemetry: Telemetry, now_ms: fn() -> u64, tasks: Tasks) {
     let jobs = Jobs::new(Arc::clone(&store));
-    let mut apps = AppTracker { jobs, telemetry, now_ms, known: BTreeMap::new(), is_first: true };
+    let mut apps = AppTracker {
+        jobs,
+        telemetry,
+        now_ms,
+        last_statuses: BTreeMap::new(),
+        is_first_refresh: true,
+    };
     tokio::select! {
         biased;
         () = tasks.cancelled() => {}
@@ -80,8 +86,8 @@ struct AppTracker {
     jobs: Jobs,
     telemetry: Telemetry,
     now_ms: fn() -> u64,
-    known: BTreeMap<String, AppStatus>,
-    is_first: bool,
+    last_statuses: BTreeMap<String, AppStatus>,
+    is_first_refresh: bool,
 }
 
 impl AppTracker {
@@ -98,14 +104,14 @@ impl AppTracker {
             });
             let changed = names.collect();
             self.refresh(changed).await;
-            self.is_first = false;
+            self.is_first_refresh = false;
             tokio::time::sleep(COALESCE_INTERVAL).await;
         }
     }
 
     async fn refresh_all(&mut self) {
         let existing = self.jobs.apps().await.unwrap_or_default().into_iter().map(|app| app.app);
-        let all = existing.chain(self.known.keys().cloned()).collect();
+        let all = existing.chain(self.last_statuses.keys().cloned()).collect();
         self.refresh(all).await;
     }
 
@@ -117,14 +123,14 @@ impl AppTracker {
                 // The next refresh catches up.
                 Err(_) => continue,
             };
-            if !self.is_first {
+            if !self.is_first_refresh {
                 let now_us = (self.now_ms)() * 1000;
-                let events = changes(&app, self.known.get(&app), after.as_ref(), now_us);
+                let events = changes(&app, self.last_statuses.get(&app), after.as_ref(), now_us);
                 events.into_iter().for_each(|event| self.telemetry.record_event(event));
             }
             match after {
-                Some(after) => self.known.insert(app, after),
-                None => self.known.remove(&app),
+                Some(after) => self.last_statuses.insert(app, after),
+                None => self.last_statuses.remove(&app),
             };
         }
     }
@@ -198,9 +204,9 @@ fn changes(
         ));
     }
     for service in &after.services {
-        let mut known = before.iter().flat_map(|before| &before.services);
-        let known = known.find(|known| known.name == service.name);
-        if let Some(kind) = known.and_then(|known| requested_action(known, service)) {
+        let mut previous = before.iter().flat_map(|before| &before.services);
+        let previous = previous.find(|previous| previous.name == service.name);
+        if let Some(kind) = previous.and_then(|previous| requested_action(previous, service)) {
             let text = format!("{} was {kind}", service.name);
             events.push(event(requested_us, Some(&service.name), None, kind, text));
         }
@@ -247,8 +253,8 @@ fn instance_events(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static s
                 true => exit.cause.to_string(),
                 false => format!("ended as it should: it {}", exit.cause),
             };
-            let own = report.status.as_ref().and_then(|status| status.exit.as_ref());
-            for exit in own.into_iter().chain(&report.instance.previous_exit) {
+            let current_exit = report.status.as_ref().and_then(|status| status.exit.as_ref());
+            for exit in current_exit.into_iter().chain(&report.instance.previous_exit) {
                 add(exit.at_ms, "exited", describe(exit));
             }
             if let Some(ready_ms) = report.status.as_ref().and_then(|status| status.ready_ms) {
@@ -267,7 +273,7 @@ mod tests {
 
     use super::*;
 
-    fn status(generation: u64, version: &str, previous: Option<Exit>) -> AppStatus {
+    fn status(generation: u64, version: &str, previous_exit: Option<Exit>) -> AppStatus {
         let instance = Instance {
             id: format!("web-0-{generation}"),
             app: "shop".into(),
@@ -284,7 +290,7 @@ mod tests {
             restarts: 0,
             not_before_ms: 0,
             created_ms: 0,
-            previous_exit: previous,
+            previous_exit,
         };
         let service = ServiceStatus {
             name: "web".into(),
@@ -320,7 +326,7 @@ mod tests {
 
     #[test]
     fn deployment_lists_changed_routes() {
-        let with = |generation, routes: &[(&str, &str)]| {
+        let with_routes = |generation, routes: &[(&str, &str)]| {
             let route = |(name, path): &(&str, &str)| {
                 let (name, path, host) = ((*name).to_owned(), (*path).to_owned(), String::new());
                 (
@@ -333,8 +339,8 @@ mod tests {
                 ..status(generation, "a", None)
             }
         };
-        let before = with(1, &[("api", "/api"), ("old", "/old"), ("site", "/")]);
-        let after = with(2, &[("api", "/v2"), ("site", "/")]);
+        let before = with_routes(1, &[("api", "/api"), ("old", "/old"), ("site", "/")]);
+        let after = with_routes(2, &[("api", "/v2"), ("site", "/")]);
         let recorded = changes("shop", Some(&before), Some(&after), 9).remove(0);
         assert_eq!(recorded.text, "shop was applied; changed: route api, route old (removed)");
     }

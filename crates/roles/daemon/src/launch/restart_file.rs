@@ -66,7 +66,7 @@ pub(crate) fn exists(data_dir: &DataDir) -> bool {
 }
 
 /// Returns the reason that no daemon is connected.
-pub(crate) fn absence(data_dir: &DataDir) -> DaemonLiveness {
+pub(crate) fn liveness(data_dir: &DataDir) -> DaemonLiveness {
     match LockFile::holder(&data_dir.lock()) {
         Ok(Some(_)) => DaemonLiveness::Running,
         _ if exists(data_dir) => DaemonLiveness::Died,

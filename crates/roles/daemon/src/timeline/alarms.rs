@@ -36,14 +36,14 @@ type Alarms = BTreeMap<(Option<String>, String), String>;
 
 /// Polls forever. Active alarms are recorded again after a daemon restart.
 pub(super) async fn run(monitor: AlarmMonitor, telemetry: Telemetry, now_ms: fn() -> u64) {
-    let mut known = Alarms::new();
+    let mut previous = Alarms::new();
     loop {
         // If the store is unavailable, keep the known alarms.
         if let Ok(active) = monitor.poll().await {
-            for event in changes(&known, &active, now_ms() * 1000) {
+            for event in changes(&previous, &active, now_ms() * 1000) {
                 telemetry.record_event(event);
             }
-            known = active;
+            previous = active;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -77,14 +77,14 @@ impl AlarmMonitor {
     }
 
     async fn full_disks(&self, apps: &BTreeSet<String>) -> Result<Alarms> {
-        let mut writes = vec![(self.data_dir.clone(), "the daemon".to_owned())];
+        let mut write_dirs = vec![(self.data_dir.clone(), "the daemon".to_owned())];
         for name in apps {
             // Skip an app that was just removed or cannot be read.
             let Ok(app) = self.jobs.app(name).await else { continue };
-            writes.extend(app.services.values().map(|service| disks::write_dir(name, service)));
+            write_dirs.extend(app.services.values().map(|service| disks::write_dir(name, service)));
         }
         // A network file system may block.
-        let disks = tokio::task::spawn_blocking(|| disks::group_by_disk(writes)).await?;
+        let disks = tokio::task::spawn_blocking(|| disks::group_by_disk(write_dirs)).await?;
         let alarm = |disk: DiskFacts| {
             let [free, size] = [disk.free, disk.size].map(|bytes| bytes >> 20);
             let writers = disk.services.join(", ");

@@ -21,13 +21,13 @@ struct ClusterSample {
 
 /// Polls forever. Changes from before the start are not recorded again.
 pub(super) async fn run(cluster: Arc<dyn Cluster>, telemetry: Telemetry, now_ms: fn() -> u64) {
-    let mut known: Option<ClusterSample> = None;
+    let mut previous: Option<ClusterSample> = None;
     loop {
         if let Ok(current) = poll(&*cluster).await {
             // The response may come from a lagging member.
-            let is_stale = known.as_ref().is_some_and(|known| current.term < known.term);
+            let is_stale = previous.as_ref().is_some_and(|previous| current.term < previous.term);
             if !is_stale {
-                let before = known.as_ref().unwrap_or(&current);
+                let before = previous.as_ref().unwrap_or(&current);
                 for (kind, text) in changes(before, &current) {
                     let at_us = now_ms() * 1000;
                     telemetry.record_event(TimelineEvent {
@@ -37,7 +37,7 @@ pub(super) async fn run(cluster: Arc<dyn Cluster>, telemetry: Telemetry, now_ms:
                         ..TimelineEvent::default()
                     });
                 }
-                known = Some(current);
+                previous = Some(current);
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
