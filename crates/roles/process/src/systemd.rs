@@ -7,7 +7,7 @@ use std::{env, fs, io};
 
 use synod_sys::process;
 
-const SOCKET: &str = "NOTIFY_SOCKET";
+const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// Notifies systemd that startup is complete.
 pub fn ready(status: &str) {
@@ -26,7 +26,7 @@ pub fn stopping() {
 /// Returns the command that restarts the `Type=notify` unit whose main process is `pid`, if there
 /// is one.
 pub fn restart_command(pid: u32) -> Option<String> {
-    process::env_var(pid, SOCKET)?;
+    process::env_var(pid, SOCKET_VARIABLE)?;
     process::env_var(pid, "SYSTEMD_EXEC_PID").filter(|main| *main == pid.to_string())?;
     restart_command_from_cgroups(&fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?)
 }
@@ -39,7 +39,9 @@ fn restart_command_from_cgroups(cgroups: &str) -> Option<String> {
 }
 
 fn notify(state: &str) {
-    let Some(socket) = env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else { return };
+    let Some(socket) = env::var_os(SOCKET_VARIABLE).filter(|socket| !socket.is_empty()) else {
+        return;
+    };
     let send = || UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address(&socket)?);
     if let Err(error) = send() {
         tracing::warn!(%error, "failed to notify systemd");
