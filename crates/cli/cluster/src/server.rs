@@ -14,7 +14,7 @@ use synod_server::config::{
     BootstrapMode, ClientTlsFiles, EtcdLimits, InsecureListenPolicy, JoinConfig, ListenAddress,
     MemberConfig, PeerTlsFiles, RaftTiming, usage_error,
 };
-use synod_server::party::{ListenOverrides, PbftServerConfig};
+use synod_server::pbft::{ListenOverrides, PbftServerConfig};
 use synod_server::{ServerShutdown, budgets, force, identity};
 use synod_term::Exit;
 
@@ -148,13 +148,13 @@ pub struct ServerArgs {
 
     /// The maximum total size of the etcd API's keys, such as 8GiB, or `none`; the cluster keeps
     /// the value that a member was last started with [default: unchanged; at first 2GiB]
-    #[arg(long, value_name = "SIZE", value_parser = budgets::quota, conflicts_with = "roster")]
+    #[arg(long, value_name = "SIZE", value_parser = budgets::parse_quota, conflicts_with = "roster")]
     quota: Option<u64>,
 
     /// The history that the etcd API keeps: a duration such as 10m, a number of revisions, or
     /// `default`; the cluster keeps the value that a member was last started with [default:
     /// unchanged]
-    #[arg(long, value_name = "DURATION|REVISIONS", value_parser = budgets::retention,
+    #[arg(long, value_name = "DURATION|REVISIONS", value_parser = budgets::parse_retention,
         conflicts_with = "roster")]
     retention: Option<HistoryBudget>,
 
@@ -261,7 +261,7 @@ impl ServerArgs {
             listen_peer,
             listen_metrics: parse(self.listen_metrics.as_deref())?,
             listen_native,
-            start,
+            bootstrap_mode: start,
             client_tls,
             peer_tls: self.peer_tls(),
             creates_authority: self.init,

@@ -14,7 +14,7 @@ use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPED, RestoreError};
 use synod_operation::{Failure, FailureKind};
-use synod_server::restored::{mark_sagas, revisions_to_skip};
+use synod_server::restored::{mark_sagas_restored, revisions_to_skip};
 use synod_server::{authority_file, issue_certificate, save_name};
 use synod_term::{Exit, OutputFormat, Table};
 
@@ -200,7 +200,7 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
 
 /// Turns the backup into the first state of a cluster with `members` members. Returns warnings.
 fn prepare(backup: &mut Backup, skip: Option<u64>, members: usize) -> Result<Vec<String>> {
-    let mut warnings = mark_sagas(backup)?;
+    let mut warnings = mark_sagas_restored(backup)?;
     let clock_skip = revisions_to_skip(SystemTime::now());
     let skip = match skip {
         Some(skip) => skip,

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Parses the value of `--quota`. Zero means no limit.
-pub fn quota(text: &str) -> Result<u64, &'static str> {
+pub fn parse_quota(text: &str) -> Result<u64, &'static str> {
     if text == "none" {
         return Ok(0);
     }
@@ -24,7 +24,7 @@ pub fn quota(text: &str) -> Result<u64, &'static str> {
 }
 
 /// Parses the value of `--retention`.
-pub fn retention(text: &str) -> Result<HistoryBudget, &'static str> {
+pub fn parse_retention(text: &str) -> Result<HistoryBudget, &'static str> {
     if text == "default" {
         return Ok(HistoryBudget::default());
     }
@@ -74,19 +74,19 @@ mod tests {
 
     #[test]
     fn parses_quota() {
-        assert_eq!(["8GiB", "3000", "none"].map(quota), [Ok(8 << 30), Ok(3000), Ok(0)]);
+        assert_eq!(["8GiB", "3000", "none"].map(parse_quota), [Ok(8 << 30), Ok(3000), Ok(0)]);
         for invalid in ["", "0", "0B", "-1", "8GB", "much"] {
-            assert!(quota(invalid).is_err(), "{invalid}");
+            assert!(parse_quota(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn parses_retention() {
-        assert_eq!(retention("10"), Ok(by_revisions(10)));
-        assert_eq!(retention("10m"), Ok(by_age(Duration::from_secs(600))));
-        assert_eq!(retention("default"), Ok(HistoryBudget::default()));
+        assert_eq!(parse_retention("10"), Ok(by_revisions(10)));
+        assert_eq!(parse_retention("10m"), Ok(by_age(Duration::from_secs(600))));
+        assert_eq!(parse_retention("default"), Ok(HistoryBudget::default()));
         for invalid in ["", "0", "0s", "-1", "long"] {
-            assert!(retention(invalid).is_err(), "{invalid}");
+            assert!(parse_retention(invalid).is_err(), "{invalid}");
         }
     }
 }

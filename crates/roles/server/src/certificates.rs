@@ -38,7 +38,7 @@ enum CertificateFiles {
 /// The certificates in use. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct ServerCertificates {
-    sets: Arc<[CertificateFiles]>,
+    file_sets: Arc<[CertificateFiles]>,
     data_dir: DataDir,
     /// The expiry time of the last successfully loaded certificate, by purpose.
     expiries: Arc<Mutex<BTreeMap<&'static str, u64>>>,
@@ -52,7 +52,7 @@ impl ServerCertificates {
             key: tls.key,
             ca: tls.client_ca,
         });
-        let own = Some(credentials_file(data_dir))
+        let member_files = Some(credentials_file(data_dir))
             .filter(|file| file.exists())
             .map(CertificateFiles::Member);
         let peer = config.peer_tls.clone().map(|tls| CertificateFiles::Peer {
@@ -60,16 +60,16 @@ impl ServerCertificates {
             key: tls.key,
             ca: tls.ca,
         });
-        let sets = client.into_iter().chain(own.or(peer)).collect();
-        let certificates = Self { sets, data_dir: data_dir.clone(), expiries: Arc::default() };
-        certificates.sets.iter().for_each(|set| certificates.record_expiries(set));
+        let file_sets = client.into_iter().chain(member_files.or(peer)).collect();
+        let certificates = Self { file_sets, data_dir: data_dir.clone(), expiries: Arc::default() };
+        certificates.file_sets.iter().for_each(|set| certificates.record_expiries(set));
         certificates
     }
 
     pub(crate) fn expiries(&self) -> Vec<CertificateExpiry> {
         // The operator's certificate and key files take effect without a reload.
         let auto_reloaded =
-            self.sets.iter().filter(|set| !matches!(set, CertificateFiles::Member(_)));
+            self.file_sets.iter().filter(|set| !matches!(set, CertificateFiles::Member(_)));
         auto_reloaded.for_each(|set| self.record_chain_expiry(set));
         let to_expiry = |(purpose, expires_at): (&&str, &u64)| CertificateExpiry {
             purpose: (*purpose).to_owned(),
@@ -81,12 +81,12 @@ impl ServerCertificates {
     /// Reloads all files and logs each result. Open connections are unaffected.
     pub(crate) fn reload(&self, fronts: &ServerFronts, member: Option<&Member>) {
         let mut outcomes = Vec::new();
-        for set in self.sets.iter() {
+        for set in self.file_sets.iter() {
             let outcome = set.reload(fronts, member);
             if outcome.is_ok() {
                 self.record_expiries(set);
             }
-            outcomes.push((set.files(), outcome));
+            outcomes.push((set.display_paths(), outcome));
         }
         let authority = authority_file(&self.data_dir);
         if let Some(member) = member.filter(|_| authority.exists()) {
@@ -156,7 +156,7 @@ impl CertificateFiles {
         Ok(member.map_or(Ok(()), |member| member.renew_certificates(security))?)
     }
 
-    fn files(&self) -> String {
+    fn display_paths(&self) -> String {
         let files = match self {
             Self::Client { certificate, key, ca } => {
                 [certificate, key].into_iter().chain(ca).collect()
@@ -172,8 +172,8 @@ impl CertificateFiles {
 /// certificates from any other.
 fn reload_authority(member: &Member, data_dir: &DataDir) -> Result<()> {
     let authority = ClusterCa::load(&authority_file(data_dir))?;
-    let own = MemberCredentials::load(&credentials_file(data_dir))?;
-    let is_trusted = authority.digest() == sha256(own.authority_certificate());
+    let credentials = MemberCredentials::load(&credentials_file(data_dir))?;
+    let is_trusted = authority.digest() == sha256(credentials.authority_certificate());
     ensure!(is_trusted, "it is not the authority of this cluster");
     member.set_authority(authority);
     Ok(())

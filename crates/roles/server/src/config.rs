@@ -22,7 +22,7 @@ pub struct MemberConfig {
     pub listen_native: Vec<ListenAddress>,
     pub advertise_client: Vec<String>,
     pub advertise_peer: Vec<String>,
-    pub start: BootstrapMode,
+    pub bootstrap_mode: BootstrapMode,
     pub client_tls: Option<ClientTlsFiles>,
     /// Set if the operator provides the peer certificates.
     pub peer_tls: Option<PeerTlsFiles>,

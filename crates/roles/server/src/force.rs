@@ -21,7 +21,7 @@ use synod_sys::lock::LockFile;
 
 use crate::config::MemberConfig;
 use crate::identity::{self, authority_file, non_member_security};
-use crate::restored::{mark_sagas, revisions_to_skip};
+use crate::restored::{mark_sagas_restored, revisions_to_skip};
 use report::{CertificateIssuer, ForceReport};
 
 /// Forces a new cluster if the flag is set and has not been applied before. Runs at every start, to
@@ -74,8 +74,9 @@ async fn prepare(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     let _lock = LockFile::acquire(&store.join("lock"))?;
-    let security =
-        non_member_security(identity::network(config, data_dir)?.map(|network| network.security));
+    let security = non_member_security(
+        identity::peer_network_options(config, data_dir)?.map(|network| network.security),
+    );
     let SalvagedBackup { backup, report: salvage } =
         synod_member::salvage(&store).with_context(|| {
             let store = store.display();
@@ -83,32 +84,34 @@ async fn prepare(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
                 "nothing was changed; use another survivor or a backup, since {store} can't be used"
             )
         })?;
-    let up = synod_member::reachable_voters(&store, backup.membership(), &security).await;
-    let up = up.with_context(|| format!("cannot read the addresses in {}", store.display()))?;
-    ensure_no_quorum(backup.membership(), salvage.identity.member, &up)?;
+    let reachable_voters =
+        synod_member::reachable_voters(&store, backup.membership(), &security).await;
+    let reachable_voters = reachable_voters
+        .with_context(|| format!("cannot read the addresses in {}", store.display()))?;
+    ensure_no_quorum(backup.membership(), salvage.identity.member, &reachable_voters)?;
 
     let revisions = backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision));
     let revisions = revisions.collect();
     let bootstrap =
         ClusterBootstrap::single_member().context("failed to generate the new cluster's ids")?;
-    let new = bootstrap.identity();
+    let new_identity = bootstrap.identity();
     stage::write(data_dir, |staged| {
         restore(staged, backup, bootstrap)?;
-        let certificates = reissue_certificate(config, data_dir, staged, new)?;
+        let certificate_issuer = reissue_certificate(config, data_dir, staged, new_identity)?;
         let report = ForceReport {
             salvage,
             revisions,
-            new,
-            certificates,
-            up,
-            archive_dir: stage::archive_dir(data_dir, new),
+            new_identity,
+            certificate_issuer,
+            reachable_voters,
+            archive_dir: stage::archive_dir(data_dir, new_identity),
         };
         Ok(replace(&staged.force_report(), report.to_string().as_bytes(), Durability::Durable)?)
     })
 }
 
 fn restore(staged: &DataDir, mut backup: Backup, bootstrap: ClusterBootstrap) -> Result<()> {
-    for warning in mark_sagas(&mut backup)? {
+    for warning in mark_sagas_restored(&mut backup)? {
         tracing::warn!("{warning}");
     }
     backup.skip_revisions(revisions_to_skip(SystemTime::now()));
@@ -119,14 +122,19 @@ fn restore(staged: &DataDir, mut backup: Backup, bootstrap: ClusterBootstrap) ->
 /// bring it back, but at least one voter must have responded.
 fn ensure_no_quorum(
     membership: &Membership,
-    own: MemberId,
-    up: &[(MemberId, String)],
+    own_id: MemberId,
+    reachable_voters: &[(MemberId, String)],
 ) -> Result<(), Failure> {
-    let is_up = |voter: &&MemberId| **voter == own || up.iter().any(|(id, _)| id == *voter);
+    let is_up = |voter: &&MemberId| {
+        **voter == own_id || reachable_voters.iter().any(|(id, _)| id == *voter)
+    };
     let has_majority = |voters: &[MemberId]| {
         voters.is_empty() || voters.iter().filter(is_up).count() > voters.len() / 2
     };
-    if up.is_empty() || !has_majority(membership.voters()) || !has_majority(membership.outgoing()) {
+    if reachable_voters.is_empty()
+        || !has_majority(membership.voters())
+        || !has_majority(membership.outgoing())
+    {
         return Ok(());
     }
     let message = format!(
@@ -134,7 +142,7 @@ fn ensure_no_quorum(
          it; nothing was changed. Start this member without --force-new-cluster, and remove lost \
          members with `synod member remove`. To abandon the old cluster, stop its members first \
          [SYN-0016]",
-        report::format_members(up)
+        report::format_members(reachable_voters)
     );
     Err(Failure::new(FailureKind::Conflict, message))
 }
@@ -144,18 +152,18 @@ fn reissue_certificate(
     config: &MemberConfig,
     data_dir: &DataDir,
     staged: &DataDir,
-    new: StoreIdentity,
+    new_identity: StoreIdentity,
 ) -> Result<CertificateIssuer> {
     if !credentials_file(data_dir).exists() {
         return Ok(CertificateIssuer::None);
     }
     let file = authority_file(data_dir);
-    let (authority, certificates) = match file.exists() {
+    let (authority, issuer) = match file.exists() {
         true => (ClusterCa::load(&file)?, CertificateIssuer::SameAuthority),
-        false => (ClusterCa::create(new.cluster)?, CertificateIssuer::NewAuthority),
+        false => (ClusterCa::create(new_identity.cluster)?, CertificateIssuer::NewAuthority),
     };
-    identity::issue_certificate(staged, &authority, new, &config.advertise_peer)?;
-    Ok(certificates)
+    identity::issue_certificate(staged, &authority, new_identity, &config.advertise_peer)?;
+    Ok(issuer)
 }
 
 #[cfg(test)]
@@ -165,7 +173,7 @@ mod tests {
     #[test]
     fn quorum_counts_self_and_needs_a_running_voter() {
         // The local member is 1.
-        for (voters, up, is_rejected) in [
+        for (voters, reachable_voters, is_rejected) in [
             (&[1][..], &[][..], false),
             (&[1], &[1], true),
             (&[1, 2], &[2], true),
@@ -177,9 +185,10 @@ mod tests {
             (&[2, 3, 4], &[2, 4], true),
         ] {
             let membership = Membership::new(voters.iter().copied().map(MemberId::new));
-            let up: Vec<_> = up.iter().map(|id| (MemberId::new(*id), String::new())).collect();
-            let result = ensure_no_quorum(&membership, MemberId::new(1), &up);
-            assert_eq!(result.is_err(), is_rejected, "{voters:?}, {up:?}");
+            let reachable_voters: Vec<_> =
+                reachable_voters.iter().map(|id| (MemberId::new(*id), String::new())).collect();
+            let result = ensure_no_quorum(&membership, MemberId::new(1), &reachable_voters);
+            assert_eq!(result.is_err(), is_rejected, "{voters:?}, {reachable_voters:?}");
         }
     }
 }

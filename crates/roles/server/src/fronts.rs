@@ -25,7 +25,7 @@ const RESERVED_FILES: usize = 512;
 
 /// The connection limit of the probe and metrics ports. It is separate, so that a member at its
 /// client limit does not look dead.
-const PROBES_MAX: usize = 256;
+const PROBE_CONNECTIONS_MAX: usize = 256;
 
 /// All listeners of a server. They are bound and serve probes from the start, and serve clients
 /// once the store is ready.
@@ -34,9 +34,9 @@ pub(crate) struct ServerFronts {
     /// Selects the handler for new connections.
     stage: watch::Sender<StartupStage>,
     /// The host names advertised to clients.
-    names: Arc<[String]>,
+    host_names: Arc<[String]>,
     metrics: ConnectionMetrics,
-    clients: ConnectionLimit,
+    client_limit: ConnectionLimit,
     tls: Option<ClientPortTls>,
 }
 
@@ -54,38 +54,40 @@ impl ServerFronts {
     pub(crate) async fn open(config: &MemberConfig, files_max: u64, tasks: &Tasks) -> Result<Self> {
         let tls = config.client_tls.clone().map(ClientPortTls::open).transpose()?;
         let listener_tls = tls.as_ref().map(|tls| &tls.listeners);
-        let (stage, stages) = watch::channel(StartupStage::default());
+        let (stage, stage_receiver) = watch::channel(StartupStage::default());
         let port = |is_for_clients| EtcdPort {
             is_for_clients,
-            stage: stages.clone(),
+            stage: stage_receiver.clone(),
             tasks: tasks.clone(),
         };
-        let (clients, probes) =
-            (ConnectionLimit::new(clients_max(files_max)), ConnectionLimit::new(PROBES_MAX));
-        let entries = [
+        let (client_limit, probe_limit) = (
+            ConnectionLimit::new(clients_max(files_max)),
+            ConnectionLimit::new(PROBE_CONNECTIONS_MAX),
+        );
+        let servers = [
             FrontServer::new(
                 "etcd",
                 bind(&config.listen_client, listener_tls).await?,
-                &clients,
+                &client_limit,
                 port(true),
             ),
             FrontServer::new(
                 "probes",
                 bind(&config.listen_metrics, listener_tls).await?,
-                &probes,
+                &probe_limit,
                 port(false),
             ),
             FrontServer::new(
                 "native",
                 bind(&config.listen_native, listener_tls).await?,
-                &clients,
-                NativePort(stages),
+                &client_limit,
+                NativePort(stage_receiver),
             ),
         ];
         let metrics = ConnectionMetrics::default();
-        entries.into_iter().for_each(|entry| entry.start(&metrics, tasks));
-        let names = config.advertise_client.iter().filter_map(|url| host(url)).collect();
-        Ok(Self { tasks: tasks.clone(), stage, names, metrics, clients, tls })
+        servers.into_iter().for_each(|server| server.start(&metrics, tasks));
+        let host_names = config.advertise_client.iter().filter_map(|url| host(url)).collect();
+        Ok(Self { tasks: tasks.clone(), stage, host_names, metrics, client_limit, tls })
     }
 
     /// Serves the admin API on `socket`, and its diagnostics on the client ports, while the member
@@ -93,9 +95,12 @@ impl ServerFronts {
     pub(crate) fn serve_diagnostics(&self, api: &ClusterApi, socket: &Path) -> Result<()> {
         let (listener, limit) =
             (FrontListener::unix(socket)?, ConnectionLimit::new(synod_http::CONNECTIONS_MAX));
-        let entry = FrontServer::new("api", [listener], &limit, api.unix_front(&self.tasks));
-        entry.start(&self.metrics, &self.tasks);
-        self.stage.send_replace(StartupStage::Waiting(api.clone(), Arc::clone(&self.names)));
+        let server = FrontServer::new("api", [listener], &limit, api.unix_front(&self.tasks));
+        server.start(&self.metrics, &self.tasks);
+        self.stage.send_replace(StartupStage::WaitingForQuorum(
+            api.clone(),
+            Arc::clone(&self.host_names),
+        ));
         Ok(())
     }
 
@@ -105,7 +110,7 @@ impl ServerFronts {
         listeners: Vec<FrontListener>,
         front: synod_native::NativeFront,
     ) {
-        FrontServer::new("signed", listeners, &self.clients, front)
+        FrontServer::new("signed", listeners, &self.client_limit, front)
             .start(&self.metrics, &self.tasks);
     }
 
@@ -119,7 +124,7 @@ impl ServerFronts {
         if let Some(tls) = &self.tls {
             tls.listeners.replace(Arc::clone(&tls.loaded.borrow()));
         }
-        let etcd = etcd.with_admin_api(api.service(&self.names));
+        let etcd = etcd.with_admin_api(api.service(&self.host_names));
         self.stage.send_replace(StartupStage::Serving(Arc::new(StoreFronts { etcd, native })));
     }
 
@@ -138,7 +143,7 @@ impl ServerFronts {
         &self,
         options: synod_etcd::EtcdFrontOptions,
     ) -> synod_etcd::EtcdFrontOptions {
-        let (names, connections) = (self.names.to_vec(), self.metrics.clone());
+        let (names, connections) = (self.host_names.to_vec(), self.metrics.clone());
         synod_etcd::EtcdFrontOptions { host_names: names, connections, ..options }
     }
 }
@@ -186,9 +191,9 @@ fn read_tls(files: &config::ClientTlsFiles) -> Result<Arc<ServerConfig>> {
     let read =
         |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
     let authorities = files.client_ca.as_deref().map(read).transpose()?;
-    let clients = authorities.as_deref().map_or(ClientAuth::Disabled, ClientAuth::Required);
+    let client_auth = authorities.as_deref().map_or(ClientAuth::Disabled, ClientAuth::Required);
     let protocols = ["h2", "http/1.1"];
-    Ok(synod_crypto::server_config(&files.certificate, &files.key, clients, &protocols)?)
+    Ok(synod_crypto::server_config(&files.certificate, &files.key, client_auth, &protocols)?)
 }
 
 /// Returns `config` with HTTP/1.1 preferred, for use during startup. Only gRPC clients then

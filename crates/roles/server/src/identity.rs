@@ -43,10 +43,10 @@ pub(crate) async fn resolve(
     config: &MemberConfig,
     data_dir: &DataDir,
 ) -> Result<(Option<ClusterBootstrap>, Option<PeerNetworkOptions>)> {
-    let known =
+    let stored_identity =
         identity(&data_dir.store()).map_err(synod_datadir::start_failure::from_open_error)?;
-    if let Some(known) = known {
-        check_join_target(config, data_dir, known).await?;
+    if let Some(stored_identity) = stored_identity {
+        check_join_target(config, data_dir, stored_identity).await?;
         tracing::info!(
             "using the identity in the data directory; --initial-cluster and --join have no \
              effect"
@@ -58,9 +58,9 @@ pub(crate) async fn resolve(
                  snapshot restore --authority FILE`, or pass --peer-cert, --peer-key and --peer-ca"
             );
         }
-        return Ok((None, network(config, data_dir)?));
+        return Ok((None, peer_network_options(config, data_dir)?));
     }
-    let bootstrap = match &config.start {
+    let bootstrap = match &config.bootstrap_mode {
         BootstrapMode::New(cluster) => {
             let bootstrap =
                 cluster.bootstrap_config(&config.name).map_err(|e| usage_error(e.to_string()))?;
@@ -82,7 +82,7 @@ pub(crate) async fn resolve(
             }
         }
     };
-    Ok((Some(bootstrap), network(config, data_dir)?))
+    Ok((Some(bootstrap), peer_network_options(config, data_dir)?))
 }
 
 /// Fails if `--join` points to another cluster than the directory's. A non-empty directory never
@@ -90,9 +90,10 @@ pub(crate) async fn resolve(
 async fn check_join_target(
     config: &MemberConfig,
     data_dir: &DataDir,
-    own: StoreIdentity,
+    stored_identity: StoreIdentity,
 ) -> Result<()> {
-    let BootstrapMode::Join(JoinConfig { peers, token, may_add: true }) = &config.start else {
+    let BootstrapMode::Join(JoinConfig { peers, token, may_add: true }) = &config.bootstrap_mode
+    else {
         return Ok(());
     };
     // The flags of a forced member still name the old cluster.
@@ -101,17 +102,19 @@ async fn check_join_target(
     }
     let security = match token {
         Some(token) => JoinSecurity::Trust(ClusterTrust::Digest(token.ca_digest())),
-        None => non_member_security(network(config, data_dir)?.map(|network| network.security)),
+        None => non_member_security(
+            peer_network_options(config, data_dir)?.map(|network| network.security),
+        ),
     };
     for address in peers.iter().map(|url| host_and_port(url).unwrap_or_else(|| url.clone())) {
         let found = query_cluster_id(&address, security.clone(), CLUSTER_ID_TIMEOUT).await;
-        if let Some(other) = found.filter(|found| *found != own.cluster) {
+        if let Some(other) = found.filter(|found| *found != stored_identity.cluster) {
             let message = format!(
                 "{} holds a member of cluster {}, but --join leads to cluster {other} at {address}; \
                  nothing was changed. To join that cluster, move the directory aside. To run the \
                  member that it holds, leave out --join [SYN-0019]",
                 data_dir.path().display(),
-                own.cluster
+                stored_identity.cluster
             );
             return Err(Failure::new(FailureKind::Conflict, message).into());
         }
@@ -122,9 +125,9 @@ async fn check_join_target(
 /// Returns the security for authenticating members without identifying as one.
 pub(crate) fn non_member_security(security: Option<PeerSecurity>) -> JoinSecurity {
     match security {
-        Some(PeerSecurity::MemberCertificates(own)) => {
-            JoinSecurity::Trust(ClusterTrust::Authority(own.authority_certificate().clone()))
-        }
+        Some(PeerSecurity::MemberCertificates(credentials)) => JoinSecurity::Trust(
+            ClusterTrust::Authority(credentials.authority_certificate().clone()),
+        ),
         Some(PeerSecurity::HostCertificates(credentials)) => {
             JoinSecurity::HostCertificates(credentials)
         }
@@ -171,34 +174,39 @@ pub fn issue_certificate(
 async fn join_any(
     config: &MemberConfig,
     data_dir: &DataDir,
-    cluster: &JoinConfig,
+    join_config: &JoinConfig,
 ) -> Result<ClusterBootstrap> {
-    if cluster.peers.is_empty() {
+    if join_config.peers.is_empty() {
         let message = "there is no member to join: --initial-cluster names only this member, but with \
              --initial-cluster-state existing it must also name the running members";
         return Err(usage_error(message.to_owned()).into());
     }
     check_peer_port(config)?;
-    let hosts = host_credentials(config)?;
+    let operator_credentials = host_credentials(config)?;
     let mut last_error = None;
     let (mut attempts, started) = (0, Instant::now());
     while attempts < JOIN_ATTEMPTS {
         attempts += 1;
         let mut protocol_error = None;
-        for url in &cluster.peers {
+        for url in &join_config.peers {
             let address = host_and_port(url).unwrap_or_else(|| url.clone());
             let request = JoinRequest {
                 peer_urls: config.advertise_peer.clone(),
-                token: cluster.token.clone(),
-                host_credentials: hosts.clone(),
-                may_add: cluster.may_add,
+                token: join_config.token.clone(),
+                host_credentials: operator_credentials.clone(),
+                may_add: join_config.may_add,
                 feature_level: config.feature_level,
                 allow_insecure: config.insecure_listen != InsecureListenPolicy::Deny,
             };
             match join(&address, request).await {
                 Ok((bootstrap, credentials)) => {
                     if let Some(credentials) = credentials {
-                        pending_join::save(config, data_dir, cluster.token.as_ref(), &bootstrap)?;
+                        pending_join::save(
+                            config,
+                            data_dir,
+                            join_config.token.as_ref(),
+                            &bootstrap,
+                        )?;
                         credentials.save(&credentials_file(data_dir))?;
                     }
                     return Ok(bootstrap);
@@ -256,7 +264,7 @@ fn host_credentials(config: &MemberConfig) -> Result<Option<HostCredentials>> {
     Ok(config.peer_tls.as_ref().map(open).transpose()?)
 }
 
-pub(crate) fn network(
+pub(crate) fn peer_network_options(
     config: &MemberConfig,
     data_dir: &DataDir,
 ) -> Result<Option<PeerNetworkOptions>> {
@@ -269,23 +277,29 @@ pub(crate) fn network(
             );
         }
     };
-    let security = security(config, data_dir, listen)?;
+    let security = peer_security(config, data_dir, listen)?;
     let authority = authority_file(data_dir);
     let authority = authority.exists().then(|| ClusterCa::load(&authority)).transpose()?;
     Ok(Some(PeerNetworkOptions { listen, security, authority: authority.map(Arc::new) }))
 }
 
 /// Selects the authentication between members.
-fn security(config: &MemberConfig, data_dir: &DataDir, listen: SocketAddr) -> Result<PeerSecurity> {
-    let own = credentials_file(data_dir);
-    if own.exists() {
+fn peer_security(
+    config: &MemberConfig,
+    data_dir: &DataDir,
+    listen: SocketAddr,
+) -> Result<PeerSecurity> {
+    let credentials_path = credentials_file(data_dir);
+    if credentials_path.exists() {
         if config.peer_tls.is_some() {
             tracing::warn!(
                 "this cluster issues its own member certificates; the given peer certificate is \
                  ignored"
             );
         }
-        return Ok(PeerSecurity::MemberCertificates(Arc::new(MemberCredentials::load(&own)?)));
+        return Ok(PeerSecurity::MemberCertificates(Arc::new(MemberCredentials::load(
+            &credentials_path,
+        )?)));
     }
     if let Some(credentials) = host_credentials(config)? {
         return Ok(PeerSecurity::HostCertificates(credentials));

@@ -11,7 +11,7 @@ pub mod force;
 mod fronts;
 pub mod identity;
 mod native_urls;
-pub mod party;
+pub mod pbft;
 mod pending_join;
 pub mod restored;
 mod run;

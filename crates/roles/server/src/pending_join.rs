@@ -60,14 +60,14 @@ pub(crate) fn resume(
     data_dir: &DataDir,
     token: Option<&JoinToken>,
 ) -> Result<Option<ClusterBootstrap>> {
-    let (path, own) = (file(data_dir), credentials_file(data_dir));
-    let Some(text) = DataDir::read_trusted(&path)?.filter(|_| own.exists()) else {
+    let (path, credentials_path) = (file(data_dir), credentials_file(data_dir));
+    let Some(text) = DataDir::read_trusted(&path)?.filter(|_| credentials_path.exists()) else {
         return Ok(None);
     };
     let pending: PendingJoin = serde_json::from_str(&text).with_context(|| {
         format!("{} is damaged; remove it, and join with a new token", path.display())
     })?;
-    let MemberIdentity { cluster, member } = MemberCredentials::load(&own)?.identity();
+    let MemberIdentity { cluster, member } = MemberCredentials::load(&credentials_path)?.identity();
     if pending.member != member.get()
         || token.is_some_and(|token| Some(hash(token)) != pending.token)
     {

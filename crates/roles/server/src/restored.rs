@@ -20,7 +20,7 @@ pub fn revisions_to_skip(now: SystemTime) -> u64 {
 
 /// Writes the last event position to `sagas-restored` for each app with running sagas or triggers, which makes those
 /// sagas wait for an operator. Returns a warning for each app with running sagas.
-pub fn mark_sagas(backup: &mut Backup) -> Result<Vec<String>, Error> {
+pub fn mark_sagas_restored(backup: &mut Backup) -> Result<Vec<String>, Error> {
     let state = backup.state_mut();
     let app_of = |name: &str| Some(name.strip_prefix("app/")?.split('/').next()?.to_owned());
     let apps: Vec<_> = state.names().filter_map(|(id, name)| Some((id, app_of(name)?))).collect();

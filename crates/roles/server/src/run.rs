@@ -23,7 +23,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::certificates::ServerCertificates;
 use crate::config::{EtcdLimits, MemberConfig};
 use crate::fronts::ServerFronts;
-use crate::party::{PbftServerConfig, read_key};
+use crate::pbft::{PbftServerConfig, read_key};
 use crate::{advertised_urls, budgets, force, identity, pending_join};
 
 /// The grace period for in-flight requests.
@@ -132,16 +132,19 @@ async fn serve(
     // A SIGHUP during startup is handled afterwards.
     let hangups = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
     let tasks = Tasks::new();
-    let clients = tasks.child();
+    let client_tasks = tasks.child();
     // Bind before anything is written, so that a port conflict has no side effects.
-    let fronts = ServerFronts::open(config, files_max, &clients).await?;
+    let fronts = ServerFronts::open(config, files_max, &client_tasks).await?;
     let opened = async {
         match pbft {
             Some(pbft) => {
-                let member = pbft.open(config, data_dir, &fronts, (&tasks, &clients)).await?;
+                let member = pbft.open(config, data_dir, &fronts, (&tasks, &client_tasks)).await?;
                 Ok(RunningMember::Pbft(Box::new(member)))
             }
-            None => open(config, data_dir, &tasks).await.map(Box::new).map(RunningMember::Raft),
+            None => open_raft_member(config, data_dir, &tasks)
+                .await
+                .map(Box::new)
+                .map(RunningMember::Raft),
         }
     };
     let member = tokio::select! {
@@ -157,14 +160,14 @@ async fn serve(
     let result = tokio::select! {
         biased;
         () = interrupts.next() => Ok(()),
-        never = reload(hangups, &certificates, &fronts, member.raft()) => match never {},
+        never = reload_on_sighup(hangups, &certificates, &fronts, member.raft()) => match never {},
         reason = member.stopped() => {
             let code = if reason.contains("[SYN-") { "" } else { " [SYN-0009]" };
             let message = format!("the store has stopped: {reason}{code}");
             Err(Failure::new(FailureKind::Failed, message).into())
         }
         failure = tasks.failed() => Err(anyhow!("{} failed: {}", failure.task, failure.reason)),
-        failed = serve_clients(config, data_dir, &member, signing_key, &fronts, &clients) => {
+        failed = serve_clients(config, data_dir, &member, signing_key, &fronts, &client_tasks) => {
             failed.map(|never| match never {})
         }
     };
@@ -176,7 +179,7 @@ async fn serve(
         member.step_down().await;
     }
     // Tasks that miss the timeout are logged.
-    let _ = clients.shutdown(SHUTDOWN_TIMEOUT).await;
+    let _ = client_tasks.shutdown(SHUTDOWN_TIMEOUT).await;
     member.shutdown().await;
     let _ = tasks.shutdown(SHUTDOWN_TIMEOUT).await;
     tracing::info!("stopped");
@@ -184,7 +187,7 @@ async fn serve(
 }
 
 /// Reloads the certificates at each SIGHUP.
-async fn reload(
+async fn reload_on_sighup(
     mut hangups: Signal,
     certificates: &ServerCertificates,
     fronts: &ServerFronts,
@@ -196,7 +199,11 @@ async fn reload(
     pending().await
 }
 
-async fn open(config: &MemberConfig, data_dir: &DataDir, tasks: &Tasks) -> Result<Member> {
+async fn open_raft_member(
+    config: &MemberConfig,
+    data_dir: &DataDir,
+    tasks: &Tasks,
+) -> Result<Member> {
     force::run(config, data_dir).await?;
     let (bootstrap, network) = identity::resolve(config, data_dir).await?;
     let peer_urls = match network.as_ref().map(|network| &network.security) {
@@ -288,10 +295,10 @@ async fn log_waiting_for_quorum(
 ) {
     let missing = disconnected_peers(cluster).await.join(", ");
     match member.raft().and_then(|member| advertised_urls::address_change_hint(config, member)) {
-        Some(moved) => {
+        Some(hint) => {
             let missing = Some(missing).filter(|missing| !missing.is_empty());
-            tracing::warn!(missing, "waiting for a quorum: {moved}");
-            systemd::status(&format!("waiting for a quorum: {moved}"));
+            tracing::warn!(missing, "waiting for a quorum: {hint}");
+            systemd::status(&format!("waiting for a quorum: {hint}"));
         }
         None => {
             tracing::info!(missing, "waiting for a quorum");
@@ -302,7 +309,7 @@ async fn log_waiting_for_quorum(
 
 /// Returns the display names of the disconnected peers.
 async fn disconnected_peers(cluster: &dyn Cluster) -> Vec<String> {
-    let peers = cluster.metrics().map(|measured| measured.peers).unwrap_or_default();
+    let peers = cluster.metrics().map(|metrics| metrics.peers).unwrap_or_default();
     let members = cluster.members(Consistency::Serializable).await.unwrap_or_default();
     let is_missing = |member: &MemberInfo| {
         peers.iter().any(|peer| peer.member == member.id && !peer.is_connected)
@@ -314,14 +321,14 @@ async fn disconnected_peers(cluster: &dyn Cluster) -> Vec<String> {
 pub fn front_options(limits: EtcdLimits) -> synod_etcd::EtcdFrontOptions {
     let defaults = synod_etcd::EtcdFrontOptions::default();
     let (interval, timeout) = limits.ping;
-    let pings = ![interval, timeout].contains(&Some(Duration::ZERO));
+    let is_ping_enabled = ![interval, timeout].contains(&Some(Duration::ZERO));
     synod_etcd::EtcdFrontOptions {
         quota_bytes: limits.quota_bytes.unwrap_or(defaults.quota_bytes),
         request_bytes_max: limits.request_bytes_max.unwrap_or(defaults.request_bytes_max),
         txn_ops_max: limits.txn_ops_max.unwrap_or(defaults.txn_ops_max),
         progress_interval: limits.progress_interval.unwrap_or(defaults.progress_interval),
         token_ttl: limits.token_ttl.unwrap_or(defaults.token_ttl),
-        ping_interval: interval.or(defaults.ping_interval).filter(|_| pings),
+        ping_interval: interval.or(defaults.ping_interval).filter(|_| is_ping_enabled),
         ping_timeout: timeout.unwrap_or(defaults.ping_timeout),
         ..defaults
     }

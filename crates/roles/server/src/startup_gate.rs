@@ -32,12 +32,12 @@ const REQUEST_WAIT_TIMEOUT: Duration = Duration::from_secs(7);
 const FORWARD_TASK: TaskKind = TaskKind::transient("early-request").graceful();
 
 /// An HTTP/2 request that arrives before the store is ready.
-const EARLY_STREAM: TaskKind = TaskKind::transient("early-stream").graceful();
+const EARLY_STREAM_TASK: TaskKind = TaskKind::transient("early-stream").graceful();
 
 /// The buffer size of the forwarding pipe.
 const PIPE_BYTES: usize = 64 << 10;
 
-const TEXT: &str = "text/plain; charset=utf-8";
+const TEXT_PLAIN: &str = "text/plain; charset=utf-8";
 
 /// The member's startup progress, which selects the handler for a connection.
 #[derive(Clone, Default)]
@@ -46,7 +46,7 @@ pub(crate) enum StartupStage {
     #[default]
     Opening,
     /// There is no quorum yet, but diagnostics are served under these host names.
-    Waiting(ClusterApi, Arc<[String]>),
+    WaitingForQuorum(ClusterApi, Arc<[String]>),
     /// Clients are served.
     Serving(Arc<StoreFronts>),
 }
@@ -97,7 +97,7 @@ async fn wait_for_fronts(stage: &mut watch::Receiver<StartupStage>) -> Option<Ar
             .await;
     match &*stage.ok()?.ok()? {
         StartupStage::Serving(fronts) => Some(Arc::clone(fronts)),
-        StartupStage::Opening | StartupStage::Waiting(..) => None,
+        StartupStage::Opening | StartupStage::WaitingForQuorum(..) => None,
     }
 }
 
@@ -145,12 +145,13 @@ impl EtcdPort {
 
     /// Serves a connection until the stage changes.
     fn serve_early(self, connection: FrontConnection) -> BoxFuture<'static, ()> {
-        let FrontConnection { io, common_name: certified, is_local, .. } = connection;
+        let FrontConnection { io, common_name, is_local, .. } = connection;
         let mut stage = self.stage.clone();
-        let http2 = Http2Options::new(RequestExecutor::spawning(&self.tasks, EARLY_STREAM));
+        let http2 = Http2Options::new(RequestExecutor::spawning(&self.tasks, EARLY_STREAM_TASK));
         let options = HttpOptions { head_timeout: None, http2: Some(http2) };
         let service = HttpService::new(move |request| {
-            let response = self.clone().handle_early_request(request, certified.clone(), is_local);
+            let response =
+                self.clone().handle_early_request(request, common_name.clone(), is_local);
             Box::pin(async { Ok(response.await) })
         });
         // The client then reconnects and reaches the next stage.
@@ -163,20 +164,20 @@ impl EtcdPort {
     async fn handle_early_request(
         mut self,
         request: Request<Incoming>,
-        certified: Option<String>,
+        common_name: Option<String>,
         is_local: bool,
     ) -> Response<ResponseBody> {
-        if let Some(probe_response) = probe(request.uri()) {
+        if let Some(probe_response) = respond_to_probe(request.uri()) {
             return probe_response;
         }
         if !self.is_for_clients {
-            return no_leader();
+            return no_leader_response();
         }
         let is_diagnostic =
             request.method() == Method::GET && ClusterApi::is_diagnostic_path(request.uri().path());
         let can_serve = |stage: &StartupStage| match stage {
             StartupStage::Opening => false,
-            StartupStage::Waiting(..) => is_diagnostic,
+            StartupStage::WaitingForQuorum(..) => is_diagnostic,
             StartupStage::Serving(_) => true,
         };
         let stage = match tokio::time::timeout(REQUEST_WAIT_TIMEOUT, self.stage.wait_for(can_serve))
@@ -186,21 +187,21 @@ impl EtcdPort {
             Ok(Err(_)) | Err(_) => StartupStage::Opening,
         };
         match stage {
-            StartupStage::Opening => no_leader(),
+            StartupStage::Opening => no_leader_response(),
             StartupStage::Serving(fronts) => {
                 let (client_end, server_end) = tokio::io::duplex(PIPE_BYTES);
                 let connection = FrontConnection {
-                    common_name: certified,
+                    common_name,
                     is_local,
                     ..FrontConnection::new(ConnectionIo::Pipe(server_end))
                 };
                 self.tasks.spawn_boxed(FORWARD_TASK, self.front(&fronts).serve(connection));
                 match self.forward(client_end, request).await {
                     Ok(response) => response.map(ResponseBody::new),
-                    Err(_) => no_leader(),
+                    Err(_) => no_leader_response(),
                 }
             }
-            StartupStage::Waiting(api, names) => api.service(&names)(request).await,
+            StartupStage::WaitingForQuorum(api, names) => api.service(&names)(request).await,
         }
     }
 
@@ -218,7 +219,7 @@ impl EtcdPort {
 
 /// Returns the etcd front's response for a member without a leader, or `None` if `uri` is not a
 /// probe.
-fn probe(uri: &Uri) -> Option<Response<ResponseBody>> {
+fn respond_to_probe(uri: &Uri) -> Option<Response<ResponseBody>> {
     const JSON: &str = "application/json";
     let is_liveness =
         uri.query().unwrap_or_default().split('&').any(|pair| pair == "serializable=true");
@@ -228,20 +229,20 @@ fn probe(uri: &Uri) -> Option<Response<ResponseBody>> {
         }
         "/health" => {
             let body = "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n";
-            response(StatusCode::SERVICE_UNAVAILABLE, TEXT, body)
+            response(StatusCode::SERVICE_UNAVAILABLE, TEXT_PLAIN, body)
         }
-        "/livez" | "/livez/serializable_read" => response(StatusCode::OK, TEXT, "ok\n"),
-        "/metrics" => no_leader(),
+        "/livez" | "/livez/serializable_read" => response(StatusCode::OK, TEXT_PLAIN, "ok\n"),
+        "/metrics" => no_leader_response(),
         "/readyz" | "/readyz/linearizable_read" => {
             let body = format!("[-]linearizable_read failed: {}\n", Error::NoLeader.text());
-            response(StatusCode::SERVICE_UNAVAILABLE, TEXT, body)
+            response(StatusCode::SERVICE_UNAVAILABLE, TEXT_PLAIN, body)
         }
         _ => return None,
     })
 }
 
-fn no_leader() -> Response<ResponseBody> {
-    response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{}\n", Error::NoLeader.text()))
+fn no_leader_response() -> Response<ResponseBody> {
+    response(StatusCode::SERVICE_UNAVAILABLE, TEXT_PLAIN, format!("{}\n", Error::NoLeader.text()))
 }
 
 fn response(

@@ -50,7 +50,7 @@ pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
     };
     let defaults = RaftTiming::default();
     MemberConfig {
-        start,
+        bootstrap_mode: start,
         listen_client,
         listen_peer,
         listen_metrics,
@@ -232,7 +232,9 @@ mod tests {
             ("default", Some("default.etcd"))
         );
         assert_eq!(config.advertise_client, ["http://127.0.0.1:2379"]);
-        let BootstrapMode::New(cluster) = config.start else { panic!("{:?}", config.start) };
+        let BootstrapMode::New(cluster) = config.bootstrap_mode else {
+            panic!("{:?}", config.bootstrap_mode)
+        };
         let members: Vec<_> = cluster.members().collect();
         assert_eq!(members, [("default", vec!["http://127.0.0.1:2380".to_owned()])]);
         assert_eq!(config.limits.history, None);
@@ -246,7 +248,7 @@ mod tests {
         );
         let peers = vec!["http://127.0.0.1:1".to_owned()];
         let join = JoinConfig { peers, token: None, may_add: false };
-        assert_eq!(config.unwrap().start, BootstrapMode::Join(join));
+        assert_eq!(config.unwrap().bootstrap_mode, BootstrapMode::Join(join));
     }
 
     #[test]

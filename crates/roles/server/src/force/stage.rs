@@ -16,11 +16,12 @@ use synod_sys::file::sync_directory;
 
 use crate::identity::authority_file;
 
-const DRAFT: &str = "forcing.draft";
-const STAGE: &str = "forcing";
+const DRAFT_DIR: &str = "forcing.draft";
+const STAGING_DIR: &str = "forcing";
 
 /// The store moves last, because the staged store's cluster id determines the archive's name.
-const PARTS: [fn(&DataDir) -> PathBuf; 3] = [authority_file, credentials_file, DataDir::store];
+const REPLACED_PATHS: [fn(&DataDir) -> PathBuf; 3] =
+    [authority_file, credentials_file, DataDir::store];
 
 /// Returns the directory for the files that the cluster `new` replaces.
 pub(super) fn archive_dir(data_dir: &DataDir, new: StoreIdentity) -> PathBuf {
@@ -29,20 +30,20 @@ pub(super) fn archive_dir(data_dir: &DataDir, new: StoreIdentity) -> PathBuf {
 
 /// Calls `fill`, which must write the new files durably, and then commits them.
 pub(super) fn write(data_dir: &DataDir, fill: impl FnOnce(&DataDir) -> Result<()>) -> Result<()> {
-    let draft = subdirectory(data_dir, DRAFT)?;
+    let draft = subdirectory(data_dir, DRAFT_DIR)?;
     draft.create()?;
     if let Err(error) = fill(&draft) {
         // Free the disk space. If that fails, the next start retries.
         let _ = fs::remove_dir_all(draft.path());
         return Err(error.context("failed to write the new store; the old one is unchanged"));
     }
-    rename(draft.path(), &data_dir.path().join(STAGE))
+    rename(draft.path(), &data_dir.path().join(STAGING_DIR))
 }
 
 /// Moves the staged files into place. Returns whether there was a staging directory.
 pub(super) fn install(data_dir: &DataDir) -> Result<bool> {
-    remove(&data_dir.path().join(DRAFT))?;
-    let stage = subdirectory(data_dir, STAGE)?;
+    remove(&data_dir.path().join(DRAFT_DIR))?;
+    let stage = subdirectory(data_dir, STAGING_DIR)?;
     if !stage.path().exists() {
         return Ok(false);
     }
@@ -50,11 +51,11 @@ pub(super) fn install(data_dir: &DataDir) -> Result<bool> {
         let archive = DataDir::resolve(Some(archive_dir(data_dir, new)))?;
         archive.create()?;
         sync_directory(data_dir.path())?;
-        for part in PARTS.into_iter().filter(|part| part(&stage).exists()) {
-            if part(data_dir).exists() {
-                rename(&part(data_dir), &part(&archive))?;
+        for path_in in REPLACED_PATHS.into_iter().filter(|path_in| path_in(&stage).exists()) {
+            if path_in(data_dir).exists() {
+                rename(&path_in(data_dir), &path_in(&archive))?;
             }
-            rename(&part(&stage), &part(data_dir))?;
+            rename(&path_in(&stage), &path_in(data_dir))?;
         }
     }
     remove(stage.path())?;

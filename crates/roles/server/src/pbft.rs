@@ -55,8 +55,8 @@ impl PbftServerConfig {
                 key_file.display()
             )));
         };
-        let listen = |overrides: Option<&str>, listed| {
-            overrides.map_or_else(|| listen_address(listed), ListenAddress::parse)
+        let listen = |overrides: Option<&str>, roster_address| {
+            overrides.map_or_else(|| listen_address(roster_address), ListenAddress::parse)
         };
         let listen_peer = listen(overrides.peer, peer_address)?.address;
         let listen_native = vec![listen(overrides.native, client_address)?];
@@ -69,7 +69,7 @@ impl PbftServerConfig {
         config: &MemberConfig,
         data_dir: &DataDir,
         fronts: &ServerFronts,
-        (tasks, clients): (&Tasks, &Tasks),
+        (tasks, client_tasks): (&Tasks, &Tasks),
     ) -> Result<PbftMember> {
         let listeners = bind(&self.listen_native, None).await?;
         let file_roster = self.epochs.current().roster.clone();
@@ -83,7 +83,7 @@ impl PbftServerConfig {
         let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
         fronts.serve_native(
             listeners,
-            synod_native::NativeFront::for_pbft(store, cluster, clients).await?,
+            synod_native::NativeFront::for_pbft(store, cluster, client_tasks).await?,
         );
         // An error means that the member has stopped, which the caller reports.
         let overview = member.cluster().overview().await;
@@ -125,10 +125,12 @@ fn to_usage_error(error: impl std::error::Error + Send + Sync + 'static) -> Fail
 
 /// Returns the listen address for a roster's `host:port`. A name or public address may not be
 /// local, so any non-loopback host becomes the wildcard address.
-fn listen_address(listed: &str) -> Result<ListenAddress, Failure> {
-    let split = listed.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = split
-        .ok_or_else(|| usage_error(format!("{listed:?} in the roster is not a valid host:port")))?;
+fn listen_address(roster_address: &str) -> Result<ListenAddress, Failure> {
+    let split =
+        roster_address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = split.ok_or_else(|| {
+        usage_error(format!("{roster_address:?} in the roster is not a valid host:port"))
+    })?;
     let ip = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => ip,
         Ok(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
@@ -144,7 +146,7 @@ mod tests {
 
     #[test]
     fn uses_wildcard_only_for_non_loopback_hosts() {
-        for (listed, expected) in [
+        for (roster_address, expected) in [
             ("127.0.0.2:7001", "127.0.0.2:7001"),
             ("localhost:7001", "127.0.0.1:7001"),
             ("[::1]:7001", "[::1]:7001"),
@@ -153,7 +155,7 @@ mod tests {
             ("[2001:db8::1]:7001", "[::]:7001"),
         ] {
             assert_eq!(
-                listen_address(listed).expect("valid address").address.to_string(),
+                listen_address(roster_address).expect("valid address").address.to_string(),
                 expected
             );
         }
