@@ -69,7 +69,7 @@ impl<'a> Ancestry<'a> {
         let mut selected = BTreeSet::new();
         // Cheapest first, then latest first.
         let mut frontier = BinaryHeap::from([(Reverse(0), end)]);
-        for node in self.mentioned(end) {
+        for node in self.mentioned_nodes(end) {
             frontier
                 .extend(self.states_before(node, end).map(|index| (Reverse(COST_CAUSE), index)));
         }
@@ -99,7 +99,7 @@ impl<'a> Ancestry<'a> {
     }
 
     /// Returns the nodes that a violation's text names, and the node where it occurred.
-    fn mentioned(&self, index: usize) -> Vec<NodeId> {
+    fn mentioned_nodes(&self, index: usize) -> Vec<NodeId> {
         let event = self.event(index);
         let words = words(label(&event.kind));
         let named = self
@@ -142,7 +142,7 @@ impl<'a> Ancestry<'a> {
             );
             links.push((if is_arrival { 0 } else { COST_CAUSE }, cause));
             if let TraceEventKind::State { label } = &event.kind {
-                let delivery = self.quorum(index, cause, first_word(label));
+                let delivery = self.quorum_deliveries(index, cause, first_word(label));
                 links.extend(delivery.into_iter().map(|index| (COST_QUORUM, index)));
             }
         }
@@ -150,22 +150,25 @@ impl<'a> Ancestry<'a> {
         links.extend(same_step.map(|state| (COST_SAME_STEP, *state)));
         match event.kind {
             TraceEventKind::Violation { .. } if event.cause.is_none() => {
-                links
-                    .extend(self.before(event.node, index).next().map(|index| (COST_CAUSE, index)));
+                links.extend(
+                    self.events_before(event.node, index).next().map(|index| (COST_CAUSE, index)),
+                );
                 let invocation = |index: &usize| {
                     matches!(self.event(*index).kind, TraceEventKind::Invoked { .. })
                 };
-                let invocation = self.before(event.node, index).find(invocation);
+                let invocation = self.events_before(event.node, index).find(invocation);
                 links.extend(invocation.map(|index| (COST_CAUSE, index)));
             }
             TraceEventKind::Sent { .. }
             | TraceEventKind::State { .. }
             | TraceEventKind::Violation { .. } => {
                 let states = self.states_before(event.node, index);
-                let states = states
-                    .filter(|before| self.is_role(*before) || !self.concerns_leadership(index));
+                let states = states.filter(|before| {
+                    self.is_role_change(*before) || !self.concerns_leadership(index)
+                });
                 links.extend(states.map(|index| (COST_PRIOR_STATE, index)));
-                let fault = self.before(event.node, index).find(|index| self.is_fault(*index));
+                let fault =
+                    self.events_before(event.node, index).find(|index| self.is_fault(*index));
                 links.extend(fault.map(|index| (COST_PRIOR_FAULT, index)));
             }
             TraceEventKind::Returned { .. } => {
@@ -174,7 +177,7 @@ impl<'a> Ancestry<'a> {
                 let delivery = |index: &usize| {
                     matches!(self.event(*index).kind, TraceEventKind::Delivered { .. })
                 };
-                let delivery = self.before(event.node, index).find(delivery);
+                let delivery = self.events_before(event.node, index).find(delivery);
                 let delivery = delivery.filter(|delivery| {
                     event.cause.is_none() && self.event(*delivery).at == event.at
                 });
@@ -182,7 +185,7 @@ impl<'a> Ancestry<'a> {
                 let invocation = |index: &usize| {
                     matches!(self.event(*index).kind, TraceEventKind::Invoked { .. })
                 };
-                let invocation = self.before(event.node, index).find(invocation);
+                let invocation = self.events_before(event.node, index).find(invocation);
                 links.extend(invocation.map(|index| (COST_CAUSE, index)));
             }
             _ => {}
@@ -191,7 +194,7 @@ impl<'a> Ancestry<'a> {
     }
 
     /// Returns a node's events before `index`, latest first.
-    fn before(&self, node: NodeId, index: usize) -> impl Iterator<Item = usize> {
+    fn events_before(&self, node: NodeId, index: usize) -> impl Iterator<Item = usize> {
         let events = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
         let end = events.partition_point(|other| *other < index);
         events[..end].iter().rev().take(LOOK_BACK).copied()
@@ -200,7 +203,7 @@ impl<'a> Ancestry<'a> {
     /// Returns a node's latest state change of each kind before `index`.
     fn states_before(&self, node: NodeId, index: usize) -> impl Iterator<Item = usize> {
         let mut kinds = BTreeSet::new();
-        self.before(node, index).filter(move |index| match &self.event(*index).kind {
+        self.events_before(node, index).filter(move |index| match &self.event(*index).kind {
             TraceEventKind::State { label } => kinds.insert(state_kind(first_word(label))),
             _ => false,
         })
@@ -208,14 +211,14 @@ impl<'a> Ancestry<'a> {
 
     /// Returns deliveries from other senders with the same message type as `cause`, since the
     /// node's last state change of this kind.
-    fn quorum(&self, state: usize, cause: usize, kind: &str) -> Vec<usize> {
+    fn quorum_deliveries(&self, state: usize, cause: usize, kind: &str) -> Vec<usize> {
         let TraceEventKind::Delivered { label: cause_label, message } = &self.event(cause).kind
         else {
             return Vec::new();
         };
         let mut senders = BTreeSet::from([message.from]);
         let mut siblings = Vec::new();
-        for index in self.before(self.event(state).node, cause) {
+        for index in self.events_before(self.event(state).node, cause) {
             match &self.event(index).kind {
                 TraceEventKind::Delivered { label, message }
                     if first_word(label) == first_word(cause_label)
@@ -235,7 +238,7 @@ impl<'a> Ancestry<'a> {
     }
 
     /// Returns whether the event changes a role, term or vote.
-    fn is_role(&self, index: usize) -> bool {
+    fn is_role_change(&self, index: usize) -> bool {
         let word = first_word(label(&self.event(index).kind));
         matches!(state_kind(word), "role" | "term")
     }
@@ -245,7 +248,7 @@ impl<'a> Ancestry<'a> {
     fn concerns_leadership(&self, index: usize) -> bool {
         match &self.event(index).kind {
             TraceEventKind::Sent { to, .. } => *to < FIRST_CLIENT_ID,
-            TraceEventKind::State { .. } => self.is_role(index),
+            TraceEventKind::State { .. } => self.is_role_change(index),
             _ => false,
         }
     }

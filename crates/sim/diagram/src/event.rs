@@ -38,7 +38,7 @@ pub(crate) enum DiagramEventKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MessageArrow {
     /// Trace index of the send event, if recorded.
-    pub(crate) sent: Option<usize>,
+    pub(crate) send_index: Option<usize>,
     pub(crate) sent_at: Time,
     pub(crate) from: usize,
     pub(crate) to: usize,

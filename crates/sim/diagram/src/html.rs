@@ -66,7 +66,7 @@ fn row(model: &DiagramModel<'_>, event: &DiagramEvent<'_>) -> String {
     };
     let cause = event.cause.map(|cause| format!(" data-cause=\"{cause}\"")).unwrap_or_default();
     // A send has no row, so a message links to the step that sent it.
-    let step = model.sent_causes.get(&event.id).map(|step| format!(" data-step=\"{step}\""));
+    let step = model.send_causes.get(&event.id).map(|step| format!(" data-step=\"{step}\""));
     format!(
         "<li class=\"{class}\" tabindex=\"-1\" data-id=\"{}\"{cause}{}><time>{}</time> {}</li>\n",
         event.id,

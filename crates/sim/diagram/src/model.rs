@@ -20,7 +20,7 @@ pub(crate) struct DiagramModel<'a> {
     pub(crate) events: Vec<DiagramEvent<'a>>,
     pub(crate) fault_spans: Vec<FaultSpan<'a>>,
     /// Maps a message event's id to the trace index of its send's cause.
-    pub(crate) sent_causes: BTreeMap<usize, usize>,
+    pub(crate) send_causes: BTreeMap<usize, usize>,
     pub(crate) shown_count: usize,
     pub(crate) omitted_count: usize,
 }
@@ -74,7 +74,7 @@ impl<'a> DiagramModel<'a> {
                         |kind| match kind {
                             DiagramEventKind::Message(arrow) => {
                                 DiagramEventKind::Message(MessageArrow {
-                                    sent: Some(index),
+                                    send_index: Some(index),
                                     ..arrow
                                 })
                             }
@@ -89,9 +89,9 @@ impl<'a> DiagramModel<'a> {
             let Some(kind) = kind else { continue };
             let label = label(&event.kind);
             // `crash ends` without an earlier crash is the member's first start.
-            let is_first = is_start(label) && !ended.contains(&index);
+            let is_first_start = is_start(label) && !ended.contains(&index);
             let (kind, label) =
-                if is_first { (DiagramEventKind::State, "starts") } else { (kind, label) };
+                if is_first_start { (DiagramEventKind::State, "starts") } else { (kind, label) };
             events.push(DiagramEvent {
                 id: index,
                 cause: event.cause.map(|cause| cause.0 as usize),
@@ -108,7 +108,7 @@ impl<'a> DiagramModel<'a> {
         mark_late(&mut events);
         let fault_spans = fault_spans(trace, selected, &ends, column);
         let sent_cause = |event: &DiagramEvent<'_>| {
-            let DiagramEventKind::Message(MessageArrow { sent: Some(sent), .. }) = event.kind
+            let DiagramEventKind::Message(MessageArrow { send_index: Some(sent), .. }) = event.kind
             else {
                 return None;
             };
@@ -120,7 +120,7 @@ impl<'a> DiagramModel<'a> {
             lanes,
             events,
             fault_spans,
-            sent_causes,
+            send_causes: sent_causes,
             shown_count,
             omitted_count: trace.events.len() - shown_count,
         }
@@ -174,7 +174,7 @@ fn message_kind(
     });
     let sent_at = sent.map_or(event.at, |sent| trace.events[sent].at);
     Some(DiagramEventKind::Message(MessageArrow {
-        sent,
+        send_index: sent,
         sent_at,
         from: from?,
         to: to?,

@@ -10,7 +10,7 @@ use crate::ancestry::Ancestry;
 const ANCESTORS_MAX: usize = 64;
 
 /// Number of final events drawn for a run without a violation.
-const TAIL: usize = 60;
+const TAIL_EVENTS: usize = 60;
 
 /// The part of a trace to draw.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,9 +31,9 @@ impl EventSelection {
             Self::All => (0..trace.events.len()).collect(),
             Self::Ancestors => match last_violation(trace) {
                 Some(index) => Ancestry::new(trace).select(index, ANCESTORS_MAX),
-                None => last(trace, TAIL),
+                None => last_events(trace, TAIL_EVENTS),
             },
-            Self::Last(count) => last(trace, count),
+            Self::Last(count) => last_events(trace, count),
         }
     }
 }
@@ -42,7 +42,7 @@ fn last_violation(trace: &Trace) -> Option<usize> {
     trace.events.iter().rposition(|event| matches!(event.kind, TraceEventKind::Violation { .. }))
 }
 
-fn last(trace: &Trace, count: usize) -> BTreeSet<usize> {
+fn last_events(trace: &Trace, count: usize) -> BTreeSet<usize> {
     let from = trace.events.len().saturating_sub(count);
     let mut selected: BTreeSet<usize> = (from..trace.events.len()).collect();
     for index in from..trace.events.len() {

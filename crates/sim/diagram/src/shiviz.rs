@@ -18,7 +18,7 @@ pub(crate) fn write(trace: &Trace) -> String {
         known.map_or_else(|| format!("n{node}"), |(_, name)| name.replace(char::is_whitespace, "_"))
     };
     let mut clocks: BTreeMap<NodeId, Clock> = BTreeMap::new();
-    let mut sent: BTreeMap<usize, Clock> = BTreeMap::new();
+    let mut send_clocks: BTreeMap<usize, Clock> = BTreeMap::new();
     let mut out = String::new();
     for (index, event) in trace.events.iter().enumerate() {
         // The network is not a host, so its events have no vector clock.
@@ -27,7 +27,7 @@ pub(crate) fn write(trace: &Trace) -> String {
         }
         let clock = clocks.entry(event.node).or_default();
         if let (TraceEventKind::Delivered { .. }, Some(cause)) = (&event.kind, event.cause)
-            && let Some(sender_clock) = sent.get(&(cause.0 as usize))
+            && let Some(sender_clock) = send_clocks.get(&(cause.0 as usize))
         {
             for (node, count) in sender_clock {
                 let known = clock.entry(*node).or_default();
@@ -36,7 +36,7 @@ pub(crate) fn write(trace: &Trace) -> String {
         }
         *clock.entry(event.node).or_default() += 1;
         if matches!(event.kind, TraceEventKind::Sent { .. }) {
-            sent.insert(index, clock.clone());
+            send_clocks.insert(index, clock.clone());
         }
         let prefix = match &event.kind {
             TraceEventKind::Delivered { message, .. } => {

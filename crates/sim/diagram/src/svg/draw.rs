@@ -54,7 +54,7 @@ impl<'a> SvgWriter<'a> {
         let arrows: Vec<String> = events().filter_map(|(index, m)| self.arrow(index, m)).collect();
         let boxes: Vec<String> = events()
             .filter(|(_, m)| !is_message(m))
-            .map(|(index, m)| self.mark(index, m))
+            .map(|(index, m)| self.event_shape(index, m))
             .collect();
         let labels: Vec<String> =
             events().filter_map(|(index, m)| self.arrow_label(index, m)).collect();
@@ -153,16 +153,16 @@ impl<'a> SvgWriter<'a> {
         }
     }
 
-    fn mark(&self, index: usize, event: &DiagramEvent<'_>) -> String {
+    fn event_shape(&self, index: usize, event: &DiagramEvent<'_>) -> String {
         let y = self.layout.event_y[index];
         match (event.kind, event.lane) {
-            (DiagramEventKind::Violation, lane) => self.banner(index, event, lane, y),
-            (_, None) => self.network(event, y),
-            (_, Some(lane)) => self.state(event, lane, y),
+            (DiagramEventKind::Violation, lane) => self.violation_banner(index, event, lane, y),
+            (_, None) => self.network_fault_shape(event, y),
+            (_, Some(lane)) => self.node_event_box(event, lane, y),
         }
     }
 
-    fn state(&self, event: &DiagramEvent<'_>, lane: usize, y: i32) -> String {
+    fn node_event_box(&self, event: &DiagramEvent<'_>, lane: usize, y: i32) -> String {
         let x = self.layout.columns[lane];
         let box_width = text_width(event.label) + 12;
         let class = match event.kind {
@@ -191,7 +191,7 @@ impl<'a> SvgWriter<'a> {
         )
     }
 
-    fn network(&self, event: &DiagramEvent<'_>, y: i32) -> String {
+    fn network_fault_shape(&self, event: &DiagramEvent<'_>, y: i32) -> String {
         let right = self.layout.width - 12;
         let box_width = text_width(event.label) + 12;
         let x = right - box_width;
@@ -207,7 +207,7 @@ impl<'a> SvgWriter<'a> {
         )
     }
 
-    fn banner(
+    fn violation_banner(
         &self,
         index: usize,
         event: &DiagramEvent<'_>,

@@ -67,7 +67,7 @@ impl SvgLayout {
         let notes = caption.notes.iter().chain(&caption.replay);
         let widest = notes.map(|note| text_width(note) + 150).max().unwrap_or_default();
         layout.width = right.max(widest.min(1_400)).max(560);
-        layout.title = wrap(&caption.title, layout.characters(GUTTER) * 3 / 4);
+        layout.title = wrap(&caption.title, layout.chars_per_line(GUTTER) * 3 / 4);
         layout.top = 34 + px(layout.title.len()) * 22 + 22;
         layout.place(model);
         layout.bottom = layout.bottom.max(layout.top + 30);
@@ -76,7 +76,7 @@ impl SvgLayout {
     }
 
     /// Returns the number of characters that fit between the margins.
-    fn characters(&self, margins: i32) -> usize {
+    fn chars_per_line(&self, margins: i32) -> usize {
         usize::try_from((self.width - margins) * 10 / CHAR_TENTHS).unwrap_or_default()
     }
 
@@ -100,8 +100,8 @@ impl SvgLayout {
         let mut base = self.top + 22;
         let mut bottom = base;
         let mut last: Option<Time> = None;
-        let mut sent_here: BTreeMap<usize, i32> = BTreeMap::new();
-        let mut lost_here: BTreeMap<(usize, i32), i32> = BTreeMap::new();
+        let mut send_y_by_lane: BTreeMap<usize, i32> = BTreeMap::new();
+        let mut next_lost_y: BTreeMap<(usize, i32), i32> = BTreeMap::new();
         for point in points {
             let event = &model.events[point.event];
             if last != Some(point.at) {
@@ -118,11 +118,11 @@ impl SvgLayout {
                 self.instants.push((point.at, base));
                 self.ticks.push((base, seconds(point.at)));
                 last = Some(point.at);
-                sent_here.clear();
+                send_y_by_lane.clear();
             }
             let y = if point.is_send {
                 let lane = event.lane.unwrap_or_default();
-                let y = *sent_here.entry(lane).or_insert_with(|| base.max(cursors[lane] + 2));
+                let y = *send_y_by_lane.entry(lane).or_insert_with(|| base.max(cursors[lane] + 2));
                 cursors[lane] = cursors[lane].max(y + 2);
                 self.send_y.insert(point.event, y);
                 y
@@ -132,14 +132,14 @@ impl SvgLayout {
                     && outcome.is_undelivered()
                 {
                     // Stack one step's undelivered messages, or their labels would collide.
-                    let sent = self.send_y.get(&point.event).copied().unwrap_or(y);
-                    let next_free_y = lost_here.entry((from, sent)).or_insert(y);
+                    let send_y = self.send_y.get(&point.event).copied().unwrap_or(y);
+                    let next_free_y = next_lost_y.entry((from, send_y)).or_insert(y);
                     y = y.max(*next_free_y);
                     *next_free_y = y + 16;
                 }
                 self.event_y[point.event] = y;
                 if matches!(event.kind, DiagramEventKind::Violation) {
-                    let lines = wrap(event.label, self.characters(GUTTER + 110));
+                    let lines = wrap(event.label, self.chars_per_line(GUTTER + 110));
                     let below = y + px(lines.len()) * LINE_HEIGHT + 22;
                     self.banners.insert(point.event, lines);
                     cursors.fill(below);
@@ -163,14 +163,14 @@ impl SvgLayout {
     ) -> i32 {
         match (event.kind, event.lane) {
             (DiagramEventKind::Message(MessageArrow { from, to, outcome, .. }), _) => {
-                let sent = self.send_y.get(&index).copied().unwrap_or(base - 20);
+                let send_y = self.send_y.get(&index).copied().unwrap_or(base - 20);
                 if outcome.is_undelivered() {
-                    return base.max(sent + 26);
+                    return base.max(send_y + 26);
                 }
                 // An arrow from the right needs more clearance, because its label is on the same
                 // side as the boxes.
                 let clearance = if from > to { 18 } else { 5 };
-                let y = base.max(cursors[to] + clearance).max(sent + 12);
+                let y = base.max(cursors[to] + clearance).max(send_y + 12);
                 cursors[to] = y + 3;
                 y
             }
@@ -193,7 +193,8 @@ fn points(model: &DiagramModel<'_>) -> Vec<LayoutPoint> {
     let mut points = Vec::new();
     for (event, index) in model.events.iter().zip(0..) {
         points.push(LayoutPoint { at: event.at, id: event.id, event: index, is_send: false });
-        if let DiagramEventKind::Message(MessageArrow { sent: Some(id), sent_at, .. }) = event.kind
+        if let DiagramEventKind::Message(MessageArrow { send_index: Some(id), sent_at, .. }) =
+            event.kind
         {
             points.push(LayoutPoint { at: sent_at, id, event: index, is_send: true });
         }

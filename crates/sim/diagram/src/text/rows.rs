@@ -13,8 +13,8 @@ use crate::wrap::wrap;
 const GUTTER: usize = 12;
 /// Width reserved for labels to the right of the last lane.
 const RIGHT_MARGIN: usize = 16;
-const PITCH_MIN: usize = 8;
-const PITCH_MAX: usize = 26;
+const LANE_SPACING_MIN: usize = 8;
+const LANE_SPACING_MAX: usize = 26;
 /// The lane names are repeated after this many rows.
 const HEADER_INTERVAL: usize = 40;
 
@@ -22,21 +22,22 @@ pub(crate) struct RowRenderer<'a> {
     model: &'a DiagramModel<'a>,
     symbols: Symbols,
     width: usize,
-    pitch: usize,
+    lane_spacing: usize,
     out: String,
     rows_since_header: usize,
 }
 
 impl<'a> RowRenderer<'a> {
     pub(crate) fn new(model: &'a DiagramModel<'a>, symbols: Symbols, width: usize) -> Self {
-        let between = model.lanes.len().saturating_sub(1).max(1);
-        let pitch = ((width - GUTTER - RIGHT_MARGIN) / between).clamp(PITCH_MIN, PITCH_MAX);
-        let needed = GUTTER + between * pitch + RIGHT_MARGIN;
+        let lane_gaps = model.lanes.len().saturating_sub(1).max(1);
+        let lane_spacing =
+            ((width - GUTTER - RIGHT_MARGIN) / lane_gaps).clamp(LANE_SPACING_MIN, LANE_SPACING_MAX);
+        let min_width = GUTTER + lane_gaps * lane_spacing + RIGHT_MARGIN;
         Self {
             model,
             symbols,
-            width: width.max(needed),
-            pitch,
+            width: width.max(min_width),
+            lane_spacing,
             out: String::new(),
             rows_since_header: 0,
         }
@@ -54,7 +55,7 @@ impl<'a> RowRenderer<'a> {
         let mut next = 0;
         while next < events.len() {
             let event = &events[next];
-            let group = same_step(&events[next..]);
+            let group = same_step_len(&events[next..]);
             if let Some(last) = last
                 && event.at.since(last) >= gap_max
             {
@@ -73,7 +74,7 @@ impl<'a> RowRenderer<'a> {
     }
 
     fn x(&self, lane: usize) -> usize {
-        GUTTER + lane * self.pitch
+        GUTTER + lane * self.lane_spacing
     }
 
     fn push(&mut self, row: CellRow) {
@@ -258,7 +259,7 @@ impl<'a> RowRenderer<'a> {
 }
 
 /// Returns the number of leading events that belong to one step of one node and share a row.
-fn same_step(events: &[DiagramEvent<'_>]) -> usize {
+fn same_step_len(events: &[DiagramEvent<'_>]) -> usize {
     let first = &events[0];
     if !matches!(first.kind, DiagramEventKind::State | DiagramEventKind::Timer)
         || first.lane.is_none()

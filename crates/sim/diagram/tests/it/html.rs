@@ -59,9 +59,9 @@ fn cause_chain_leads_from_violation_to_timer() {
 #[test]
 fn nothing_is_fetched() {
     let page = page();
-    for outside in ["http://", "https://", "src=", "href=", "@import", "url("] {
+    for external_reference in ["http://", "https://", "src=", "href=", "@import", "url("] {
         let page = page.replace("http://www.w3.org/2000/svg", "");
-        assert!(!page.contains(outside), "{outside}");
+        assert!(!page.contains(external_reference), "{external_reference}");
     }
     assert!(page.contains("<code>synod lab replay 1742</code>"), "replay command is missing");
 }

@@ -23,14 +23,14 @@ pub(crate) fn trace() -> Trace {
     let received = builder.deliver(1_151_900, requests[0]);
     builder.state(1_151_900, 2, received, "term 4 vote n1");
     let write = builder.disk(1_151_900, 2, received, "write term 4 vote n1");
-    let yes = builder.send(1_151_900, write, (2, 1), "vote t4 yes");
-    let vote_received = builder.deliver(1_152_700, yes);
+    let vote_granted = builder.send(1_151_900, write, (2, 1), "vote t4 yes");
+    let vote_received = builder.deliver(1_152_700, vote_granted);
     assert_eq!(builder.trace.events[vote_received.0 as usize].node, 1);
     builder.fault(1_153_000, 2, "crash keeps nothing");
     let received = builder.deliver(1_153_400, requests[3]);
     builder.state(1_153_400, 5, received, "term 4 vote n1");
-    let yes = builder.send(1_154_200, received, (5, 1), "vote t4 yes");
-    let vote_received = builder.deliver(1_155_300, yes);
+    let vote_granted = builder.send(1_154_200, received, (5, 1), "vote t4 yes");
+    let vote_received = builder.deliver(1_155_300, vote_granted);
     let leader = builder.state(1_155_300, 1, vote_received, "leader t4");
     let appends: Vec<_> =
         (2..=5).map(|to| builder.send(1_155_300, leader, (1, to), "append 7..7 t4")).collect();
@@ -55,12 +55,12 @@ pub(crate) fn trace() -> Trace {
     builder.lose(1_330_500, requests[3], "partition");
     let received = builder.deliver(1_331_200, requests[2]);
     builder.state(1_331_200, 4, received, "term 4 vote n3");
-    let yes = builder.send(1_331_900, received, (4, 3), "vote t4 yes");
+    let vote_granted = builder.send(1_331_900, received, (4, 3), "vote t4 yes");
     let received = builder.deliver(1_332_000, requests[1]);
     builder.state(1_332_000, 2, received, "term 4 vote n3");
-    let yes_too = builder.send(1_332_800, received, (2, 3), "vote t4 yes");
-    builder.deliver(1_333_000, yes);
-    let vote_received = builder.deliver(1_333_700, yes_too);
+    let second_vote_granted = builder.send(1_332_800, received, (2, 3), "vote t4 yes");
+    builder.deliver(1_333_000, vote_granted);
+    let vote_received = builder.deliver(1_333_700, second_vote_granted);
     let leader = builder.state(1_333_700, 3, vote_received, "leader t4");
     builder.violation(
         1_333_700,
@@ -79,27 +79,29 @@ fn add_noise(builder: &mut TraceBuilder) {
     let request = builder.send(200_000, candidate, (5, 2), "vote t3?");
     let received = builder.deliver(201_000, request);
     builder.state(201_000, 2, received, "term 3 vote n5");
-    let yes = builder.send(201_500, received, (2, 5), "vote t3 yes");
-    let vote_received = builder.deliver(202_300, yes);
+    let vote_granted = builder.send(201_500, received, (2, 5), "vote t3 yes");
+    let vote_received = builder.deliver(202_300, vote_granted);
     builder.state(202_300, 5, vote_received, "leader t3");
     for round in 0..5 {
         let at = 300_000 + round * 100_000;
         let invoked = builder.invoked(at, 1000, "put k1=#9");
         let call = builder.send(at, invoked, (1000, 5), "put k1=#9");
-        let called = builder.deliver(at + 700, call);
+        let call_delivered = builder.deliver(at + 700, call);
         let appends: Vec<_> = (1..=4)
-            .map(|to| builder.send(at + 700, called, (5, to), &format!("append {round} t3")))
+            .map(|to| {
+                builder.send(at + 700, call_delivered, (5, to), &format!("append {round} t3"))
+            })
             .collect();
-        for (append, late) in appends.into_iter().zip([100, 350, 200, 400]) {
-            let append = builder.deliver(at + 1_200 + late, append);
+        for (append, delay_us) in appends.into_iter().zip([100, 350, 200, 400]) {
+            let append = builder.deliver(at + 1_200 + delay_us, append);
             let to = builder.trace.events[append.0 as usize].node;
             let ack = builder.send(at + 1_900, append, (to, 5), &format!("acked {round}"));
-            let ack = builder.deliver(at + 2_000 + late, ack);
+            let ack = builder.deliver(at + 2_000 + delay_us, ack);
             if to == 2 {
-                builder.state(at + 2_000 + late, 5, ack, &format!("commit {round}"));
-                let reply = builder.send(at + 2_000 + late, ack, (5, 1000), "done");
-                let reply = builder.deliver(at + 2_900 + late, reply);
-                builder.returned(at + 2_900 + late, 1000, reply, "done at revision 9");
+                builder.state(at + 2_000 + delay_us, 5, ack, &format!("commit {round}"));
+                let reply = builder.send(at + 2_000 + delay_us, ack, (5, 1000), "done");
+                let reply = builder.deliver(at + 2_900 + delay_us, reply);
+                builder.returned(at + 2_900 + delay_us, 1000, reply, "done at revision 9");
             }
         }
     }

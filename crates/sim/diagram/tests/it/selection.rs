@@ -83,8 +83,8 @@ fn includes_related_responses() {
     ] {
         let invoked = builder.invoked(at, client, request);
         let call = builder.send(at, invoked, (client, member), request);
-        let called = builder.deliver(at + 500, call);
-        let reply = builder.send(at + 600, called, (member, client), "answer");
+        let call_delivered = builder.deliver(at + 500, call);
+        let reply = builder.send(at + 600, call_delivered, (member, client), "answer");
         let delivered = builder.deliver(at + 900, reply);
         if client == 1001 {
             builder.returned(at + 900, client, delivered, response);

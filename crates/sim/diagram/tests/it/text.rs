@@ -48,10 +48,10 @@ fn every_kind_of_event_is_drawn() {
     let mut builder = TraceBuilder::new(3, 1);
     let invoked = builder.invoked(1_000, 1000, "put k3=#12");
     let call = builder.send(1_000, invoked, (1000, 2), "put k3=#12");
-    let called = builder.deliver(1_400, call);
-    let append = builder.send(1_500, called, (2, 1), "append 7..9");
-    let slow = builder.send(1_500, called, (2, 3), "append 7..9");
-    let write = builder.disk(1_500, 2, called, "write 7..9");
+    let call_delivered = builder.deliver(1_400, call);
+    let append = builder.send(1_500, call_delivered, (2, 1), "append 7..9");
+    let slow = builder.send(1_500, call_delivered, (2, 3), "append 7..9");
+    let write = builder.disk(1_500, 2, call_delivered, "write 7..9");
     builder.deliver(1_900, append);
     builder.deliver(2_100, append);
     builder.disk(2_200, 2, write, "durable 7..9");
@@ -60,7 +60,7 @@ fn every_kind_of_event_is_drawn() {
     builder.fault(2_500, 0, "cut n2->n3");
     builder.fault(3_000, 1, "pause ends");
     builder.deliver(9_000, slow);
-    let reply = builder.send(9_100, called, (2, 1000), "done");
+    let reply = builder.send(9_100, call_delivered, (2, 1000), "done");
     builder.lose(9_100, reply, "lost");
     builder.returned(20_000, 1000, invoked, "gave up: the outcome is unknown");
     let retry = builder.timer(20_000, 1000, "tries again");

@@ -9,7 +9,7 @@ use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, TraceEventKin
 #[derive(Debug, Default)]
 pub(crate) struct TraceBuilder {
     pub(crate) trace: Trace,
-    sent: BTreeMap<(NodeId, NodeId), u64>,
+    send_counts: BTreeMap<(NodeId, NodeId), u64>,
 }
 
 impl TraceBuilder {
@@ -73,14 +73,14 @@ impl TraceBuilder {
         (from, to): (NodeId, NodeId),
         label: &str,
     ) -> EventId {
-        let number = self.sent.entry((from, to)).or_default();
+        let number = self.send_counts.entry((from, to)).or_default();
         *number += 1;
         let message = MessageKey { from, to, number: *number };
         let kind = TraceEventKind::Sent { to, message, label: label.to_owned() };
         self.push(at, from, Some(cause), kind)
     }
 
-    fn sent(&self, sent: EventId) -> (NodeId, MessageKey, String) {
+    fn sent_message(&self, sent: EventId) -> (NodeId, MessageKey, String) {
         match &self.trace.events[sent.0 as usize].kind {
             TraceEventKind::Sent { to, message, label } => (*to, *message, label.clone()),
             other => panic!("{other:?} is not a send event"),
@@ -88,12 +88,12 @@ impl TraceBuilder {
     }
 
     pub(crate) fn deliver(&mut self, at: u64, sent: EventId) -> EventId {
-        let (to, message, label) = self.sent(sent);
+        let (to, message, label) = self.sent_message(sent);
         self.push(at, to, Some(sent), TraceEventKind::Delivered { message, label })
     }
 
     pub(crate) fn lose(&mut self, at: u64, sent: EventId, reason: &'static str) {
-        let (to, message, label) = self.sent(sent);
+        let (to, message, label) = self.sent_message(sent);
         self.push(at, to, Some(sent), TraceEventKind::Dropped { message, label, reason });
     }
 }
